@@ -1,7 +1,7 @@
 //! Addresses for Services of type LoadBalancer.
 //!
-//! [`LoadBalancers`] knows the pools and which Services hold which addresses, and [plans](LoadBalancers::plan) the addresses of
-//! one Service. Ranges, reservations and cool-down are kept by [`Pools`], as for ServicePools.
+//! [`LoadBalancers`] tracks the pools and the Services that hold their addresses, and [plans](LoadBalancers::plan) the addresses of
+//! one Service. Ranges, reservations and cool-downs are kept by [`Pools`], as for ServicePools.
 //!
 //! ```
 //! use service_allocators::load_balancer::{LoadBalancers, Pool};
@@ -21,8 +21,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod index;
 mod plan;
 mod pool;
+mod problem;
 mod range;
 mod request;
 #[cfg(test)]
@@ -37,8 +39,9 @@ use k8s_openapi::api::core::v1::Service;
 use service_api::service::spec_of;
 
 pub use crate::pools::Withheld;
-pub use plan::{Assignment, Problem, Reason};
+pub use plan::Assignment;
 pub use pool::{Advertisement, Labels, Pool, PoolKind};
+pub use problem::{Problem, Reason};
 pub use range::AddressRange;
 pub use request::{
     ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, POOL_RECORDS, condition, has_request, ingress,
@@ -46,17 +49,21 @@ pub use request::{
 };
 pub use usage::{Fault, Usage};
 
-use crate::pools::{PoolId, Pools, Seconds, Value};
+use crate::pools::{PoolId, Pools, Seconds, Value, owner_of};
 use crate::service_key::ServiceKey;
+use crate::spec;
+use index::Index;
 use request::{Request, Sharing};
 
 /// Addresses that no pool may assign, because something else in the cluster uses them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exclusion {
     range: AddressRange,
+    /// The reason of the fault that an overlapping pool gets.
     reason: &'static str,
+    /// The kind and name of the object that uses the addresses.
     owner: String,
-    /// The end of a remedy, if there is another way to use these addresses.
+    /// A clause to append to the remedy, if a Service has another way to use these addresses.
     alternative: &'static str,
 }
 
@@ -82,7 +89,7 @@ impl Exclusion {
     }
 }
 
-/// What a Service holds and wants.
+/// The addresses that a Service holds and requests, and its conditions for sharing them.
 #[derive(Debug, Default)]
 struct Claim {
     addresses: Vec<IpAddr>,
@@ -90,46 +97,21 @@ struct Claim {
     sharing: Sharing,
 }
 
-/// Services by something that several may have in common.
-#[derive(Debug)]
-struct Index<K>(BTreeMap<K, BTreeSet<ServiceKey>>);
-
-impl<K> Default for Index<K> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<K: Ord + Clone> Index<K> {
-    fn get(&self, key: &K) -> impl Iterator<Item = &ServiceKey> + use<'_, K> {
-        self.0.get(key).into_iter().flatten()
-    }
-
-    fn replace(&mut self, service: &ServiceKey, old: &[K], new: &[K]) {
-        for key in old {
-            if self.0.get_mut(key).is_some_and(|services| services.remove(service) && services.is_empty()) {
-                self.0.remove(key);
-            }
-        }
-        for key in new {
-            self.0.entry(key.clone()).or_default().insert(service.clone());
-        }
-    }
-}
-
 /// The pools, and the Services that hold their addresses.
 #[derive(Debug, Default)]
 pub struct LoadBalancers {
-    /// In order of precedence.
+    /// The pools in order of precedence, each with its ID in `state`.
     pools: Vec<(PoolId, Pool)>,
-    /// Only those that overlap a pool.
+    /// The exclusions that overlap a pool.
     exclusions: Vec<Exclusion>,
-    values: Pools,
+    /// Which addresses are allocated, reserved or cooling down.
+    state: Pools,
+    /// The claim of each Service. The next three fields are indexes of it.
     claims: BTreeMap<ServiceKey, Claim>,
     holders: Index<IpAddr>,
     requesters: Index<IpAddr>,
-    sharers: Index<String>,
-    /// Addresses for which another host answers, and until when they are chosen last.
+    by_sharing_key: Index<String>,
+    /// Addresses that a host outside the cluster uses, each with the time until which it is chosen last.
     avoided: BTreeMap<IpAddr, Seconds>,
 }
 
@@ -138,44 +120,47 @@ impl LoadBalancers {
     pub fn set_pools(&mut self, pools: Vec<Pool>, mut exclusions: Vec<Exclusion>, now: Seconds) {
         let ranges = || pools.iter().flat_map(|pool| &pool.ranges);
         exclusions.retain(|exclusion| ranges().any(|range| range.overlaps(exclusion.range)));
-        let before = std::mem::take(&mut self.values);
+        let previous_state = std::mem::take(&mut self.state);
         // The exclusions form a first pool, from which nothing is ever chosen.
         let excluded = exclusions.iter().map(|exclusion| (exclusion.range.first, exclusion.range.last));
-        self.values.add_ranges(String::new(), excluded, 0, &[]);
-        (self.pools, self.exclusions) = (Vec::new(), exclusions);
-        for mut pool in pools {
-            pool.reservations.retain(|one| one.until.as_ref().is_none_or(|until| until.0.as_second() > now));
-            let ranges = pool.ranges.iter().map(|range| (range.first, range.last));
-            let id = self.values.add_ranges(pool.to_string(), ranges, pool.cool_down, &pool.reservations);
-            let mut cooling = std::mem::take(&mut pool.saved_cooling);
-            cooling.extend(before.cooling_down(&pool.to_string(), now, usize::MAX));
-            for released in cooling {
-                let owner = released
-                    .service
-                    .split_once('/')
-                    .map(|(namespace, name)| ServiceKey::new(namespace, name));
-                if let Some(value) = Value::parse(&released.value) {
-                    self.values.give_back(value, owner.as_ref(), released.since);
-                }
+        self.state.add_ranges(String::new(), excluded, 0, &[]);
+        self.exclusions = exclusions;
+        self.pools.clear();
+        for pool in pools {
+            self.add_pool(pool, &previous_state, now);
+        }
+        for address in self.holders.keys() {
+            self.state.mark_allocated(Value::Address(*address));
+        }
+    }
+
+    /// Adds a pool after all others, with the cool-downs from its status and from `previous_state`.
+    fn add_pool(&mut self, mut pool: Pool, previous_state: &Pools, now: Seconds) {
+        pool.reservations
+            .retain(|reservation| reservation.until.as_ref().is_none_or(|until| until.0.as_second() > now));
+        let ranges = pool.ranges.iter().map(|range| (range.first, range.last));
+        let id = self.state.add_ranges(pool.to_string(), ranges, pool.cool_down, &pool.reservations);
+        let mut cooling = std::mem::take(&mut pool.saved_cooling);
+        cooling.extend(previous_state.cooling_down(&pool.to_string(), now, usize::MAX));
+        for released in cooling {
+            if let Some(value) = Value::parse(&released.value) {
+                self.state.mark_released(value, owner_of(&released).as_ref(), released.since);
             }
-            self.pools.push((id, pool));
         }
-        for address in self.holders.0.keys() {
-            self.values.take(Value::Address(*address));
-        }
+        self.pools.push((id, pool));
     }
 
     /// Frees the addresses whose reservation has expired. Call it before planning.
     pub fn advance(&mut self, now: Seconds) {
         self.avoided.retain(|_, until| now < *until);
-        if self.values.first_expiry().is_some_and(|until| until <= now) {
+        if self.state.first_expiry().is_some_and(|until| until <= now) {
             self.set_pools(self.pools().cloned().collect(), self.exclusions.clone(), now);
         }
     }
 
-    /// When the next reservation or cool-down ends, so that a Service that waits may get an address.
+    /// When the next reservation or cool-down ends, so that a waiting Service may get an address.
     pub fn next_expiry(&self, now: Seconds) -> Option<Seconds> {
-        self.values.first_expiry().into_iter().chain(self.values.next_cool_down_end(now)).min()
+        self.state.first_expiry().into_iter().chain(self.state.next_cool_down_end(now)).min()
     }
 
     /// Records a Service and the addresses that it holds. Returns whether that freed an address.
@@ -185,7 +170,7 @@ impl LoadBalancers {
         let external = spec_of(service).external_ips.iter().flatten();
         requested.extend(external.filter_map(|text| text.parse::<IpAddr>().ok()));
         let claim = Claim { addresses: addresses.to_vec(), requested, sharing: Sharing::of(service) };
-        self.set_claim(&key_of(service), claim, now)
+        self.set_claim(&spec::key(service), claim, now)
     }
 
     /// Makes an address the last choice until a time, because a host outside the cluster uses it.
@@ -209,14 +194,14 @@ impl LoadBalancers {
         let old = self.claims.remove(key).unwrap_or_default();
         self.holders.replace(key, &old.addresses, &new.addresses);
         self.requesters.replace(key, &old.requested, &new.requested);
-        self.sharers.replace(key, old.sharing.key.as_slice(), new.sharing.key.as_slice());
+        self.by_sharing_key.replace(key, old.sharing.key.as_slice(), new.sharing.key.as_slice());
         let mut freed = false;
-        for address in old.addresses.iter().filter(|address| !self.holders.0.contains_key(address)) {
-            self.values.give_back(Value::Address(*address), Some(key), now);
+        for address in old.addresses.iter().filter(|address| !self.holders.contains(address)) {
+            self.state.mark_released(Value::Address(*address), Some(key), now);
             freed = true;
         }
         for address in &new.addresses {
-            self.values.take(Value::Address(*address));
+            self.state.mark_allocated(Value::Address(*address));
         }
         self.claims.insert(key.clone(), new);
         freed
@@ -245,14 +230,11 @@ impl LoadBalancers {
     /// The other Services whose plan depends on this one: they hold or request one of its addresses, or have its sharing key.
     pub fn neighbours(&self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
         let Some(claim) = self.claims.get(key) else { return BTreeSet::new() };
-        let by_address =
-            claim.addresses.iter().flat_map(|one| self.holders.get(one).chain(self.requesters.get(one)));
-        let by_key = claim.sharing.key.iter().flat_map(|sharing_key| self.sharers.get(sharing_key));
+        let by_address = claim
+            .addresses
+            .iter()
+            .flat_map(|address| self.holders.get(address).chain(self.requesters.get(address)));
+        let by_key = claim.sharing.key.iter().flat_map(|sharing_key| self.by_sharing_key.get(sharing_key));
         by_address.chain(by_key).filter(|other| *other != key).cloned().collect()
     }
-}
-
-fn key_of(service: &Service) -> ServiceKey {
-    let meta = &service.metadata;
-    ServiceKey::new(meta.namespace.as_deref().unwrap_or_default(), meta.name.as_deref().unwrap_or_default())
 }

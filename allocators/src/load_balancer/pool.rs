@@ -12,6 +12,7 @@ use service_api::labels::Selector;
 
 use super::range::AddressRange;
 use crate::pools::Seconds;
+use crate::prefix::Family;
 
 /// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
@@ -20,7 +21,7 @@ pub type Labels = BTreeMap<String, String>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum PoolKind {
-    /// Our own kind.
+    /// This project's kind.
     LoadBalancerPool,
     /// MetalLB's kind.
     IPAddressPool,
@@ -77,7 +78,7 @@ impl Advertisement {
                 faults,
             ),
             preferences: preferences
-                .filter_map(|one| Some((one.weight, Selector::from_label_selector(&one.preference).ok()?)))
+                .filter_map(|term| Some((term.weight, Selector::from_label_selector(&term.preference).ok()?)))
                 .collect(),
             interfaces: spec.interfaces.clone(),
         }
@@ -99,7 +100,7 @@ impl Advertisement {
         matching.fold(0, |sum, (weight, _)| sum.saturating_add(*weight))
     }
 
-    /// The interfaces that answer. If there are none, the announcer chooses.
+    /// The interfaces on which addresses are announced. If there are none, the announcer chooses.
     pub fn interfaces(&self) -> &[String] {
         &self.interfaces
     }
@@ -113,11 +114,11 @@ pub struct Pool {
     pub kind: PoolKind,
     /// The name of its object.
     pub name: String,
-    /// Its valid entries.
+    /// The valid entries of its `addresses`.
     pub ranges: Vec<AddressRange>,
-    /// They add up. Without one that selects the Service, an address is not announced.
+    /// An address is announced wherever any of these that selects its Service allows, and nowhere if none does.
     pub advertisements: Vec<Advertisement>,
-    /// What is invalid in the object. The rest of it applies.
+    /// Describes each invalid entry or selector. The rest of the object still applies.
     pub(super) faults: Vec<String>,
     /// Among pools of one kind, the lowest rank is first.
     rank: i64,
@@ -125,9 +126,11 @@ pub struct Pool {
     namespaces: AnyOf,
     services: AnyOf,
     pub(super) auto_assign: bool,
+    /// MetalLB's `avoidBuggyIPs`.
     pub(super) avoids_subnet_edges: bool,
     pub(super) cool_down: Seconds,
     pub(super) reservations: Vec<Reservation>,
+    /// `status.coolingDown`, until the allocator has taken it over.
     pub(super) saved_cooling: Vec<CoolingValue>,
 }
 
@@ -145,13 +148,14 @@ impl Pool {
         advertisements: impl IntoIterator<Item = &'a L2Advertisement>,
     ) -> Vec<Self> {
         let advertisements: Vec<_> = advertisements.into_iter().collect();
-        let metallb = metallb.into_iter().map(|object| Self::of_metallb(object, &advertisements));
-        let mut pools: Vec<Self> = own.into_iter().map(Self::of).chain(metallb).collect();
+        let metallb = metallb.into_iter().map(|object| Self::from_metallb(object, &advertisements));
+        let mut pools: Vec<Self> =
+            own.into_iter().map(Self::from_load_balancer_pool).chain(metallb).collect();
         pools.sort_by(|a, b| (a.kind, a.rank, &a.name).cmp(&(b.kind, b.rank, &b.name)));
         pools
     }
 
-    fn of(object: &LoadBalancerPool) -> Self {
+    fn from_load_balancer_pool(object: &LoadBalancerPool) -> Self {
         let (spec, mut faults) = (&object.spec, Vec::new());
         let reservations = spec.reservations.iter().map(|reservation| Reservation {
             address: Some(reservation.address.clone()),
@@ -163,7 +167,7 @@ impl Pool {
         Self {
             kind: PoolKind::LoadBalancerPool,
             name: object.metadata.name.clone().unwrap_or_default(),
-            ranges: ranges(&spec.addresses, true, &mut faults),
+            ranges: parse_ranges(&spec.addresses, true, &mut faults),
             advertisements: vec![Advertisement {
                 nodes: AnyOf::new("nodeSelector", spec.node_selector.as_slice(), &mut faults),
                 interfaces: spec.interfaces.clone(),
@@ -186,25 +190,26 @@ impl Pool {
         }
     }
 
-    fn of_metallb(object: &IPAddressPool, all: &[&L2Advertisement]) -> Self {
+    fn from_metallb(object: &IPAddressPool, all_advertisements: &[&L2Advertisement]) -> Self {
         let (spec, mut faults) = (&object.spec, Vec::new());
         let name = object.metadata.name.clone().unwrap_or_default();
         let labels = object.metadata.labels.clone().unwrap_or_default();
         let mut advertisements = Vec::new();
-        for L2Advertisement { metadata, spec } in all {
-            let own_name = metadata.name.as_deref().unwrap_or_default();
-            let field = format!("ipAddressPoolSelectors of L2Advertisement {own_name}");
+        for L2Advertisement { metadata, spec } in all_advertisements {
+            let advertisement_name = metadata.name.as_deref().unwrap_or_default();
+            let field = format!("ipAddressPoolSelectors of L2Advertisement {advertisement_name}");
             let pools = AnyOf::new(&field, &spec.ip_address_pool_selectors, &mut faults);
             if pools.matches_or_names(&spec.ip_address_pools, &name, &labels) {
-                advertisements.push(Advertisement::of(own_name, spec, &mut faults));
+                advertisements.push(Advertisement::of(advertisement_name, spec, &mut faults));
             }
         }
         let allocation = spec.service_allocation.clone().unwrap_or_default();
         Self {
             kind: PoolKind::IPAddressPool,
             name,
-            ranges: ranges(&spec.addresses, false, &mut faults),
+            ranges: parse_ranges(&spec.addresses, false, &mut faults),
             advertisements,
+            // In MetalLB, a lower priority comes first, then pools without a priority, and last those that select every Service.
             rank: match &spec.service_allocation {
                 Some(allocation) if allocation.priority > 0 => allocation.priority,
                 Some(_) => i64::MAX - 1,
@@ -227,6 +232,10 @@ impl Pool {
         self.ranges.iter().any(|range| range.contains(address))
     }
 
+    pub(super) fn ranges_of(&self, family: Family) -> impl Iterator<Item = &AddressRange> {
+        self.ranges.iter().filter(move |range| Family::of(range.first) == family)
+    }
+
     /// Whether a Service with these labels may use the pool.
     pub(super) fn selects(&self, namespace: &str, namespace_labels: &Labels, labels: &Labels) -> bool {
         self.namespaces.matches_or_names(&self.namespace_names, namespace, namespace_labels)
@@ -234,7 +243,8 @@ impl Pool {
     }
 }
 
-fn ranges(entries: &[String], is_strict: bool, faults: &mut Vec<String>) -> Vec<AddressRange> {
+/// Parses the `addresses` of a pool. An invalid entry is left out, and adds a fault.
+fn parse_ranges(entries: &[String], is_strict: bool, faults: &mut Vec<String>) -> Vec<AddressRange> {
     let valid = entries.iter().filter_map(|entry| {
         let parsed = AddressRange::parse(entry, is_strict);
         parsed.map_err(|error| faults.push(format!("{entry:?} is ignored: {error}"))).ok()

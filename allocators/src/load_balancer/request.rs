@@ -1,4 +1,4 @@
-//! What a Service says about its load balancer: the addresses and pool that it requests, and what it shares them with.
+//! Reads the load balancer fields and annotations of a Service: its addresses, the ones that it requests, its pool and its sharing key.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use service_api::service::{ports, spec_of};
 
-use super::pool::Labels;
+use super::pool::{Labels, Pool};
 use crate::prefix::Family;
 use crate::spec::held_addresses;
 
@@ -23,6 +23,7 @@ pub const POOL_RECORDS: [&str; 3] = [
     "metallb.io/ip-allocated-from-pool",
     "metallb.universe.tf/ip-allocated-from-pool",
 ];
+// Each of these lists has our annotation, and then the two spellings of MetalLB's.
 const ADDRESSES: [&str; 3] = [
     "service-control-plane.io/load-balancer-ips",
     "metallb.io/loadBalancerIPs",
@@ -83,7 +84,7 @@ pub(super) fn listed_families(service: &Service) -> Vec<Family> {
     spec.ip_families.iter().flatten().filter_map(|name| Family::parse(name)).collect()
 }
 
-/// The first of these annotations that is not empty.
+/// The value of the first of these annotations that is not empty.
 fn annotation<'a>(service: &'a Service, keys: [&str; 3]) -> Option<&'a str> {
     let annotations = service.metadata.annotations.as_ref()?;
     keys.iter()
@@ -92,25 +93,25 @@ fn annotation<'a>(service: &'a Service, keys: [&str; 3]) -> Option<&'a str> {
         .find(|value| !value.is_empty())
 }
 
-/// Why a Service's request cannot be read.
+/// Why a Service's request is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RequestError {
     #[error("spec.loadBalancerIP and an annotation both request addresses; remove one of them")]
-    Twice,
+    FieldAndAnnotation,
     #[error("the requested address {0:?} is not an IP address")]
     Syntax(String),
     #[error("more than one {} address is requested; request at most one of each IP family", .0.as_str())]
-    Several(Family),
+    SeveralOfFamily(Family),
     #[error("{0} is requested, but spec.ipFamilies does not list its IP family")]
-    Family(IpAddr),
+    UnlistedFamily(IpAddr),
 }
 
-/// The addresses that a Service wants.
+/// The IP families, addresses and pool that a Service requests.
 #[derive(Debug)]
 pub(super) struct Request<'a> {
     pub(super) families: Vec<Family>,
-    /// Whether it needs an address of each family. Otherwise one address will do.
-    pub(super) needs_all: bool,
+    /// Whether it needs an address of each family. Otherwise one address is enough.
+    pub(super) needs_all_families: bool,
     pub(super) addresses: Vec<IpAddr>,
     pub(super) pool: Option<&'a str>,
 }
@@ -120,7 +121,7 @@ impl<'a> Request<'a> {
         let spec = spec_of(service);
         let field = spec.load_balancer_ip.as_deref().filter(|text| !text.is_empty());
         let text = match (field, annotation(service, ADDRESSES)) {
-            (Some(_), Some(_)) => return Err(RequestError::Twice),
+            (Some(_), Some(_)) => return Err(RequestError::FieldAndAnnotation),
             (field, annotation) => field.or(annotation),
         };
         let listed = listed_families(service);
@@ -130,10 +131,10 @@ impl<'a> Request<'a> {
                 entry.parse().map_err(|_| RequestError::Syntax(entry.chars().take(64).collect()))?;
             let family = Family::of(address);
             if requested_families.contains(&family) {
-                return Err(RequestError::Several(family));
+                return Err(RequestError::SeveralOfFamily(family));
             }
             if !listed.is_empty() && !listed.contains(&family) {
-                return Err(RequestError::Family(address));
+                return Err(RequestError::UnlistedFamily(address));
             }
             addresses.push(address);
             requested_families.push(family);
@@ -142,14 +143,19 @@ impl<'a> Request<'a> {
         let families = [listed, requested_families].into_iter().find(|families| !families.is_empty());
         Ok(Self {
             families: families.unwrap_or_else(|| vec![Family::V4]),
-            needs_all: spec.ip_family_policy.as_deref() != Some("PreferDualStack"),
+            needs_all_families: spec.ip_family_policy.as_deref() != Some("PreferDualStack"),
             addresses,
             pool: annotation(service, POOL),
         })
     }
+
+    /// Whether the Service requests this pool, or none.
+    pub(super) fn accepts_pool(&self, pool: &Pool) -> bool {
+        self.pool.is_none_or(|name| name == pool.name)
+    }
 }
 
-/// What decides whether two Services can use one address.
+/// The fields that decide whether two Services can share an address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Sharing {
     pub(super) key: Option<String>,
@@ -193,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_from_before_dual_stack_has_the_family_of_its_cluster_ip() {
+    fn request_without_ip_families_has_the_family_of_the_cluster_ip() {
         let service = serde_json::json!({"spec": {"type": "LoadBalancer", "clusterIP": "fd00::5"}});
         assert_eq!(Request::of(&serde_json::from_value(service).unwrap()).unwrap().families, [Family::V6]);
     }

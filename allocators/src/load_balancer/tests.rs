@@ -11,14 +11,14 @@ fn objects<T: DeserializeOwned>(specs: &Json) -> Vec<T> {
     specs.as_object().unwrap().iter().map(|entry| serde_json::from_value(object(entry)).unwrap()).collect()
 }
 
-fn own(specs: &Json) -> Vec<Pool> {
+fn own_pools(specs: &Json) -> Vec<Pool> {
     Pool::all(&objects::<LoadBalancerPool>(specs), [], [])
 }
 
-fn with(pools: Vec<Pool>) -> LoadBalancers {
-    let mut all = LoadBalancers::default();
-    all.set_pools(pools, Vec::new(), 0);
-    all
+fn allocator_with(pools: Vec<Pool>) -> LoadBalancers {
+    let mut allocator = LoadBalancers::default();
+    allocator.set_pools(pools, Vec::new(), 0);
+    allocator
 }
 
 /// Keys of `fields` that contain a slash are annotations, and the others belong to the spec.
@@ -34,19 +34,20 @@ fn service(name: &str, fields: &Json) -> Service {
 }
 
 /// Plans and stores a Service. Returns its addresses and the reason of its problem.
-fn assign_at(all: &mut LoadBalancers, now: Seconds, name: &str, fields: &Json) -> String {
+fn assign_at(allocator: &mut LoadBalancers, now: Seconds, name: &str, fields: &Json) -> String {
     let service = service(name, fields);
-    let current = all.claims.get(&key_of(&service)).map(|claim| claim.addresses.clone()).unwrap_or_default();
-    all.advance(now);
+    let current =
+        allocator.claims.get(&spec::key(&service)).map(|claim| claim.addresses.clone()).unwrap_or_default();
+    allocator.advance(now);
     let Assignment { addresses, problem, .. } =
-        all.plan(&service, &current, &[("team".into(), "a".into())].into(), now);
-    all.set_service(&service, &addresses, now);
+        allocator.plan(&service, &current, &[("team".into(), "a".into())].into(), now);
+    allocator.set_service(&service, &addresses, now);
     let reason = problem.map(|problem| problem.reason.as_str().to_owned());
     addresses.iter().map(ToString::to_string).chain(reason).collect::<Vec<_>>().join(" ")
 }
 
-fn assign(all: &mut LoadBalancers, name: &str, fields: &Json) -> String {
-    assign_at(all, 0, name, fields)
+fn assign(allocator: &mut LoadBalancers, name: &str, fields: &Json) -> String {
+    assign_at(allocator, 0, name, fields)
 }
 
 #[rstest]
@@ -59,7 +60,7 @@ fn assign(all: &mut LoadBalancers, name: &str, fields: &Json) -> String {
 #[case("10.0.0.9-12", Err("not a CIDR"))]
 #[case("0.0.0.0/0", Err("cannot be announced"))]
 #[case("ff02::1", Err("cannot be announced"))]
-fn entries_of_a_pool(#[case] text: &str, #[case] expected: Result<&str, &str>) {
+fn parse_accepts_only_announceable_ranges(#[case] text: &str, #[case] expected: Result<&str, &str>) {
     match (AddressRange::parse(text, true), expected) {
         (Ok(range), Ok(expected)) => assert_eq!(range.to_string(), expected),
         (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
@@ -85,29 +86,29 @@ fn entries_of_a_pool(#[case] text: &str, #[case] expected: Result<&str, &str>) {
 #[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "PreferDualStack", "loadBalancerIP": "10.0.1.7"}), "10.0.1.7")]
 #[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "PreferDualStack", "metallb.io/address-pool": "team"}), "10.0.1.1")]
 #[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "RequireDualStack", "metallb.io/address-pool": "team"}), "NoPool")]
-fn a_new_service(#[case] fields: Json, #[case] expected: &str) {
-    let mut all = with(own(&json!({
+fn plan_follows_the_request_of_a_new_service(#[case] fields: Json, #[case] expected: &str) {
+    let mut allocator = allocator_with(own_pools(&json!({
         "any": {"addresses": ["10.0.0.0/24", "fd00::/48"]},
         "team": {"addresses": ["10.0.1.0/24"], "priority": 1, "namespaceSelector": {"matchLabels": {"team": "a"}}},
         "manual": {"addresses": ["10.0.2.0/24"], "priority": 2, "autoAssign": false},
         "others": {"addresses": ["10.0.3.0/24"], "priority": 3, "serviceSelector": {"matchLabels": {"app": "db"}}},
     })));
-    assert_eq!(assign(&mut all, "web", &fields), expected);
+    assert_eq!(assign(&mut allocator, "web", &fields), expected);
 }
 
 #[test]
-fn edges_and_requested_addresses_go_last_and_excluded_ones_never() {
-    let mut all = LoadBalancers::default();
+fn plan_chooses_subnet_edges_and_requested_addresses_last_and_excluded_ones_never() {
+    let mut allocator = LoadBalancers::default();
     let exclusions = vec![
         Exclusion::node("one", "10.0.0.254".parse().unwrap()),
         Exclusion::service_cidr("kubernetes", "10.0.1.0/24".parse().unwrap()),
     ];
-    all.set_pools(own(&json!({"lan": {"addresses": ["10.0.0.252-10.0.1.9"]}})), exclusions, 0);
-    all.set_service(&service("later", &json!({"loadBalancerIP": "10.0.0.252"})), &[], 0);
-    let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut all, name, &json!({})));
+    allocator.set_pools(own_pools(&json!({"lan": {"addresses": ["10.0.0.252-10.0.1.9"]}})), exclusions, 0);
+    allocator.set_service(&service("later", &json!({"loadBalancerIP": "10.0.0.252"})), &[], 0);
+    let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut allocator, name, &json!({})));
     assert_eq!(assigned, ["10.0.0.253", "10.0.0.252", "10.0.0.255", "PoolFull"]);
-    assert_eq!(assign(&mut all, "e", &json!({"loadBalancerIP": "10.0.0.254"})), "AddressExcluded");
-    let usage = all.usage(PoolKind::LoadBalancerPool, "lan", 0).unwrap();
+    assert_eq!(assign(&mut allocator, "e", &json!({"loadBalancerIP": "10.0.0.254"})), "AddressExcluded");
+    let usage = allocator.usage(PoolKind::LoadBalancerPool, "lan", 0).unwrap();
     assert_eq!(usage.v4, Some(Fill::of(3, 0)));
     assert_eq!(
         usage.faults.iter().map(|fault| fault.reason).collect::<Vec<_>>(),
@@ -122,40 +123,43 @@ fn edges_and_requested_addresses_go_last_and_excluded_ones_never() {
 #[case("10.0.2.8/30", None, &["remove its overlap with LoadBalancerPool first"])]
 #[case("10.0.0.240/24", None, &["Correct LoadBalancerPool lan", "write 10.0.0.0/24"])]
 #[case("10.0.0.9-12", Some("10.0.0.9"), &["Correct LoadBalancerPool lan", "not a CIDR"])]
-fn a_pool_that_cannot_work_is_explained(
+fn plan_explains_an_unusable_pool(
     #[case] entry: &str,
     #[case] requested: Option<&str>,
     #[case] expected: &[&str],
 ) {
-    let mut all = LoadBalancers::default();
+    let mut allocator = LoadBalancers::default();
     let exclusions = vec![
         Exclusion::node("one", "10.0.0.1".parse().unwrap()),
         Exclusion::service_cidr("kubernetes", "10.96.0.0/16".parse().unwrap()),
     ];
     let first = json!({"addresses": ["10.0.2.0/24"], "autoAssign": false});
-    all.set_pools(own(&json!({"first": first, "lan": {"addresses": [entry]}})), exclusions, 0);
+    allocator.set_pools(own_pools(&json!({"first": first, "lan": {"addresses": [entry]}})), exclusions, 0);
     let service = service("web", &json!({"loadBalancerIP": requested}));
-    let message = all.plan(&service, &[], &Labels::new(), 0).problem.unwrap().message;
+    let message = allocator.plan(&service, &[], &Labels::new(), 0).problem.unwrap().message;
     assert!(expected.iter().all(|part| message.contains(part)), "{message}");
 }
 
 #[test]
-fn only_the_service_itself_changes_its_address() {
-    let pools = |first| own(&json!({"a": {"addresses": [first]}, "b": {"addresses": ["10.0.1.1"]}}));
-    let mut all = with(pools("10.0.0.1"));
+fn plan_changes_an_address_only_when_the_service_requests_it() {
+    let pools = |first| own_pools(&json!({"a": {"addresses": [first]}, "b": {"addresses": ["10.0.1.1"]}}));
+    let mut allocator = allocator_with(pools("10.0.0.1"));
     let from_a = json!({"metallb.io/address-pool": "a", POOL_RECORDS[1]: "a"});
-    assert_eq!(assign(&mut all, "web", &from_a), "10.0.0.1");
-    all.set_pools(pools("10.0.0.2"), Vec::new(), 0);
-    assert_eq!(assign(&mut all, "web", &from_a), "10.0.0.1 OutsideOfPools");
-    assert_eq!(assign(&mut all, "web", &json!({"loadBalancerIP": "10.9.9.9"})), "10.0.0.1 OutsideOfPools");
-    assert_eq!(assign(&mut all, "web", &json!({"loadBalancerIP": "?"})), "10.0.0.1 InvalidRequest");
+    assert_eq!(assign(&mut allocator, "web", &from_a), "10.0.0.1");
+    allocator.set_pools(pools("10.0.0.2"), Vec::new(), 0);
+    assert_eq!(assign(&mut allocator, "web", &from_a), "10.0.0.1 OutsideOfPools");
     assert_eq!(
-        assign(&mut all, "web", &json!({"metallb.io/address-pool": "b", POOL_RECORDS[1]: "a"})),
+        assign(&mut allocator, "web", &json!({"loadBalancerIP": "10.9.9.9"})),
+        "10.0.0.1 OutsideOfPools"
+    );
+    assert_eq!(assign(&mut allocator, "web", &json!({"loadBalancerIP": "?"})), "10.0.0.1 InvalidRequest");
+    assert_eq!(
+        assign(&mut allocator, "web", &json!({"metallb.io/address-pool": "b", POOL_RECORDS[1]: "a"})),
         "10.0.1.1"
     );
     let dual = json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "RequireDualStack"});
-    assert_eq!(assign(&mut all, "web", &dual), "10.0.1.1 NoPool");
-    assert_eq!(assign(&mut all, "web", &json!({"loadBalancerIP": "10.0.0.2"})), "10.0.0.2");
+    assert_eq!(assign(&mut allocator, "web", &dual), "10.0.1.1 NoPool");
+    assert_eq!(assign(&mut allocator, "web", &json!({"loadBalancerIP": "10.0.0.2"})), "10.0.0.2");
 }
 
 #[rstest]
@@ -166,94 +170,107 @@ fn only_the_service_itself_changes_its_address() {
 #[case(json!({"metallb.io/allow-shared-ip": "other"}), "AddressInUse")]
 #[case(json!({"loadBalancerIP": ""}), "10.0.0.1")]
 #[case(json!({"loadBalancerIP": "", "ports": [{"port": 80}]}), "10.0.0.2")]
-fn sharing(#[case] difference: Json, #[case] expected: &str) {
-    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+fn plan_shares_an_address_only_between_compatible_services(#[case] difference: Json, #[case] expected: &str) {
+    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
     let mut fields = json!({"metallb.io/allow-shared-ip": "dns", "loadBalancerIP": "10.0.0.1",
         "externalTrafficPolicy": "Local", "selector": {"app": "dns"}});
-    assert_eq!(assign(&mut all, "first", &fields), "10.0.0.1");
+    assert_eq!(assign(&mut allocator, "first", &fields), "10.0.0.1");
     fields["ports"] = json!([{"port": 53}]);
     fields.as_object_mut().unwrap().extend(difference.as_object().unwrap().clone());
-    assert_eq!(assign(&mut all, "second", &fields), expected);
+    assert_eq!(assign(&mut allocator, "second", &fields), expected);
 }
 
 #[test]
-fn reservations_and_cool_down_withhold_addresses_until_they_end() {
+fn plan_withholds_addresses_until_their_reservation_or_cool_down_ends() {
     let pools = || {
-        own(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 60, "reservations": [
+        own_pools(
+            &json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 60, "reservations": [
             {"address": "10.0.0.1", "namespace": "shop", "name": "till"},
-            {"address": "10.0.0.2", "namespace": "shop", "name": "never", "until": "1970-01-01T00:10:00Z"}]}}))
+            {"address": "10.0.0.2", "namespace": "shop", "name": "never", "until": "1970-01-01T00:10:00Z"}]}}),
+        )
     };
-    let (mut all, none) = (with(pools()), json!({}));
-    assert_eq!(assign(&mut all, "web", &none), "10.0.0.3");
-    assert_eq!(assign(&mut all, "api", &json!({"loadBalancerIP": "10.0.0.1"})), "AddressReserved");
-    assert_eq!(assign(&mut all, "till", &none), "10.0.0.1");
+    let (mut allocator, none) = (allocator_with(pools()), json!({}));
+    assert_eq!(assign(&mut allocator, "web", &none), "10.0.0.3");
+    assert_eq!(assign(&mut allocator, "api", &json!({"loadBalancerIP": "10.0.0.1"})), "AddressReserved");
+    assert_eq!(assign(&mut allocator, "till", &none), "10.0.0.1");
     let web = ServiceKey::new("shop", "web");
-    assert!(all.remove_service(&web, 10));
-    all.set_pools(pools(), Vec::new(), 15);
-    assert_eq!((assign_at(&mut all, 20, "api", &none), all.next_expiry(20)), ("PoolFull".into(), Some(70)));
-    assert_eq!(assign_at(&mut all, 20, "web", &none), "10.0.0.3");
-    all.remove_service(&web, 30);
-    assert_eq!(assign_at(&mut all, 89, "api", &json!({"loadBalancerIP": "10.0.0.3"})), "AddressReserved");
-    assert_eq!(assign_at(&mut all, 90, "api", &none), "10.0.0.3");
-    assert_eq!([599, 600].map(|now| assign_at(&mut all, now, "db", &none)), ["PoolFull", "10.0.0.2"]);
+    assert!(allocator.remove_service(&web, 10));
+    allocator.set_pools(pools(), Vec::new(), 15);
+    assert_eq!(
+        (assign_at(&mut allocator, 20, "api", &none), allocator.next_expiry(20)),
+        ("PoolFull".into(), Some(70))
+    );
+    assert_eq!(assign_at(&mut allocator, 20, "web", &none), "10.0.0.3");
+    allocator.remove_service(&web, 30);
+    assert_eq!(
+        assign_at(&mut allocator, 89, "api", &json!({"loadBalancerIP": "10.0.0.3"})),
+        "AddressReserved"
+    );
+    assert_eq!(assign_at(&mut allocator, 90, "api", &none), "10.0.0.3");
+    assert_eq!([599, 600].map(|now| assign_at(&mut allocator, now, "db", &none)), ["PoolFull", "10.0.0.2"]);
 }
 
-fn message(all: &LoadBalancers, name: &str, fields: &Json, now: Seconds) -> String {
+fn message(allocator: &LoadBalancers, name: &str, fields: &Json, now: Seconds) -> String {
     let service = service(name, fields);
-    all.plan(&service, all.addresses(&key_of(&service)), &Labels::new(), now).problem.unwrap().message
+    allocator
+        .plan(&service, allocator.addresses(&spec::key(&service)), &Labels::new(), now)
+        .problem
+        .unwrap()
+        .message
 }
 
 #[test]
-fn a_full_pool_counts_its_reserved_and_cooling_addresses() {
+fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
     let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "till"}]);
-    let mut all = with(own(
+    let mut allocator = allocator_with(own_pools(
         &json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 600, "reservations": reservations}}),
     ));
     for name in ["a", "b"] {
-        assign(&mut all, name, &json!({}));
+        assign(&mut allocator, name, &json!({}));
     }
-    all.remove_service(&ServiceKey::new("shop", "a"), 60);
+    allocator.remove_service(&ServiceKey::new("shop", "a"), 60);
     assert_eq!(
-        message(&all, "c", &json!({}), 61),
+        message(&allocator, "c", &json!({}), 61),
         "no IPv4 address is free in LoadBalancerPool lan (1 reserved and 1 cooling down, of which the first is available \
          at 1970-01-01T00:11:00Z); add addresses to it"
     );
-    let withheld = |now| all.usage(PoolKind::LoadBalancerPool, "lan", now).unwrap().withheld_v4.count();
+    let withheld = |now| allocator.usage(PoolKind::LoadBalancerPool, "lan", now).unwrap().withheld_v4.count();
     assert_eq!([withheld(659), withheld(660)], [2, 1]);
 }
 
 #[test]
-fn services_that_request_each_others_addresses_learn_how_to_swap() {
-    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+fn plan_explains_how_two_services_swap_addresses() {
+    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
     let request = |last: u8| json!({"loadBalancerIP": format!("10.0.0.{last}")});
     for (name, last) in [("a", 1), ("b", 2), ("a", 2), ("b", 1)] {
-        assign(&mut all, name, &request(last));
+        assign(&mut allocator, name, &request(last));
     }
-    assert!(message(&all, "a", &request(2), 0).contains("one of the Services request a free address"));
-    let steps = [("a", 3), ("b", 1), ("a", 2)].map(|(name, last)| assign(&mut all, name, &request(last)));
+    assert!(message(&allocator, "a", &request(2), 0).contains("one of the Services request a free address"));
+    let steps =
+        [("a", 3), ("b", 1), ("a", 2)].map(|(name, last)| assign(&mut allocator, name, &request(last)));
     assert_eq!(steps, ["10.0.0.3", "10.0.0.1", "10.0.0.2"]);
 }
 
 #[test]
-fn a_cycle_of_three_requests_gets_both_remedies_and_a_new_service_only_one() {
-    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+fn plan_suggests_a_swap_only_to_a_service_that_has_an_address() {
+    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
     let request = |last: u8| json!({"loadBalancerIP": format!("10.0.0.{last}")});
     for (name, last) in [("a", 1), ("b", 2), ("c", 3), ("a", 2), ("b", 3), ("c", 1)] {
-        assign(&mut all, name, &request(last));
+        assign(&mut allocator, name, &request(last));
     }
     let remedies =
-        |name| ["to share", "to swap"].map(|part| message(&all, name, &request(2), 0).contains(part));
+        |name| ["to share", "to swap"].map(|part| message(&allocator, name, &request(2), 0).contains(part));
     assert_eq!(remedies("a"), [true, true]);
     assert_eq!(remedies("new"), [true, false]);
 }
 
 #[test]
-fn an_address_of_another_host_is_chosen_last_for_a_while() {
-    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.4"]}})));
-    all.avoid([10, 0, 0, 1].into(), 100);
-    all.avoid([10, 0, 0, 2].into(), 200);
+fn plan_chooses_an_avoided_address_last_until_that_expires() {
+    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.4"]}})));
+    allocator.avoid([10, 0, 0, 1].into(), 100);
+    allocator.avoid([10, 0, 0, 2].into(), 200);
     let steps = [(0, "a"), (100, "b"), (100, "c"), (100, "d")];
-    let assigned = steps.map(|(now, name)| assign_at(&mut all, now, name, &json!({})));
+    let assigned = steps.map(|(now, name)| assign_at(&mut allocator, now, name, &json!({})));
     assert_eq!(assigned, ["10.0.0.3", "10.0.0.1", "10.0.0.4", "10.0.0.2"]);
 }
 
@@ -271,31 +288,31 @@ fn metallb_pools_keep_their_own_order_and_advertisements() {
         "named": {"ipAddressPools": ["b-last"], "ipAddressPoolSelectors": [{"matchLabels": {"name": "d-first"}}]},
         "only-named": {"ipAddressPools": ["b-last"], "interfaces": ["eth1"]},
     }));
-    let mut all = with(Pool::all([], &pools, &advertisements));
-    let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut all, name, &json!({})));
+    let mut allocator = allocator_with(Pool::all([], &pools, &advertisements));
+    let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut allocator, name, &json!({})));
     assert_eq!(assigned, ["10.0.3.1", "10.0.2.1", "10.0.1.0", "10.0.0.1"]);
-    assert_eq!(all.pools().map(|pool| pool.advertisements.len()).collect::<Vec<_>>(), [1, 0, 0, 2, 0]);
-    assert_eq!(all.usage(PoolKind::IPAddressPool, "a-unscoped", 0).unwrap().v4, Some(Fill::of(1, 253)));
+    assert_eq!(allocator.pools().map(|pool| pool.advertisements.len()).collect::<Vec<_>>(), [1, 0, 0, 2, 0]);
+    assert_eq!(allocator.usage(PoolKind::IPAddressPool, "a-unscoped", 0).unwrap().v4, Some(Fill::of(1, 253)));
 }
 
 proptest! {
     /// Under churn of Services and pools, no address has two holders, none changes, and none stays free while a Service waits.
     #[test]
     fn churn_keeps_addresses_unique_and_stable(steps in prop::collection::vec((0..3_u8, 1..9_u8), 1..60)) {
-        let pools = |last: u8| own(&json!({"a": {"addresses": [format!("10.0.0.1-10.0.0.{last}")]}, "b": {"addresses": ["10.0.0.3"]}}));
-        let (mut all, mut held) = (with(pools(4)), BTreeMap::<u8, String>::new());
+        let pools = |last: u8| own_pools(&json!({"a": {"addresses": [format!("10.0.0.1-10.0.0.{last}")]}, "b": {"addresses": ["10.0.0.3"]}}));
+        let (mut allocator, mut held) = (allocator_with(pools(4)), BTreeMap::<u8, String>::new());
         for (action, number) in steps {
             let name = format!("s{number}");
             match action {
-                0 => all.set_pools(pools(number), Vec::new(), 0),
-                1 => prop_assert_eq!(all.remove_service(&ServiceKey::new("shop", &*name), 0), held.remove(&number).is_some()),
+                0 => allocator.set_pools(pools(number), Vec::new(), 0),
+                1 => prop_assert_eq!(allocator.remove_service(&ServiceKey::new("shop", &*name), 0), held.remove(&number).is_some()),
                 _ => {
-                    let result = assign(&mut all, &name, &json!({}));
+                    let result = assign(&mut allocator, &name, &json!({}));
                     let address = result.split(' ').next().unwrap().to_owned();
                     if result == "PoolFull" {
-                        let ranges: Vec<_> = all.pools().flat_map(|pool| &pool.ranges).collect();
+                        let ranges: Vec<_> = allocator.pools().flat_map(|pool| &pool.ranges).collect();
                         for address in (1..9).map(|last| IpAddr::from([10, 0, 0, last])) {
-                            prop_assert!(!ranges.iter().any(|range| range.contains(address)) || all.holders(address).count() == 1);
+                            prop_assert!(!ranges.iter().any(|range| range.contains(address)) || allocator.holders(address).count() == 1);
                         }
                     } else {
                         prop_assert!(held.iter().all(|(other, theirs)| (*other == number) == (*theirs == address)));
@@ -308,18 +325,22 @@ proptest! {
 }
 
 #[test]
-fn the_external_ip_of_another_service_goes_last() {
-    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.2"]}})));
-    all.set_service(&service("old", &json!({"type": "ClusterIP", "externalIPs": ["10.0.0.1"]})), &[], 0);
-    assert_eq!(["a", "b"].map(|name| assign(&mut all, name, &json!({}))), ["10.0.0.2", "10.0.0.1"]);
+fn plan_chooses_the_external_ip_of_another_service_last() {
+    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.2"]}})));
+    allocator.set_service(
+        &service("old", &json!({"type": "ClusterIP", "externalIPs": ["10.0.0.1"]})),
+        &[],
+        0,
+    );
+    assert_eq!(["a", "b"].map(|name| assign(&mut allocator, name, &json!({}))), ["10.0.0.2", "10.0.0.1"]);
 }
 
 #[test]
-fn an_invalid_request_keeps_only_the_addresses_of_the_families_of_the_service() {
-    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.1", "fd00::1"]}})));
-    assert_eq!(assign(&mut all, "web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "10.0.0.1 fd00::1");
+fn plan_keeps_only_addresses_of_listed_families_for_an_invalid_request() {
+    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.1", "fd00::1"]}})));
+    assert_eq!(assign(&mut allocator, "web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "10.0.0.1 fd00::1");
     assert_eq!(
-        assign(&mut all, "web", &json!({"metallb.io/loadBalancerIPs": "web"})),
+        assign(&mut allocator, "web", &json!({"metallb.io/loadBalancerIPs": "web"})),
         "10.0.0.1 InvalidRequest"
     );
 }

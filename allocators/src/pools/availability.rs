@@ -5,7 +5,8 @@ use std::fmt;
 
 use k8s_openapi::jiff::Timestamp;
 
-use super::{Key, Kind, Open, PoolId, Pools, Seconds, Value};
+use super::segments::Ranges as _;
+use super::{Band, Key, Kind, PoolId, Pools, Seconds, Value, entries_of_kind};
 use crate::plan::Allocations;
 
 /// The values of one kind that no Service holds, but that a new Service cannot get.
@@ -43,11 +44,11 @@ impl fmt::Display for Withheld {
 pub struct Availability {
     /// All usable values.
     pub size: [u64; 2],
-    /// Those that are allocated.
+    /// The allocated values.
     pub used: [u64; 2],
-    /// Those that any new member can get.
+    /// The values that any new member can get.
     pub free: [u64; 2],
-    /// The others.
+    /// The values that are neither allocated nor free.
     pub withheld: Withheld,
 }
 
@@ -79,13 +80,13 @@ impl Pools {
     pub fn availability(
         &self,
         name: &str,
-        ledger: &Allocations,
+        allocations: &Allocations,
         now: Seconds,
     ) -> BTreeMap<Kind, Availability> {
-        let Some((id, _)) = self.names().find(|(_, own)| *own == name) else { return BTreeMap::new() };
+        let Some(id) = self.id_of(name) else { return BTreeMap::new() };
         Kind::ALL
             .into_iter()
-            .filter_map(|kind| Some((kind, self.availability_of(id, kind, ledger, now)?)))
+            .filter_map(|kind| Some((kind, self.availability_of(id, kind, allocations, now)?)))
             .collect()
     }
 
@@ -93,21 +94,20 @@ impl Pools {
         &self,
         id: PoolId,
         kind: Kind,
-        ledger: &Allocations,
+        allocations: &Allocations,
         now: Seconds,
     ) -> Option<Availability> {
-        let ranges: &dyn Open = if kind == Kind::Port { &ledger.ports } else { &ledger.addresses };
         let parts = self.parts.get(&kind)?;
-        let bands = parts.fill(id, kind, ranges)?;
-        let open = [ranges.open(kind, false), ranges.open(kind, true)].concat();
+        let segments = allocations.all_segments(kind);
+        let bands = parts.usage(id, &segments)?;
         let mut free = bands.map(|(_, unallocated)| unallocated);
         let mut withheld = Withheld::default();
         for (key, restriction) in self.restrictions(id, kind, now) {
-            let is_open = open.iter().any(|(start, end, _)| (*start..*end).contains(&key));
-            if !is_open || Value::at(kind, key).is_none_or(|value| ledger.contains(value)) {
+            let is_in_range = segments.iter().any(|(start, end, _)| (*start..*end).contains(&key));
+            if !is_in_range || Value::at(kind, key).is_none_or(|value| allocations.contains(value)) {
                 continue;
             }
-            let band = usize::from(parts.is_upper(key));
+            let band = usize::from(parts.band_of(key) == Some(Band::Upper));
             free[band] = free[band].saturating_sub(1);
             if restriction.is_reserved {
                 withheld.reserved += 1;
@@ -126,18 +126,17 @@ impl Pools {
 
     /// The values that are reserved or cooling down at `now`. A value that is both counts as reserved.
     fn restrictions(&self, id: PoolId, kind: Kind, now: Seconds) -> BTreeMap<Key, Restriction> {
-        let mut all: BTreeMap<Key, Restriction> = self
-            .reserved
-            .range((kind, 0)..=(kind, Key::MAX))
-            .filter(|(_, reserved)| reserved.pool == id && !reserved.is_over(now))
-            .map(|((_, key), reserved)| (*key, Restriction { is_reserved: true, until: reserved.until }))
+        let mut restrictions: BTreeMap<Key, Restriction> = entries_of_kind(&self.reserved, kind)
+            .filter(|(_, reserved)| reserved.pool == id && !reserved.has_expired(now))
+            .map(|(key, reserved)| (key, Restriction { is_reserved: true, until: reserved.until }))
             .collect();
-        for (_, key, freed) in self.cooling[id.0].last(now, usize::MAX).filter(|(own, ..)| *own == kind) {
-            let cooled = freed.at.saturating_add(self.all[id.0].cool_down);
+        let cooling = self.cooling(id);
+        for (_, key, freed) in cooling.cooling_at(now).filter(|(own_kind, ..)| *own_kind == kind) {
+            let end = cooling.end_of(freed);
             let restriction =
-                all.entry(key).or_insert(Restriction { is_reserved: false, until: Some(cooled) });
-            restriction.until = restriction.until.map(|until| until.max(cooled));
+                restrictions.entry(key).or_insert(Restriction { is_reserved: false, until: Some(end) });
+            restriction.until = restriction.until.map(|until| until.max(end));
         }
-        all
+        restrictions
     }
 }

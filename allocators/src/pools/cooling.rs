@@ -1,7 +1,7 @@
-//! Values of one pool that were given back and are kept from others for a while.
+//! The released values of one pool, in the order of their release.
 //!
-//! Owns their order in time. It never forgets one by itself before there are too many: a value that has cooled down
-//! stays the better choice the longer it lies there.
+//! During its cool-down, a value is available only to the Service that released it. It is remembered after that, so that the pool
+//! can reuse first the value that has been unused for the longest time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -11,22 +11,24 @@ use service_api::service::{ports, protocol, spec_of};
 use super::{Key, Kind, Seconds};
 use crate::service_key::ServiceKey;
 
-/// The most values that a pool remembers; beyond that the oldest is like one that was never used.
-const MOST: usize = 65_536;
+/// The most values that a pool remembers. Beyond that, the oldest is treated as if it had never been used.
+const MAX_REMEMBERED: usize = 65_536;
 
-/// Who gave a value back, and when.
+/// The release of a value.
 #[derive(Debug, Clone)]
 pub(crate) struct Freed {
+    /// The Service that released the value, if that is known.
     pub(super) owner: Option<ServiceKey>,
     pub(crate) at: Seconds,
-    pub(super) usage: Usage,
-    /// Orders the node ports of one Service. It decides when a restored status has no `coolingPorts`.
+    pub(super) port_use: PortUse,
+    /// The position of a node port among those of its Service. It matches node ports with ports if a restored status has no
+    /// `coolingPorts`.
     pub(super) position: usize,
 }
 
 /// What a released node port was used for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Usage {
+pub(super) enum PortUse {
     Unknown,
     HealthCheck,
     Port { name: Option<String>, port: i32, protocol: String },
@@ -34,7 +36,7 @@ pub(super) enum Usage {
 
 impl Freed {
     pub(super) fn new(owner: Option<ServiceKey>, at: Seconds) -> Self {
-        Self { owner, at, usage: Usage::Unknown, position: 0 }
+        Self { owner, at, port_use: PortUse::Unknown, position: 0 }
     }
 
     pub(crate) fn by(owner: &ServiceKey, at: Seconds) -> Self {
@@ -46,21 +48,22 @@ impl Freed {
         let ports = service.map(spec_of).map(ports).unwrap_or_default();
         let position =
             ports.iter().position(|port| port.node_port == Some(number.into())).unwrap_or(ports.len());
-        let usage = ports.get(position).map_or(Usage::HealthCheck, |port| Usage::Port {
+        let port_use = ports.get(position).map_or(PortUse::HealthCheck, |port| PortUse::Port {
             name: port.name.clone(),
             port: port.port,
             protocol: protocol(port).to_owned(),
         });
-        Self { usage, position, ..self }
+        Self { port_use, position, ..self }
     }
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cooling {
     cool_down: Seconds,
+    /// The released values. The next two fields are indexes of it, each in the order of release.
     entries: BTreeMap<(Kind, Key), Freed>,
-    oldest: BTreeSet<(Seconds, Kind, Key)>,
-    of: HashMap<ServiceKey, BTreeSet<(Seconds, Kind, Key)>>,
+    by_time: BTreeSet<(Seconds, Kind, Key)>,
+    by_owner: HashMap<ServiceKey, BTreeSet<(Seconds, Kind, Key)>>,
 }
 
 impl Cooling {
@@ -68,31 +71,31 @@ impl Cooling {
         Self { cool_down, ..Self::default() }
     }
 
-    /// Adds a value. Returns the one that is forgotten for it, if there are too many.
+    /// Adds a value. If there are now too many, evicts the oldest and returns it.
     pub(super) fn insert(&mut self, kind: Kind, key: Key, freed: Freed) -> Option<(Kind, Key)> {
         self.remove(kind, key);
-        self.oldest.insert((freed.at, kind, key));
+        self.by_time.insert((freed.at, kind, key));
         if let Some(owner) = &freed.owner {
-            self.of.entry(owner.clone()).or_default().insert((freed.at, kind, key));
+            self.by_owner.entry(owner.clone()).or_default().insert((freed.at, kind, key));
         }
         self.entries.insert((kind, key), freed);
-        if self.entries.len() <= MOST {
+        if self.entries.len() <= MAX_REMEMBERED {
             return None;
         }
-        let (_, kind, key) = *self.oldest.first()?;
-        self.remove(kind, key);
-        Some((kind, key))
+        let (_, oldest_kind, oldest_key) = *self.by_time.first()?;
+        self.remove(oldest_kind, oldest_key);
+        Some((oldest_kind, oldest_key))
     }
 
     pub(super) fn remove(&mut self, kind: Kind, key: Key) {
         let Some(freed) = self.entries.remove(&(kind, key)) else { return };
-        self.oldest.remove(&(freed.at, kind, key));
+        self.by_time.remove(&(freed.at, kind, key));
         if let Some(owner) = freed.owner
-            && let Some(own) = self.of.get_mut(&owner)
+            && let Some(values) = self.by_owner.get_mut(&owner)
         {
-            own.remove(&(freed.at, kind, key));
-            if own.is_empty() {
-                self.of.remove(&owner);
+            values.remove(&(freed.at, kind, key));
+            if values.is_empty() {
+                self.by_owner.remove(&owner);
             }
         }
     }
@@ -105,48 +108,56 @@ impl Cooling {
         self.entries.get(&(kind, key))
     }
 
-    /// The values that are kept from others at `now`, the one that was given back last first, at most `most` of them.
-    pub(super) fn last(&self, now: Seconds, most: usize) -> impl Iterator<Item = (Kind, Key, &Freed)> {
-        let warm = move |at: Seconds| at.saturating_add(self.cool_down) > now;
-        let last = self.oldest.iter().rev().take_while(move |(at, _, _)| warm(*at)).take(most);
-        last.filter_map(|(_, kind, key)| Some((*kind, *key, self.entries.get(&(*kind, *key))?)))
+    /// When the cool-down of a released value ends.
+    pub(super) fn end_of(&self, freed: &Freed) -> Seconds {
+        freed.at.saturating_add(self.cool_down)
     }
 
-    /// All values, in no order that means anything.
+    /// All remembered values, whether or not their cool-down has ended.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Kind, Key, &Freed)> {
         self.entries.iter().map(|((kind, key), freed)| (*kind, *key, freed))
     }
 
-    /// The values of a kind that `owner` gave back, the last one first.
-    pub(super) fn of(&self, owner: &ServiceKey, kind: Kind) -> impl Iterator<Item = Key> {
-        let own = self.of.get(owner).into_iter().flatten().rev();
-        own.filter(move |(_, k, _)| *k == kind).map(|(_, _, key)| *key)
+    /// The values that are cooling down at `now`, latest first.
+    pub(super) fn cooling_at(&self, now: Seconds) -> impl Iterator<Item = (Kind, Key, &Freed)> {
+        self.by_time
+            .iter()
+            .rev()
+            .filter_map(|&(_, kind, key)| Some((kind, key, self.get(kind, key)?)))
+            .take_while(move |(.., freed)| self.end_of(freed) > now)
     }
 
-    /// The values of a kind that anybody may have at `now`, the oldest first.
-    pub(super) fn cooled(&self, kind: Kind, now: Seconds) -> impl Iterator<Item = (Seconds, Key)> {
-        let last = now.saturating_sub(self.cool_down);
-        let cooled = self.oldest.iter().take_while(move |(at, _, _)| *at <= last);
-        cooled.filter(move |(_, k, _)| *k == kind).map(|(at, _, key)| (*at, *key))
+    /// The values of a kind whose cool-down has ended at `now`, oldest first.
+    pub(super) fn cooled(&self, kind: Kind, now: Seconds) -> impl Iterator<Item = Key> {
+        let latest_release = now.saturating_sub(self.cool_down);
+        let cooled = self.by_time.iter().take_while(move |(at, ..)| *at <= latest_release);
+        cooled.filter(move |(_, own_kind, _)| *own_kind == kind).map(|(.., key)| *key)
+    }
+
+    /// The values of a kind that `owner` released, latest first.
+    pub(super) fn released_by(&self, owner: &ServiceKey, kind: Kind) -> impl Iterator<Item = Key> {
+        let values = self.by_owner.get(owner).into_iter().flatten().rev();
+        values.filter(move |(_, own_kind, _)| *own_kind == kind).map(|(.., key)| *key)
     }
 
     /// When the next cool-down after `now` ends.
     pub(super) fn next_end(&self, now: Seconds) -> Option<Seconds> {
         let still_cooling = (now.saturating_sub(self.cool_down) + 1, Kind::V4, 0);
-        self.oldest.range(still_cooling..).next().map(|(at, ..)| at.saturating_add(self.cool_down))
+        self.by_time.range(still_cooling..).next().map(|(at, ..)| at.saturating_add(self.cool_down))
     }
 
-    /// How long the value is kept from `owner` still, and who gave it back; `None` when it may be had.
-    pub(super) fn keeps(
+    /// How much longer the value is withheld from `service`, and the Service that released it. Returns `None` if the value is not
+    /// cooling down, or if `service` itself released it.
+    pub(super) fn remaining_for(
         &self,
         kind: Kind,
         key: Key,
-        owner: &ServiceKey,
+        service: &ServiceKey,
         now: Seconds,
     ) -> Option<(Seconds, Option<&ServiceKey>)> {
-        let freed = self.entries.get(&(kind, key)).filter(|freed| freed.owner.as_ref() != Some(owner))?;
-        let left = freed.at.saturating_add(self.cool_down) - now;
-        (left > 0).then_some((left, freed.owner.as_ref()))
+        let freed = self.get(kind, key).filter(|freed| freed.owner.as_ref() != Some(service))?;
+        let remaining = self.end_of(freed) - now;
+        (remaining > 0).then_some((remaining, freed.owner.as_ref()))
     }
 }
 
@@ -159,12 +170,12 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_comes_first_and_only_when_it_has_cooled_down() {
+    fn cooled_lists_only_ended_cool_downs_oldest_first() {
         let mut cooling = Cooling::new(60);
         for (key, at) in [(7, 30), (8, 10), (9, 20)] {
             cooling.insert(Kind::V4, key, freed("web", at));
         }
-        let cooled = |now| cooling.cooled(Kind::V4, now).map(|(_, key)| key).collect::<Vec<_>>();
+        let cooled = |now| cooling.cooled(Kind::V4, now).collect::<Vec<_>>();
         assert_eq!(cooled(69), [] as [Key; 0]);
         assert_eq!(cooled(80), [8, 9]);
         assert_eq!(cooled(90), [8, 9, 7]);
@@ -172,15 +183,18 @@ mod tests {
     }
 
     #[test]
-    fn its_last_owner_is_kept_from_nothing() {
+    fn remaining_for_exempts_the_service_that_released_the_value() {
         let mut cooling = Cooling::new(60);
         cooling.insert(Kind::V4, 7, freed("web", 10));
         let web = ServiceKey::new("a", "web");
-        assert_eq!(cooling.keeps(Kind::V4, 7, &web, 20), None);
-        assert_eq!(cooling.keeps(Kind::V4, 7, &ServiceKey::new("a", "api"), 20), Some((50, Some(&web))));
-        assert_eq!(cooling.keeps(Kind::V4, 7, &ServiceKey::new("a", "api"), 70), None);
-        assert_eq!(cooling.of(&web, Kind::V4).collect::<Vec<_>>(), [7]);
+        assert_eq!(cooling.remaining_for(Kind::V4, 7, &web, 20), None);
+        assert_eq!(
+            cooling.remaining_for(Kind::V4, 7, &ServiceKey::new("a", "api"), 20),
+            Some((50, Some(&web)))
+        );
+        assert_eq!(cooling.remaining_for(Kind::V4, 7, &ServiceKey::new("a", "api"), 70), None);
+        assert_eq!(cooling.released_by(&web, Kind::V4).collect::<Vec<_>>(), [7]);
         cooling.remove(Kind::V4, 7);
-        assert_eq!(cooling.of(&web, Kind::V4).count(), 0);
+        assert_eq!(cooling.released_by(&web, Kind::V4).count(), 0);
     }
 }

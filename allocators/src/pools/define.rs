@@ -1,14 +1,15 @@
-//! Parses the selectors, parts and reservations of one ServicePool, and finds its faults.
+//! Parses the selectors and ranges of one ServicePool, and finds their faults.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use service_api::crds::servicepool::Reservation;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use service_api::crds::servicepool::ServicePoolSpec;
 use service_api::crds::{Fallback, ServicePool};
 use service_api::labels::Selector;
 
-use super::{Key, Kind, Seconds, Value};
+use super::{Key, Kind, Seconds};
 use crate::bands::{address_band, port_band};
 use crate::plan::Allocations;
 use crate::port::NodePortRange;
@@ -23,185 +24,185 @@ pub struct PoolFault {
     pub text: String,
 }
 
-/// Neighbouring values of one kind.
+/// One item of a pool's `addresses` or `nodePorts`.
 #[derive(Debug, Clone)]
-pub(super) struct Stretch {
+pub(super) struct PoolRange {
     pub(super) kind: Kind,
     pub(super) first: Key,
-    /// The first key behind it.
+    /// The key after the last value.
     pub(super) end: Key,
     /// The first key of the upper band.
-    pub(super) upper: Key,
-    /// As the object spells it.
+    pub(super) upper_start: Key,
+    /// The range as messages show it.
     pub(super) text: String,
-    source: Source,
+    extent: Extent,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Source {
-    Net(IpNet),
+enum Extent {
+    Cidr(IpNet),
     Ports(NodePortRange),
 }
 
-impl Stretch {
-    fn of_net(net: IpNet, band: Option<i64>) -> Self {
-        let network = number(net.network());
-        // The key of an address is its number less one; the zero address is in no range.
-        let (first, end) = (network.saturating_sub(1), number(net.broadcast()));
-        let upper = match (band, address_band(end.saturating_sub(first))) {
-            (Some(band), _) => first.saturating_add(Key::try_from(band).unwrap_or_default()),
+impl PoolRange {
+    /// All addresses of a CIDR, including its first and last: only the ServiceCIDR around it has a network and a broadcast address.
+    /// The size of the lower band defaults to that of a ServiceCIDR of this size.
+    fn from_cidr(cidr: IpNet, lower_band: Option<i64>) -> Self {
+        let network = number(cidr.network());
+        // The key of an address is its number minus one. The zero address is in no range.
+        let (first, end) = (network.saturating_sub(1), number(cidr.broadcast()));
+        let upper_start = match (lower_band, address_band(end.saturating_sub(first))) {
+            (Some(size), _) => first.saturating_add(Key::try_from(size).unwrap_or_default()),
             (None, 0) => first,
             // Kubernetes counts its band from the address after the network address.
-            (None, band) => network + Key::from(band),
+            (None, default_size) => network + Key::from(default_size),
         };
         Self {
-            kind: Kind::of(Family::of(net.addr())),
+            kind: Kind::of(Family::of(cidr.addr())),
             first,
             end,
-            upper: upper.min(end),
-            text: net.to_string(),
-            source: Source::Net(net),
+            upper_start: upper_start.min(end),
+            text: cidr.to_string(),
+            extent: Extent::Cidr(cidr),
         }
     }
 
     /// The addresses from `first` to `last`, without a lower band.
-    pub(super) fn of_range(first: IpAddr, last: IpAddr) -> Self {
+    pub(super) fn from_addresses(first: IpAddr, last: IpAddr) -> Self {
         let text = format!("{first}-{last}");
-        Self { end: number(last), text, ..Self::of_net(first.into(), Some(0)) }
+        Self { end: number(last), text, ..Self::from_cidr(first.into(), Some(0)) }
     }
 
-    fn of_ports(ports: NodePortRange, band: Option<i32>) -> Self {
+    fn from_ports(ports: NodePortRange, lower_band: Option<i32>) -> Self {
         let (first, end) = (Key::from(ports.first()), Key::from(ports.last()) + 1);
-        let band =
-            band.map_or_else(|| port_band(ports.size()), |band| u64::try_from(band).unwrap_or_default());
+        let lower_size = lower_band
+            .map_or_else(|| port_band(ports.size()), |size| u64::try_from(size).unwrap_or_default());
         Self {
             kind: Kind::Port,
             first,
             end,
-            upper: (first + Key::from(band)).min(end),
+            upper_start: (first + Key::from(lower_size)).min(end),
             text: ports.to_string(),
-            source: Source::Ports(ports),
+            extent: Extent::Ports(ports),
         }
     }
 
-    /// Whether a range of `ledger`, in whatever state, has all of it.
-    pub(super) fn is_inside(&self, ledger: &Allocations) -> bool {
-        match self.source {
-            Source::Net(net) => ledger.addresses.usage().any(|range| range.prefix.net().contains(&net)),
-            Source::Ports(ports) => {
-                let has =
+    /// Whether one range of the cluster contains all of it. A ServiceCIDR counts even if it is not ready.
+    pub(super) fn is_covered_by(&self, allocations: &Allocations) -> bool {
+        match self.extent {
+            Extent::Cidr(cidr) => {
+                allocations.addresses.usage().any(|range| range.prefix.net().contains(&cidr))
+            }
+            Extent::Ports(ports) => {
+                let covers =
                     |range: &NodePortRange| range.contains(ports.first()) && range.contains(ports.last());
-                ledger.ports.ranges().0.iter().any(has)
+                allocations.ports.ranges().0.iter().any(covers)
             }
         }
     }
 
-    /// What should have it.
-    pub(super) fn range_kind(&self) -> &'static str {
-        match self.source {
-            Source::Net(_) => "ServiceCIDR",
-            Source::Ports(_) => "usable node port range",
+    /// The kind of range that should cover it, for messages.
+    pub(super) fn covering_kind(&self) -> &'static str {
+        match self.extent {
+            Extent::Cidr(_) => "ServiceCIDR",
+            Extent::Ports(_) => "usable node port range",
         }
     }
 }
 
-/// One pool.
+/// The spec of one pool, apart from its reservations.
 #[derive(Debug, Clone)]
 pub(super) struct Definition {
     pub(super) name: String,
     pub(super) priority: i32,
-    /// `None` selects nothing, because it can not be read.
-    namespaces: Option<Selector>,
+    /// `None` stands for an invalid selector, which matches nothing.
+    namespace_selector: Option<Selector>,
+    service_selector: Option<Selector>,
+    /// Whether the object has a `namespaceSelector`.
     pub(super) selects_namespaces: bool,
-    services: Option<Selector>,
-    pub(super) stretches: Vec<Stretch>,
+    pub(super) ranges: Vec<PoolRange>,
     pub(super) cool_down: Seconds,
     pub(super) fallback: Fallback,
     pub(super) exclusive: bool,
 }
 
 impl Definition {
-    /// Reads an object. What can not be read is left out and told.
-    pub(super) fn of(object: &ServicePool) -> (Self, Vec<PoolFault>) {
-        let name = object.metadata.name.clone().unwrap_or_default();
-        let mut faults = Vec::new();
-        let mut fault = |text: String| faults.push(PoolFault { pool: name.clone(), text });
-        let spec = &object.spec;
-        let band = spec.lower_band.unwrap_or_default();
-        let mut stretches = Vec::new();
-        for text in &spec.addresses {
-            match text.parse::<IpNet>() {
-                Ok(net) if net == net.trunc() && (net.addr().is_ipv4() || net.prefix_len() >= 64) => {
-                    stretches.push(Stretch::of_net(net, band.addresses));
-                }
-                _ => fault(format!(
-                    "{text:?} is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)"
-                )),
-            }
-        }
-        for span in &spec.node_ports {
-            let port = |number: i32| u16::try_from(number).ok();
-            match port(span.first_port).zip(port(span.last_port)).and_then(|(a, b)| NodePortRange::new(a, b))
-            {
-                Some(ports) => stretches.push(Stretch::of_ports(ports, band.node_ports)),
-                None => {
-                    fault(format!("{}-{} is not a valid port range", span.first_port, span.last_port));
-                }
-            }
-        }
-        let mut selector = |field: &str, selector: Option<&_>| match selector
-            .map_or(Ok(Selector::default()), Selector::from_label_selector)
-        {
-            Ok(selector) => Some(selector),
-            Err(error) => {
-                fault(format!("{field}: {error}; the pool selects no Services"));
-                None
-            }
-        };
-        let mut definition = Self {
+    /// Parses an object. Invalid ranges and selectors are left out, and returned as faults.
+    pub(super) fn parse(object: &ServicePool) -> (Self, Vec<PoolFault>) {
+        let (spec, mut errors) = (&object.spec, Vec::new());
+        let ranges = parse_ranges(spec, &mut errors);
+        let namespace_selector =
+            parse_selector("namespaceSelector", spec.namespace_selector.as_ref(), &mut errors);
+        let service_selector = parse_selector("serviceSelector", spec.service_selector.as_ref(), &mut errors);
+        // A pool that can have no members must not take values away from other Services.
+        let can_have_members = namespace_selector.is_some() && service_selector.is_some();
+        let definition = Self {
+            name: object.metadata.name.clone().unwrap_or_default(),
+            priority: if can_have_members { spec.priority } else { i32::MIN },
+            namespace_selector,
+            service_selector,
             selects_namespaces: spec.namespace_selector.is_some(),
-            priority: spec.priority,
-            namespaces: selector("namespaceSelector", spec.namespace_selector.as_ref()),
-            services: selector("serviceSelector", spec.service_selector.as_ref()),
-            stretches,
-            cool_down: spec.cool_down_seconds,
+            ranges,
+            cool_down: if can_have_members { spec.cool_down_seconds } else { 0 },
             fallback: spec.fallback,
-            exclusive: spec.exclusive,
-            name: name.clone(),
+            exclusive: can_have_members && spec.exclusive,
         };
-        if definition.namespaces.is_none() || definition.services.is_none() {
-            // A pool that can have no members must not take values away from other Services.
-            (definition.exclusive, definition.priority, definition.cool_down) = (false, i32::MIN, 0);
-        }
+        let faults =
+            errors.into_iter().map(|text| PoolFault { pool: definition.name.clone(), text }).collect();
         (definition, faults)
     }
 
-    /// A pool whose members and values are decided elsewhere.
+    /// A pool that selects no Service, because its caller decides who may use it.
     pub(super) fn without_members(name: String, cool_down: Seconds) -> Self {
-        Self { name, cool_down, services: None, ..Self::of(&ServicePool::default()).0 }
+        Self { name, cool_down, service_selector: None, ..Self::parse(&ServicePool::default()).0 }
     }
 
-    /// Whether the pool is for a Service with these labels in a namespace with those.
-    pub(super) fn is_for(
+    /// Whether the pool selects a Service with the labels `service`, in a namespace with the labels `namespace`.
+    pub(super) fn selects(
         &self,
         service: &BTreeMap<String, String>,
         namespace: &BTreeMap<String, String>,
     ) -> bool {
-        self.services.as_ref().is_some_and(|s| s.matches(service))
-            && self.namespaces.as_ref().is_some_and(|s| s.matches(namespace))
+        self.service_selector.as_ref().is_some_and(|selector| selector.matches(service))
+            && self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(namespace))
     }
 
-    /// Whether it has values of this kind.
+    /// Whether the pool has values of this kind.
     pub(super) fn has(&self, kind: Kind) -> bool {
-        self.stretches.iter().any(|stretch| stretch.kind == kind)
+        self.ranges.iter().any(|range| range.kind == kind)
     }
 }
 
-/// The value that a reservation is of.
-pub(super) fn value_of(reservation: &Reservation) -> Option<Value> {
-    match (&reservation.address, reservation.node_port) {
-        (Some(text), None) => crate::spec::address(text).map(Value::Address),
-        (None, Some(port)) => u16::try_from(port).ok().filter(|port| *port != 0).map(Value::Port),
-        _ => None,
+fn parse_ranges(spec: &ServicePoolSpec, errors: &mut Vec<String>) -> Vec<PoolRange> {
+    let lower_band = spec.lower_band.unwrap_or_default();
+    let mut ranges = Vec::new();
+    for text in &spec.addresses {
+        match text.parse::<IpNet>() {
+            Ok(cidr) if cidr == cidr.trunc() && (cidr.addr().is_ipv4() || cidr.prefix_len() >= 64) => {
+                ranges.push(PoolRange::from_cidr(cidr, lower_band.addresses));
+            }
+            _ => errors
+                .push(format!("{text:?} is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)")),
+        }
     }
+    for span in &spec.node_ports {
+        let ends = u16::try_from(span.first_port).ok().zip(u16::try_from(span.last_port).ok());
+        match ends.and_then(|(first, last)| NodePortRange::new(first, last)) {
+            Some(ports) => ranges.push(PoolRange::from_ports(ports, lower_band.node_ports)),
+            None => errors.push(format!("{}-{} is not a valid port range", span.first_port, span.last_port)),
+        }
+    }
+    ranges
+}
+
+/// An absent selector matches everything. Returns `None` for an invalid one.
+fn parse_selector(
+    field: &str,
+    selector: Option<&LabelSelector>,
+    errors: &mut Vec<String>,
+) -> Option<Selector> {
+    selector
+        .map_or(Ok(Selector::default()), Selector::from_label_selector)
+        .map_err(|error| errors.push(format!("{field}: {error}; the pool selects no Services")))
+        .ok()
 }

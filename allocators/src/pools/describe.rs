@@ -7,7 +7,8 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::Service;
 
-use super::{Band, FieldValue, Kind, Open, Origin, Policy, PoolId, Value, fields_of};
+use super::segments::Ranges as _;
+use super::{Band, FieldValue, Kind, Origin, Policy, PoolId, Value, fields_of};
 use crate::service_key::ServiceKey;
 use crate::spec;
 
@@ -154,7 +155,7 @@ impl Policy<'_> {
         match (reason, own_pool) {
             (Reason::Pool, Some(id)) => matches!(self.band_sizes(id, kind), [_, upper] if upper > 0),
             (Reason::Fallback { .. } | Reason::SharedRange, _) => {
-                !self.ranges(kind).open(kind, true).is_empty()
+                !self.ledger.band_segments(kind, Band::Upper).is_empty()
             }
             _ => false,
         }
@@ -162,11 +163,7 @@ impl Policy<'_> {
 
     /// The numbers of usable values in the lower and the upper band of a pool.
     fn band_sizes(&self, id: PoolId, kind: Kind) -> [u64; 2] {
-        let usage = self.pools.parts.get(&kind).and_then(|parts| parts.fill(id, kind, self.ranges(kind)));
+        let usage = self.pools.band_usage(id, kind, self.ledger);
         usage.unwrap_or_default().map(|(used, free)| used.saturating_add(free))
-    }
-
-    fn ranges(&self, kind: Kind) -> &dyn Open {
-        if kind == Kind::Port { &self.ledger.ports } else { &self.ledger.addresses }
     }
 }

@@ -1,4 +1,4 @@
-//! Names a cluster IP or node port by the field of the Service that holds it.
+//! Names a cluster IP or node port by the field of the Service that holds it, or by the object that records it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -76,6 +76,14 @@ pub fn fields_of(service: &Service) -> Vec<FieldValue> {
         fields.push(FieldValue::new(Field::HealthCheckNodePort, Value::Port(port)));
     }
     fields
+}
+
+/// The IPAddress or NodePort of a value as the log field `objects` names it, which is how `logs --object` finds the line.
+pub fn object_name(value: Value) -> String {
+    match value {
+        Value::Address(address) => format!("ipaddresses/{address}"),
+        Value::Port(port) => format!("nodeports/{port}"),
+    }
 }
 
 /// Lists each node port once, even if ports with different protocols share it.

@@ -1,10 +1,12 @@
-//! The parts of all pools of one kind, side by side.
+//! Divides the values of one kind among the pools, and records which of them are unavailable.
 //!
-//! Owns which values of each part automatic choice can not have, and how the stretches that are open to choice are cut
-//! where a part begins or ends. It does not know why a value is unavailable.
+//! A *part* is a run of consecutive values that belong to one pool. Each range of a pool becomes one part, or several if a pool
+//! of higher priority takes values out of its middle. A part does not record why a value is unavailable.
 
-use super::define::Stretch;
-use super::{Band, Key, Kind, Open, PoolId, Share};
+use super::define::PoolRange;
+use super::segments::Segment;
+use super::{Key, PoolId, Share};
+use crate::bands::Band;
 use crate::free::FreeSet;
 use crate::pick::Interval;
 
@@ -12,180 +14,202 @@ use crate::pick::Interval;
 struct Part {
     pool: PoolId,
     first: Key,
+    /// The key after the last value.
     end: Key,
-    upper: Key,
+    /// The first key of the upper band.
+    upper_start: Key,
+    /// The values that are allocated, reserved, cooling down or held, as offsets from `first`.
     unavailable: FreeSet,
 }
 
-/// Ascending and disjoint.
+impl Part {
+    fn band_of(&self, key: Key) -> Band {
+        if key < self.upper_start { Band::Lower } else { Band::Upper }
+    }
+
+    /// The first key of a band, and the key after its last.
+    fn bounds(&self, band: Band) -> (Key, Key) {
+        match band {
+            Band::Lower => (self.first, self.upper_start),
+            Band::Upper => (self.upper_start, self.end),
+        }
+    }
+
+    /// The bounds of a share of a band. The whole band is divided, even if some of it is outside the ranges, so that replicas
+    /// agree on the shares before they have seen the same ranges.
+    fn share_bounds(&self, band: Band, share: Share) -> (Key, Key) {
+        let (start, end) = self.bounds(band);
+        share.bounds_within(start, end)
+    }
+
+    /// The available values of a share of a band that are inside a segment.
+    fn available(
+        &self,
+        band: Band,
+        share: Share,
+        (segment_start, segment_end, _): Segment<'_>,
+    ) -> Option<Interval<'_>> {
+        let (start, end) = self.share_bounds(band, share);
+        interval(&self.unavailable, self.first, start.max(segment_start), end.min(segment_end))
+    }
+}
+
+/// The values `start..end` of a set whose first value is `base`, or `None` if there are none.
+fn interval(set: &FreeSet, base: Key, start: Key, end: Key) -> Option<Interval<'_>> {
+    (start < end).then(|| Interval::new(set, base, start, end))
+}
+
+/// The parts of all pools for one kind of value. They are disjoint and in ascending order.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Parts(Vec<Part>);
 
-impl Share {
-    /// Shares are dealt of a band as the pool has it, whatever of it is open: replicas that do not know the same ranges
-    /// yet have the same shares.
-    fn of_band(self, part: &Part, upper: bool) -> (Key, Key) {
-        let (from, to) = part.band(upper);
-        self.of_stretch(from, to)
-    }
-}
-
-impl Part {
-    fn band(&self, upper: bool) -> (Key, Key) {
-        if upper { (self.upper, self.end) } else { (self.first, self.upper) }
-    }
-}
-
 impl Parts {
-    /// Adds the values of a stretch that no earlier part has. If there are none, returns a pool that has them.
-    pub(super) fn add(&mut self, pool: PoolId, stretch: &Stretch) -> Option<PoolId> {
-        let mut gaps = Vec::new();
-        let mut at = stretch.first;
-        for part in self.0.iter().filter(|part| part.end > stretch.first && part.first < stretch.end) {
-            gaps.push((at, part.first));
-            at = part.end;
-        }
-        gaps.push((at, stretch.end));
-        gaps.retain(|(first, end)| first < end);
+    /// Gives `pool` the values of a range that no earlier part has. If there are none, returns a pool that has some of them.
+    pub(super) fn add(&mut self, pool: PoolId, range: &PoolRange) -> Option<PoolId> {
+        let gaps = self.gaps(range.first, range.end);
         if gaps.is_empty() {
-            return self.pool_of(stretch.first);
+            return self.pool_of(range.first);
         }
         for (first, end) in gaps {
             let size = u64::try_from(end - first).unwrap_or(u64::MAX);
             let end = first + Key::from(size);
-            let part = Part {
-                pool,
-                first,
-                end,
-                upper: stretch.upper.clamp(first, end),
-                unavailable: FreeSet::new(size),
-            };
+            let upper_start = range.upper_start.clamp(first, end);
+            let part = Part { pool, first, end, upper_start, unavailable: FreeSet::new(size) };
             self.0.insert(self.0.partition_point(|other| other.first < first), part);
         }
         None
     }
 
-    fn find(&self, key: Key) -> Option<usize> {
-        let i = self.0.partition_point(|part| part.first <= key).checked_sub(1)?;
-        (key < self.0[i].end).then_some(i)
+    /// The runs of keys in `start..end` that no part has.
+    fn gaps(&self, start: Key, end: Key) -> Vec<(Key, Key)> {
+        let mut gaps = Vec::new();
+        let mut gap_start = start;
+        for part in self.overlapping(start, end) {
+            gaps.push((gap_start, part.first));
+            gap_start = part.end;
+        }
+        gaps.push((gap_start, end));
+        gaps.retain(|(start, end)| start < end);
+        gaps
+    }
+
+    /// The parts that have a key in `start..end`.
+    fn overlapping(&self, start: Key, end: Key) -> impl Iterator<Item = &Part> {
+        let skipped = self.0.partition_point(|part| part.end <= start);
+        self.0[skipped..].iter().take_while(move |part| part.first < end)
+    }
+
+    fn of_pool(&self, pool: PoolId) -> impl Iterator<Item = &Part> {
+        self.0.iter().filter(move |part| part.pool == pool)
+    }
+
+    fn index_of(&self, key: Key) -> Option<usize> {
+        let index = self.0.partition_point(|part| part.first <= key).checked_sub(1)?;
+        (key < self.0[index].end).then_some(index)
+    }
+
+    fn containing(&self, key: Key) -> Option<&Part> {
+        self.index_of(key).map(|index| &self.0[index])
     }
 
     /// The pool that has this value.
     pub(super) fn pool_of(&self, key: Key) -> Option<PoolId> {
-        self.find(key).map(|i| self.0[i].pool)
+        self.containing(key).map(|part| part.pool)
     }
 
-    /// The first key, the end and the unavailable values of each part of a pool.
-    pub(super) fn of(&self, pool: PoolId) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
-        self.0
-            .iter()
-            .filter(move |part| part.pool == pool)
-            .map(|part| (part.first, part.end, &part.unavailable))
+    /// The band of a value in its pool.
+    pub(super) fn band_of(&self, key: Key) -> Option<Band> {
+        self.containing(key).map(|part| part.band_of(key))
     }
 
-    /// Whether a value is in the upper band of its part.
-    pub(super) fn is_upper(&self, key: Key) -> bool {
-        self.find(key).is_some_and(|i| key >= self.0[i].upper)
+    /// Whether any value of a pool is in a lower band.
+    pub(super) fn has_lower_band(&self, pool: PoolId) -> bool {
+        self.of_pool(pool).any(|part| part.upper_start > part.first)
     }
 
-    /// The band of a value of `pool`, or `None` if the pool has no lower band.
-    pub(super) fn band_of(&self, pool: PoolId, key: Key) -> Option<Band> {
-        let has_lower_band = self.0.iter().any(|part| part.pool == pool && part.upper > part.first);
-        has_lower_band.then(|| if self.is_upper(key) { Band::Upper } else { Band::Lower })
+    /// For each part of a pool: its first key, the key after its last, and its unavailable values.
+    pub(super) fn extents(&self, pool: PoolId) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
+        self.of_pool(pool).map(|part| (part.first, part.end, &part.unavailable))
     }
 
-    /// Whether a value of a part is in the share.
+    /// Whether a value is in a pool, and in this share of its band.
     pub(super) fn is_in_share(&self, key: Key, share: Share) -> bool {
-        self.find(key).is_some_and(|i| {
-            let (from, to) = share.of_band(&self.0[i], key >= self.0[i].upper);
-            (from..to).contains(&key)
+        self.containing(key).is_some_and(|part| {
+            let (start, end) = part.share_bounds(part.band_of(key), share);
+            (start..end).contains(&key)
         })
     }
 
-    /// Says whether automatic choice can have the value.
-    pub(super) fn set(&mut self, key: Key, unavailable: bool) {
-        let Some(i) = self.find(key) else { return };
-        let part = &mut self.0[i];
-        let Ok(place) = u64::try_from(key - part.first) else { return };
-        if unavailable {
-            part.unavailable.insert(place);
+    /// Records whether a value is unavailable for automatic allocation. Values outside the pools are ignored.
+    pub(super) fn set_unavailable(&mut self, key: Key, is_unavailable: bool) {
+        let Some(index) = self.index_of(key) else { return };
+        let part = &mut self.0[index];
+        let Ok(offset) = u64::try_from(key - part.first) else { return };
+        if is_unavailable {
+            part.unavailable.insert(offset);
         } else {
-            part.unavailable.remove(place);
+            part.unavailable.remove(offset);
         }
     }
 
-    /// What of the open stretches belongs to `pool`: of its upper bands, or of its lower ones.
-    pub(super) fn own(
+    /// The values in one band of a pool that are inside `segments`, for a member to choose from.
+    pub(super) fn pool_intervals(
         &self,
         pool: PoolId,
-        open: &[(Key, Key, &FreeSet)],
-        upper: bool,
+        segments: &[Segment<'_>],
+        band: Band,
         share: Share,
     ) -> Vec<Interval<'_>> {
         let mut intervals = Vec::new();
-        for part in self.0.iter().filter(|part| part.pool == pool) {
-            let (from, to) = share.of_band(part, upper);
-            for (start, end, _) in open {
-                let (from, to) = (from.max(*start), to.min(*end));
-                if from < to {
-                    intervals.push(Interval::new(&part.unavailable, part.first, from, to));
-                }
-            }
+        for part in self.of_pool(pool) {
+            intervals.extend(segments.iter().filter_map(|segment| part.available(band, share, *segment)));
         }
         intervals
     }
 
-    /// What of the open stretches a Service without a pool may have: what no pool has, and the parts of pools for which
-    /// `is_open`.
-    pub(super) fn others<'a>(
+    /// The values of `segments` that are in no pool, or in one for which `is_shared_pool` is true.
+    pub(super) fn shared_intervals<'a>(
         &'a self,
-        open: &[(Key, Key, &'a FreeSet)],
-        is_open: impl Fn(PoolId) -> bool,
+        segments: &[Segment<'a>],
+        is_shared_pool: impl Fn(PoolId) -> bool,
         share: Share,
     ) -> Vec<Interval<'a>> {
         let mut intervals = Vec::new();
-        for (start, end, set) in open {
-            let mut add = |set: &'a FreeSet, first: Key, from: Key, to: Key| {
-                if from < to {
-                    intervals.push(Interval::new(set, first, from, to));
+        for &segment in segments {
+            let (first, end, allocated) = segment;
+            let (share_start, share_end) = share.bounds_within(first, end);
+            let outside_pools =
+                |start: Key, end: Key| interval(allocated, first, start.max(share_start), end.min(share_end));
+            let mut gap_start = first;
+            for part in self.overlapping(first, end) {
+                intervals.extend(outside_pools(gap_start, part.first));
+                if is_shared_pool(part.pool) {
+                    intervals.extend(part.available(Band::Lower, share, segment));
+                    intervals.extend(part.available(Band::Upper, share, segment));
                 }
-            };
-            let own = share.of_stretch(*start, *end);
-            let mut at = *start;
-            let begin = self.0.partition_point(|part| part.end <= *start);
-            for part in self.0[begin..].iter().take_while(|part| part.first < *end) {
-                add(set, *start, at.max(own.0), part.first.min(own.1));
-                for band in [false, true].into_iter().filter(|_| is_open(part.pool)) {
-                    let (from, to) = share.of_band(part, band);
-                    add(&part.unavailable, part.first, from.max(*start), to.min(*end));
-                }
-                at = part.end;
+                gap_start = part.end;
             }
-            add(set, *start, at.max(own.0), own.1);
+            intervals.extend(outside_pools(gap_start, end));
         }
         intervals
     }
 
-    /// Used and free values of the lower and the upper bands of a pool: what it has of all open stretches. `None` when
-    /// the pool has no part here.
-    pub(super) fn fill(&self, pool: PoolId, kind: Kind, ranges: &dyn Open) -> Option<[(u64, u64); 2]> {
-        self.0.iter().any(|part| part.pool == pool).then_some(())?;
-        let open = |upper: bool| ranges.open(kind, upper);
-        let stretches: Vec<_> = open(true).into_iter().chain(open(false)).collect();
-        let count = |upper: bool| {
-            let mut sum = (0_u64, 0_u64);
-            for part in self.0.iter().filter(|part| part.pool == pool) {
-                let (from, to) = part.band(upper);
-                for (start, end, set) in &stretches {
-                    let (from, to) = (from.max(*start), to.min(*end));
-                    if from < to {
-                        let interval = Interval::new(set, *start, from, to);
-                        sum = (sum.0.saturating_add(interval.taken()), sum.1.saturating_add(interval.free()));
+    /// The numbers of allocated and unallocated values of a pool inside `segments`, for its lower and then its upper band.
+    /// Returns `None` if the pool has no values of this kind.
+    pub(super) fn usage(&self, pool: PoolId, segments: &[Segment<'_>]) -> Option<[(u64, u64); 2]> {
+        self.of_pool(pool).next()?;
+        let count = |band: Band| {
+            let (mut used, mut free) = (0_u64, 0_u64);
+            for (start, end) in self.of_pool(pool).map(|part| part.bounds(band)) {
+                for &(first, segment_end, allocated) in segments {
+                    if let Some(common) = interval(allocated, first, start.max(first), end.min(segment_end)) {
+                        used = used.saturating_add(common.taken());
+                        free = free.saturating_add(common.free());
                     }
                 }
             }
-            sum
+            (used, free)
         };
-        Some([count(false), count(true)])
+        Some([count(Band::Lower), count(Band::Upper)])
     }
 }

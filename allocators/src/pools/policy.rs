@@ -6,7 +6,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::Service;
 use service_api::service::spec_of;
 
-use super::{Kind, PoolId, PoolRefusal, Pools, Seconds, Value};
+use super::{Kind, PoolId, PoolRefusal, Pools, Reserved, Seconds, Value};
 use crate::plan::Allocations;
 use crate::prefix::Family;
 use crate::service_key::ServiceKey;
@@ -38,11 +38,11 @@ pub fn values_of(service: &Service) -> Vec<Value> {
 pub struct Membership([Option<PoolId>; 3]);
 
 impl Membership {
-    /// `selecting` is in order of precedence.
+    /// The membership of a Service that the pools `selecting` select. They must be in order of precedence.
     pub(super) fn of(pools: &Pools, selecting: impl IntoIterator<Item = PoolId>) -> Self {
         let mut membership = Self::default();
         for id in selecting {
-            for kind in Kind::ALL.into_iter().filter(|kind| pools.all[id.0].has(*kind)) {
+            for kind in Kind::ALL.into_iter().filter(|kind| pools.definition(id).has(*kind)) {
                 membership.0[kind as usize].get_or_insert(id);
             }
         }
@@ -58,17 +58,14 @@ impl Membership {
 impl Pools {
     /// The pools of a Service with the labels `service`, in a namespace with the labels `namespace`.
     pub fn membership(&self, service: &Labels, namespace: &Labels) -> Membership {
-        Membership::of(
-            self,
-            self.names().map(|(id, _)| id).filter(|id| self.all[id.0].is_for(service, namespace)),
-        )
+        Membership::of(self, self.ids().filter(|id| self.definition(*id).selects(service, namespace)))
     }
 
     pub(super) fn membership_of(&self, service: &Service, namespace: &Labels) -> Membership {
         self.membership(service.metadata.labels.as_ref().unwrap_or(&Labels::new()), namespace)
     }
 
-    /// Whether pools let a Service request this value.
+    /// Checks that a Service may request this value. A system Service may request any.
     pub(super) fn admit(
         &self,
         service: &ServiceKey,
@@ -79,7 +76,7 @@ impl Pools {
         if is_system_service(service) { Ok(()) } else { self.check(service, Some(membership), value, now) }
     }
 
-    /// Rules that depend on membership are skipped if it is unknown.
+    /// Checks a value against the rules of all pools. If `membership` is unknown, only reservations are checked.
     pub(super) fn check(
         &self,
         service: &ServiceKey,
@@ -87,30 +84,28 @@ impl Pools {
         value: Value,
         now: Seconds,
     ) -> Result<(), PoolRefusal> {
-        let (kind, key) = value.locate();
-        let name = |id: PoolId| self.all[id.0].name.clone();
-        if let Some(reserved) = self.reserved.get(&(kind, key)).filter(|r| !r.is_over(now)) {
-            if reserved.owner == *service {
+        let name = |id: PoolId| self.name(id).to_owned();
+        // A reservation overrides every other rule.
+        if let Some(Reserved { pool, owner, .. }) = self.active_reservation(value, now) {
+            if owner == service {
                 return Ok(());
             }
-            return Err(PoolRefusal::Reserved {
-                value,
-                owner: reserved.owner.clone(),
-                pool: name(reserved.pool),
-            });
+            return Err(PoolRefusal::Reserved { value, owner: owner.clone(), pool: name(*pool) });
         }
         let Some(membership) = membership else { return Ok(()) };
-        let (holder, own) = (self.part_of(kind, key), membership.pool(kind));
-        if let Some(id) = holder {
-            if self.all[id.0].exclusive && own != holder {
+        let (kind, key) = value.locate();
+        let (containing_pool, own_pool) = (self.pool_at(kind, key), membership.pool(kind));
+        let is_foreign = containing_pool != own_pool;
+        if let Some(id) = containing_pool {
+            if is_foreign && self.definition(id).exclusive {
                 return Err(PoolRefusal::Exclusive { value, pool: name(id) });
             }
-            if let Some((left, owner)) = self.cooling[id.0].keeps(kind, key, service, now) {
+            if let Some((left, owner)) = self.cooling(id).remaining_for(kind, key, service, now) {
                 return Err(PoolRefusal::Cooling { value, owner: owner.cloned(), pool: name(id), left });
             }
         }
-        match own {
-            Some(id) if holder != own && !self.allows_fallback(id) && !is_system_service(service) => {
+        match own_pool {
+            Some(id) if is_foreign && !self.allows_fallback(id) && !is_system_service(service) => {
                 Err(PoolRefusal::Outside { value, pool: name(id) })
             }
             _ => Ok(()),
@@ -198,10 +193,10 @@ pub struct Policy<'a> {
 impl Policy<'_> {
     /// The violations of a Service. `namespace` has the labels of its namespace, if they are known.
     pub fn violations(&self, service: &Service, namespace: Option<&Labels>) -> Vec<Violation> {
-        let none = Labels::new();
+        let no_labels = Labels::new();
         self.check(
             &spec::key(service),
-            service.metadata.labels.as_ref().unwrap_or(&none),
+            service.metadata.labels.as_ref().unwrap_or(&no_labels),
             namespace,
             values_of(service),
         )
@@ -218,8 +213,8 @@ impl Policy<'_> {
         if is_api_server(service) {
             return Vec::new();
         }
-        let none = Labels::new();
-        let namespace = namespace.or_else(|| (!self.pools.selects_namespaces()).then_some(&none));
+        let no_labels = Labels::new();
+        let namespace = namespace.or_else(|| (!self.pools.selects_namespaces()).then_some(&no_labels));
         let membership = namespace.map(|namespace| self.pools.membership(labels, namespace));
         values.into_iter().filter_map(|value| self.violation(service, membership, value)).collect()
     }
@@ -230,30 +225,28 @@ impl Policy<'_> {
         membership: Option<Membership>,
         value: Value,
     ) -> Option<Violation> {
-        let found =
+        let violates =
             |object: &str, rule, until| Some(Violation { value, object: object.to_owned(), until, rule });
         match value {
             Value::Address(address) if !self.ledger.addresses.has_ranges(Family::of(address)) => return None,
             Value::Address(_) => {}
             Value::Port(port) => {
                 if let Some((range, _)) = self.ledger.ports.excluded_by(port) {
-                    return found(range, Rule::Excluded, None);
+                    return violates(range, Rule::Excluded, None);
                 }
             }
         }
-        let reserved =
-            self.pools.reserved.get(&value.locate()).filter(|reserved| !reserved.is_over(self.now));
+        let reservation = self.pools.active_reservation(value, self.now);
         if let Err(refusal) = self.pools.check(service, membership, value, self.now) {
-            return found(
-                refusal.pool(),
-                Rule::Pool(refusal.clone()),
-                reserved.and_then(|reserved| reserved.until),
-            );
+            let until = reservation.and_then(|reservation| reservation.until);
+            return violates(refusal.pool(), Rule::Pool(refusal.clone()), until);
         }
-        let own = &self.pools.all[membership?.pool(value.kind())?.0].name;
-        if self.pools.pool_of(value) == Some(own) || reserved.is_some() || is_system_service(service) {
+        // The value is permitted. It is still reported if the Service has it only as a fallback.
+        let own_pool = membership?.pool(value.kind())?;
+        let is_in_own_pool = self.pools.pool_containing(value) == Some(own_pool);
+        if is_in_own_pool || reservation.is_some() || is_system_service(service) {
             return None;
         }
-        found(own, Rule::Fallback, None)
+        violates(self.pools.name(own_pool), Rule::Fallback, None)
     }
 }

@@ -5,16 +5,22 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use service_api::service::{ports, protocol, spec_of};
 
-use super::cooling::Usage;
+use super::cooling::PortUse;
 
-/// How well an earlier value suits the port being planned; the best is first.
+/// How well a node port that the Service had earlier suits the port being planned. The best fit is first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fit {
+    /// A port of the same name had it.
     Name,
+    /// A port with the same number and protocol had it.
     PortAndProtocol,
+    /// A port with the same number had it.
     Port,
+    /// A port at the same position had it, or its earlier use is unknown.
     Position,
+    /// Its earlier use has nothing in common with this port.
     Unrelated,
+    /// It belongs to another port of the Service.
     OtherPort,
 }
 
@@ -75,12 +81,12 @@ impl ServicePorts {
     }
 
     /// How many ports other than `target` still lack a node port.
-    pub(super) fn waiting(&self, target: Option<&ServicePort>) -> usize {
+    pub(super) fn unassigned(&self, target: Option<&ServicePort>) -> usize {
         self.others(target).filter(|port| assigned(port.node_port).is_none()).count()
     }
 
     /// How many further node ports the Service needs if all protocols of a number share one.
-    pub(super) fn waiting_numbers(&self, target: Option<&ServicePort>) -> usize {
+    pub(super) fn unassigned_numbers(&self, target: Option<&ServicePort>) -> usize {
         let mut numbers: BTreeSet<i32> = self.planned.iter().map(|port| port.port).collect();
         for served in self.planned.iter().filter(|port| assigned(port.node_port).is_some()).chain(target) {
             numbers.remove(&served.port);
@@ -112,19 +118,19 @@ impl ServicePorts {
     }
 
     /// The fit of a node port that an earlier request released.
-    pub(super) fn fit_of_released(&self, target: Option<&ServicePort>, usage: &Usage) -> Fit {
-        match usage {
-            // `Steered` does not know the Service's ports.
+    pub(super) fn fit_of_released(&self, target: Option<&ServicePort>, port_use: &PortUse) -> Fit {
+        match port_use {
+            // `SinglePoolChooser` does not know the Service's ports.
             _ if self.planned.is_empty() => Fit::Position,
-            Usage::Unknown => Fit::Position,
-            Usage::HealthCheck if target.is_none() => Fit::Name,
-            Usage::HealthCheck => Fit::Unrelated,
-            Usage::Port { name, port, protocol: used } => {
+            PortUse::Unknown => Fit::Position,
+            PortUse::HealthCheck if target.is_none() => Fit::Name,
+            PortUse::HealthCheck => Fit::Unrelated,
+            PortUse::Port { name, port, protocol: earlier_protocol } => {
                 match (self.planned.iter().find(|port| port.name == *name), target) {
-                    (Some(namesake), _) if self.is_target(namesake, target) => Fit::Name,
+                    (Some(same_name), _) if self.is_target(same_name, target) => Fit::Name,
                     (Some(_), _) => Fit::OtherPort,
                     (None, Some(target)) if *port == target.port => {
-                        if used == protocol(target) {
+                        if earlier_protocol == protocol(target) {
                             Fit::PortAndProtocol
                         } else {
                             Fit::Port

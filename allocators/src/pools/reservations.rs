@@ -7,14 +7,27 @@ use service_api::crds::Reservation;
 use service_api::names::dns_label;
 use service_api::service::{ports, spec_of};
 
-use super::cooling::Usage;
+use super::cooling::PortUse;
+use super::coverage::{is_usable, unusable_reservation_message};
 use super::field::port_name;
 use super::ports::assigned;
-use super::{
-    Kind, Policy, PoolFault, PoolId, Pools, Reserved, Value, define, is_usable, unusable, values_of,
-};
+use super::{Key, Kind, Policy, PoolFault, PoolId, Pools, Seconds, Value, values_of};
 use crate::service_key::ServiceKey;
 use crate::spec;
+
+/// A valid reservation.
+#[derive(Debug, Clone)]
+pub(super) struct Reserved {
+    pub(super) pool: PoolId,
+    pub(super) owner: ServiceKey,
+    pub(super) until: Option<Seconds>,
+}
+
+impl Reserved {
+    pub(super) fn has_expired(&self, now: Seconds) -> bool {
+        self.until.is_some_and(|until| until <= now)
+    }
+}
 
 /// A reservation as its pool declares it. It is kept even if it is invalid or has expired, so that it can be reported.
 #[derive(Debug, Clone)]
@@ -49,7 +62,38 @@ pub enum UnusedCause {
     OtherValue,
 }
 
+/// The value that a reservation names, or `None` unless it has exactly one valid address or node port.
+fn value_of(reservation: &Reservation) -> Option<Value> {
+    match (&reservation.address, reservation.node_port) {
+        (Some(text), None) => spec::address(text).map(Value::Address),
+        (None, Some(port)) => assigned(Some(port)).map(Value::Port),
+        _ => None,
+    }
+}
+
 impl Pools {
+    /// The Service that the value is reserved for.
+    pub fn reserved_for(&self, value: Value) -> Option<&ServiceKey> {
+        self.reserved.get(&value.locate()).map(|reserved| &reserved.owner)
+    }
+
+    /// The values that are reserved for a Service, in the order in which the pools list them.
+    pub(super) fn reserved_values(&self, service: &ServiceKey) -> impl Iterator<Item = Value> + use<'_> {
+        let keys = self.reserved_by_service.get(service).into_iter().flatten();
+        keys.filter_map(|(kind, key)| Value::at(*kind, *key))
+    }
+
+    /// The reservation of a value, unless it has expired at `now`.
+    pub(super) fn active_reservation(&self, value: Value, now: Seconds) -> Option<&Reserved> {
+        self.reserved.get(&value.locate()).filter(|reserved| !reserved.has_expired(now))
+    }
+
+    /// The pool in which the Service has an unexpired reservation of `value`.
+    pub(super) fn reserving_pool(&self, service: &ServiceKey, value: Value, now: Seconds) -> Option<PoolId> {
+        let reserved = self.active_reservation(value, now)?;
+        (reserved.owner == *service).then_some(reserved.pool)
+    }
+
     /// Adds the reservations of a pool, and a fault for each invalid one.
     pub(super) fn reserve(&mut self, id: PoolId, reservations: &[Reservation]) {
         for reservation in reservations {
@@ -60,12 +104,12 @@ impl Pools {
                     let (kind, key) = value.locate();
                     let until = reservation.until.as_ref().map(|time| time.0.as_second());
                     self.reserved.insert((kind, key), Reserved { pool: id, owner: owner.clone(), until });
-                    self.reserved_for.entry(owner.clone()).or_default().push((kind, key));
-                    self.reserved_until.extend(until.map(|until| (until, kind, key)));
-                    self.refresh(kind, key, false);
+                    self.reserved_by_service.entry(owner.clone()).or_default().push((kind, key));
+                    self.reserved_by_expiry.extend(until.map(|until| (until, kind, key)));
+                    self.update_availability(kind, key, false);
                 }
                 Err(text) => {
-                    self.faults.push(PoolFault { pool: self.all[id.0].name.clone(), text: text.clone() });
+                    self.faults.push(PoolFault { pool: self.name(id).to_owned(), text: text.clone() });
                 }
             }
             let declared = Declared { pool: id, reservation: reservation.clone(), value };
@@ -73,14 +117,27 @@ impl Pools {
         }
     }
 
+    /// Removes a reservation that has expired. It stays among the declared ones.
+    pub(super) fn remove_reservation(&mut self, kind: Kind, key: Key) {
+        if let Some(reserved) = self.reserved.remove(&(kind, key))
+            && let Some(values) = self.reserved_by_service.get_mut(&reserved.owner)
+        {
+            values.retain(|value| *value != (kind, key));
+            if values.is_empty() {
+                self.reserved_by_service.remove(&reserved.owner);
+            }
+        }
+    }
+
+    /// The value of a reservation, or the text of its fault.
     fn validate(&self, id: PoolId, owner: &ServiceKey, reservation: &Reservation) -> Result<Value, String> {
         let invalid = |field: &str| format!("the reservation for Service {owner} has an invalid {field}");
         if [owner.namespace(), owner.name()].iter().any(|part| !dns_label(part).is_empty()) {
             return Err(invalid("namespace or name"));
         }
-        let value = define::value_of(reservation).ok_or_else(|| invalid("address or node port"))?;
+        let value = value_of(reservation).ok_or_else(|| invalid("address or node port"))?;
         let (kind, key) = value.locate();
-        if self.part_of(kind, key) != Some(id) {
+        if self.pool_at(kind, key) != Some(id) {
             return Err(format!("the reservation of {value} for Service {owner} is outside of the pool"));
         }
         match self.reserved.get(&(kind, key)) {
@@ -106,10 +163,8 @@ impl Policy<'_> {
         let keeps_values = old.is_some_and(|old| values_of(old) == values);
         declared
             .iter()
-            .filter(|declared| {
-                define::value_of(&declared.reservation).is_none_or(|value| !values.contains(&value))
-            })
-            .filter_map(|declared| self.explain(declared, &owner, &values))
+            .filter(|declared| value_of(&declared.reservation).is_none_or(|value| !values.contains(&value)))
+            .filter_map(|declared| self.explain_unused(declared, &owner, &values))
             .filter(|unused| unused.cause != UnusedCause::OtherValue || !keeps_values)
             .collect()
     }
@@ -127,7 +182,7 @@ impl Policy<'_> {
         requested: &[Value],
     ) -> Vec<String> {
         let owner = spec::key(service);
-        if !self.pools.reserved_for.contains_key(&owner) {
+        if !self.pools.reserved_by_service.contains_key(&owner) {
             return Vec::new();
         }
         let mut seen = BTreeSet::new();
@@ -166,20 +221,19 @@ impl Policy<'_> {
         {
             return true;
         }
-        let (kind, key) = value.locate();
-        let released = self.pools.part_of(kind, key).and_then(|id| self.pools.cooling[id.0].get(kind, key));
-        released.filter(|released| released.owner.as_ref() == Some(owner)).is_some_and(
-            |released| matches!(&released.usage, Usage::Port { name, port, .. } if is_same_port(name, *port)),
+        self.pools.release_by(owner, value).is_some_and(
+            |freed| matches!(&freed.port_use, PortUse::Port { name, port, .. } if is_same_port(name, *port)),
         )
     }
 
-    fn explain(
+    /// Why the Service, which has `values`, lacks the value of a reservation. Returns `None` if it has no use for it.
+    fn explain_unused(
         &self,
         declared: &Declared,
         owner: &ServiceKey,
         values: &[Value],
     ) -> Option<UnusedReservation> {
-        let pool = &self.pools.all[declared.pool.0].name;
+        let pool = self.pools.name(declared.pool);
         let unused = |cause, text: &str| {
             Some(UnusedReservation { cause, message: format!("ServicePool {pool}: {text}") })
         };
@@ -194,7 +248,7 @@ impl Policy<'_> {
             return unused(UnusedCause::Expired, &format!("{subject} expired at {}", until.0));
         }
         if !is_usable(value, self.ledger) {
-            return unused(UnusedCause::OutOfRange, &unusable(value, owner));
+            return unused(UnusedCause::OutOfRange, &unusable_reservation_message(value, owner));
         }
         let other = values
             .iter()

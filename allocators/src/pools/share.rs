@@ -9,36 +9,36 @@ use super::Key;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
     index: u32,
-    of: u32,
+    count: u32,
 }
 
 /// The index of a share is not below the number of shares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("replica index {index} must be less than the number of replicas, {of}")]
+#[error("replica index {index} must be less than the number of replicas, {count}")]
 pub struct ShareError {
     index: u32,
-    of: u32,
+    count: u32,
 }
 
 impl Share {
     /// All values, for a single replica.
-    pub const WHOLE: Self = Self { index: 0, of: 1 };
+    pub const WHOLE: Self = Self { index: 0, count: 1 };
 
-    /// Share number `index`, counted from 0, of `of`.
+    /// Share number `index`, counted from 0, of `count` shares.
     ///
     /// # Errors
-    /// When `index` is not below `of`.
-    pub fn new(index: u32, of: u32) -> Result<Self, ShareError> {
-        if index < of { Ok(Self { index, of }) } else { Err(ShareError { index, of }) }
+    /// When `index` is not below `count`.
+    pub fn new(index: u32, count: u32) -> Result<Self, ShareError> {
+        if index < count { Ok(Self { index, count }) } else { Err(ShareError { index, count }) }
     }
 
-    /// The part of the stretch from `from` to `to` (not included) that belongs to this share.
-    pub(super) fn of_stretch(self, from: Key, to: Key) -> (Key, Key) {
-        let length = to.saturating_sub(from);
-        let (whole, rest) = (length / Key::from(self.of), length % Key::from(self.of));
-        // The first shares get one more each until the rest is dealt out.
-        let border = |i: u32| from + whole * Key::from(i) + rest.min(Key::from(i));
-        (border(self.index), border(self.index + 1))
+    /// The keys of this share among `start..end`: its first, and the one after its last.
+    pub(super) fn bounds_within(self, start: Key, end: Key) -> (Key, Key) {
+        let length = end.saturating_sub(start);
+        let (size, remainder) = (length / Key::from(self.count), length % Key::from(self.count));
+        // The first `remainder` shares get one more value each.
+        let start_of = |index: u32| start + size * Key::from(index) + remainder.min(Key::from(index));
+        (start_of(self.index), start_of(self.index + 1))
     }
 }
 
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_counted_from_zero() {
+    fn new_counts_shares_from_zero() {
         assert_eq!(Share::new(0, 1), Ok(Share::WHOLE));
         assert_eq!(
             Share::new(2, 2).unwrap_err().to_string(),
@@ -60,19 +60,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_value_is_in_one_share(from in any::<u64>(), length in any::<u64>(), of in 1_u32..40) {
+        fn bounds_divide_a_run_into_adjacent_shares_of_equal_size(from in any::<u64>(), length in any::<u64>(), count in 1_u32..40) {
             let (from, to) = (Key::from(from), Key::from(from) + Key::from(length));
             let mut at = from;
             let mut sizes = Vec::new();
-            for index in 0..of {
-                let (start, end) = Share::new(index, of).unwrap().of_stretch(from, to);
+            for index in 0..count {
+                let (start, end) = Share::new(index, count).unwrap().bounds_within(from, to);
                 prop_assert_eq!(start, at);
                 sizes.push(end - start);
                 at = end;
             }
             prop_assert_eq!(at, to);
-            let (least, most) = (sizes.iter().min().unwrap(), sizes.iter().max().unwrap());
-            prop_assert!(most - least <= 1);
+            let (smallest, largest) = (sizes.iter().min().unwrap(), sizes.iter().max().unwrap());
+            prop_assert!(largest - smallest <= 1);
         }
     }
 }

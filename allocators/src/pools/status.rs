@@ -4,42 +4,48 @@ use service_api::crds::ServicePool;
 use service_api::crds::cooling::CoolingPort;
 use service_api::crds::servicepool::CoolingValue;
 
-use super::cooling::{Freed, Usage};
-use super::{Kind, PoolId, Pools, Seconds, Value};
+use super::cooling::{Freed, PortUse};
+use super::{Kind, Pools, Seconds, Value};
 use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 
+/// The Service that released a saved value, if the status names one.
+pub(crate) fn owner_of(saved: &CoolingValue) -> Option<ServiceKey> {
+    saved.service.split_once('/').map(|(namespace, name)| ServiceKey::new(namespace, name))
+}
+
 impl Pools {
     /// Restores `status.coolingDown`, except for values that are allocated or were released again since.
-    pub fn restore(&mut self, object: &ServicePool, ledger: &Allocations) {
+    pub fn restore(&mut self, object: &ServicePool, allocations: &Allocations) {
         let name = object.metadata.name.as_deref().unwrap_or_default();
-        let Some(id) = self.all.iter().position(|pool| pool.name == name) else { return };
-        let saved = object.status.iter().flat_map(|status| &status.cooling_down);
-        for (position, cooling) in saved.enumerate() {
-            let Some(value) = Value::parse(&cooling.value) else { continue };
+        let Some(id) = self.id_of(name).filter(|id| self.definition(*id).cool_down > 0) else { return };
+        let saved_values = object.status.iter().flat_map(|status| &status.cooling_down);
+        for (position, saved) in saved_values.enumerate() {
+            let Some(value) = Value::parse(&saved.value) else { continue };
             let (kind, key) = value.locate();
-            let is_ours = self.part_of(kind, key) == Some(PoolId(id)) && self.all[id].cool_down > 0;
-            let known = self.cooling[id].get(kind, key);
-            let later = known.is_some_and(|known| known.at >= cooling.since);
-            if !is_ours || later || ledger.contains(value) {
+            let current = self.cooling(id).get(kind, key);
+            let is_outdated = current.is_some_and(|current| current.at >= saved.since);
+            if self.pool_at(kind, key) != Some(id) || is_outdated || allocations.contains(value) {
                 continue;
             }
-            let owner = cooling.service.split_once('/').map(|(ns, name)| ServiceKey::new(ns, name));
-            let freed = match known {
-                Some(known) if known.owner == owner => Freed { at: cooling.since, ..known.clone() },
-                _ => Freed { position, ..Freed::new(owner, cooling.since) },
+            let owner = owner_of(saved);
+            let freed = match current {
+                // The status does not say which port used a node port, so keep that if it is known.
+                Some(current) if current.owner == owner => Freed { at: saved.since, ..current.clone() },
+                _ => Freed { position, ..Freed::new(owner, saved.since) },
             };
-            self.cooling[id].insert(kind, key, freed);
-            self.refresh(kind, key, false);
+            self.cooling[id.0].insert(kind, key, freed);
+            self.update_availability(kind, key, false);
         }
     }
 
-    /// Up to `most` of the values that are cooling down at `now`, latest first.
-    pub fn cooling_down(&self, pool: &str, now: Seconds, most: usize) -> Vec<CoolingValue> {
-        let Some(id) = self.all.iter().position(|known| known.name == pool) else { return Vec::new() };
-        let mut last: Vec<_> = self.cooling[id].last(now, most).collect();
-        last.sort_by_key(|(_, _, freed)| (std::cmp::Reverse(freed.at), freed.position));
-        last.into_iter()
+    /// Up to `limit` of the values that are cooling down at `now`, latest first.
+    pub fn cooling_down(&self, pool: &str, now: Seconds, limit: usize) -> Vec<CoolingValue> {
+        let Some(id) = self.id_of(pool) else { return Vec::new() };
+        let mut latest: Vec<_> = self.cooling(id).cooling_at(now).take(limit).collect();
+        latest.sort_by_key(|(_, _, freed)| (std::cmp::Reverse(freed.at), freed.position));
+        latest
+            .into_iter()
             .filter_map(|(kind, key, freed)| {
                 Some(CoolingValue {
                     value: Value::at(kind, key)?.to_string(),
@@ -51,15 +57,15 @@ impl Pools {
     }
 
     /// The Service ports that used the node ports in [`Self::cooling_down`], where they are known.
-    pub fn cooling_ports(&self, pool: &str, now: Seconds, most: usize) -> Vec<CoolingPort> {
-        let Some(id) = self.all.iter().position(|known| known.name == pool) else { return Vec::new() };
-        let ports = self.cooling[id].last(now, most).filter(|(kind, ..)| *kind == Kind::Port);
+    pub fn cooling_ports(&self, pool: &str, now: Seconds, limit: usize) -> Vec<CoolingPort> {
+        let Some(id) = self.id_of(pool) else { return Vec::new() };
+        let ports = self.cooling(id).cooling_at(now).take(limit).filter(|(kind, ..)| *kind == Kind::Port);
         ports
             .filter_map(|(_, key, freed)| {
-                let (name, port, protocol) = match freed.usage.clone() {
-                    Usage::Unknown => return None,
-                    Usage::HealthCheck => (None, None, None),
-                    Usage::Port { name, port, protocol } => (name, Some(port), Some(protocol)),
+                let (name, port, protocol) = match freed.port_use.clone() {
+                    PortUse::Unknown => return None,
+                    PortUse::HealthCheck => (None, None, None),
+                    PortUse::Port { name, port, protocol } => (name, Some(port), Some(protocol)),
                 };
                 let service = freed.owner.as_ref()?.to_string();
                 Some(CoolingPort { node_port: key.try_into().ok()?, service, name, port, protocol })
@@ -71,14 +77,15 @@ impl Pools {
     pub fn restore_ports(&mut self, ports: Vec<CoolingPort>) {
         for CoolingPort { node_port, service, name, port, protocol } in ports {
             if let Ok(key) = node_port.try_into()
-                && let Some(id) = self.part_of(Kind::Port, key)
-                && let Some(freed) = self.cooling[id.0].get(Kind::Port, key).cloned()
-                && freed.usage == Usage::Unknown
+                && let Some(id) = self.pool_at(Kind::Port, key)
+                && let Some(freed) = self.cooling(id).get(Kind::Port, key).cloned()
+                && freed.port_use == PortUse::Unknown
                 && freed.owner.as_ref().is_some_and(|owner| owner.to_string() == service)
             {
                 let protocol = protocol.unwrap_or_default();
-                let usage = port.map_or(Usage::HealthCheck, |port| Usage::Port { name, port, protocol });
-                self.cooling[id.0].insert(Kind::Port, key, Freed { usage, ..freed });
+                let port_use =
+                    port.map_or(PortUse::HealthCheck, |port| PortUse::Port { name, port, protocol });
+                self.cooling[id.0].insert(Kind::Port, key, Freed { port_use, ..freed });
             }
         }
     }

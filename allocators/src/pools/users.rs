@@ -10,61 +10,64 @@ use crate::value::Kind;
 
 /// The counts of all pools, by their names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PoolUsers(HashMap<Box<str>, OfPool>);
+pub struct PoolUsers(HashMap<Box<str>, PoolCounts>);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct OfPool {
-    all: Counts,
-    kinds: BTreeMap<Kind, Counts>,
+struct PoolCounts {
+    total: Counts,
+    by_kind: BTreeMap<Kind, Counts>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Counts {
-    of: HashMap<Box<str>, u64>,
-    /// The same, the largest first, and then by name.
+    by_namespace: HashMap<Box<str>, u64>,
+    /// The same counts, largest first and then by name.
     largest: BTreeSet<(Reverse<u64>, Box<str>)>,
 }
 
 impl PoolUsers {
-    /// Counts a value of the pool that a Service of the namespace has got.
+    /// Counts a value of the pool that was allocated to a Service of the namespace.
     pub fn add(&mut self, pool: &str, kind: Kind, namespace: &str) {
         if !self.0.contains_key(pool) {
-            self.0.insert(pool.into(), OfPool::default());
+            self.0.insert(pool.into(), PoolCounts::default());
         }
-        if let Some(OfPool { all, kinds }) = self.0.get_mut(pool) {
-            all.move_by(namespace, 1);
-            kinds.entry(kind).or_default().move_by(namespace, 1);
+        if let Some(PoolCounts { total, by_kind }) = self.0.get_mut(pool) {
+            total.adjust(namespace, 1);
+            by_kind.entry(kind).or_default().adjust(namespace, 1);
         }
     }
 
     /// Counts a value of the pool that a Service of the namespace has released.
     pub fn remove(&mut self, pool: &str, kind: Kind, namespace: &str) {
-        let Some(OfPool { all, kinds }) = self.0.get_mut(pool) else { return };
-        all.move_by(namespace, -1);
-        kinds.entry(kind).or_default().move_by(namespace, -1);
-        if all.of.is_empty() {
+        let Some(PoolCounts { total, by_kind }) = self.0.get_mut(pool) else { return };
+        total.adjust(namespace, -1);
+        by_kind.entry(kind).or_default().adjust(namespace, -1);
+        if total.by_namespace.is_empty() {
             self.0.remove(pool);
         }
     }
 
-    /// Up to `most` namespaces with their number of the pool's values, largest first. `kind` restricts the count to one kind of
+    /// Up to `limit` namespaces with their number of the pool's values, largest first. `kind` restricts the count to one kind of
     /// value.
-    pub fn largest(&self, pool: &str, kind: Option<Kind>, most: usize) -> impl Iterator<Item = (&str, u64)> {
-        let counts = self.0.get(pool).and_then(|of| kind.map_or(Some(&of.all), |kind| of.kinds.get(&kind)));
-        let all = counts.into_iter().flat_map(|counts| &counts.largest);
-        all.take(most).map(|(Reverse(count), namespace)| (&**namespace, *count))
+    pub fn largest(&self, pool: &str, kind: Option<Kind>, limit: usize) -> impl Iterator<Item = (&str, u64)> {
+        let counts = self
+            .0
+            .get(pool)
+            .and_then(|counts| kind.map_or(Some(&counts.total), |kind| counts.by_kind.get(&kind)));
+        let sorted = counts.into_iter().flat_map(|counts| &counts.largest);
+        sorted.take(limit).map(|(Reverse(count), namespace)| (&**namespace, *count))
     }
 }
 
 impl Counts {
-    fn move_by(&mut self, namespace: &str, by: i64) {
-        let before = self.of.get(namespace).copied().unwrap_or_default();
-        let after = before.saturating_add_signed(by);
+    fn adjust(&mut self, namespace: &str, change: i64) {
+        let before = self.by_namespace.get(namespace).copied().unwrap_or_default();
+        let after = before.saturating_add_signed(change);
         self.largest.remove(&(Reverse(before), namespace.into()));
         if after == 0 {
-            self.of.remove(namespace);
+            self.by_namespace.remove(namespace);
         } else {
-            self.of.insert(namespace.into(), after);
+            self.by_namespace.insert(namespace.into(), after);
             self.largest.insert((Reverse(after), namespace.into()));
         }
     }
@@ -77,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_come_first_and_those_with_nothing_not_at_all() {
+    fn largest_sorts_by_count_and_omits_namespaces_without_values() {
         let mut users = PoolUsers::default();
         for namespace in ["b", "a", "c", "c", "a", "c", "d"] {
             users.add("gold", Kind::V4, namespace);
@@ -93,18 +96,18 @@ mod tests {
         assert_eq!(
             (users.largest("other", None, 9).count(), users.0.len()),
             (0, 1),
-            "nothing is kept of who has nothing"
+            "a pool without users has no entry"
         );
     }
 
     proptest! {
         #[test]
-        fn counts_are_those_of_a_recount(moves in prop::collection::vec((0..3_u8, 0..4_u8, any::<bool>()), 0..200)) {
+        fn largest_matches_a_recount_after_random_changes(moves in prop::collection::vec((0..3_u8, 0..4_u8, any::<bool>()), 0..200)) {
             let (mut users, mut model) = (PoolUsers::default(), BTreeMap::<(u8, u8), u64>::new());
-            for (pool, namespace, comes) in moves {
+            for (pool, namespace, is_added) in moves {
                 let count = model.entry((pool, namespace)).or_default();
                 let (pool, namespace) = (format!("p{pool}"), format!("n{namespace}"));
-                if comes {
+                if is_added {
                     *count += 1;
                     users.add(&pool, Kind::V6, &namespace);
                 } else {

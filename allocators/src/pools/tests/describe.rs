@@ -4,7 +4,7 @@ use rstest::rstest;
 use serde_json::Value as Json;
 use service_api::crds::Role;
 
-use super::policy::{create, delete, live};
+use super::policy::{create, delete, tracker_with};
 use super::*;
 use crate::AllocationTracker;
 
@@ -36,7 +36,7 @@ fn describe_names_each_field_and_the_ports_of_a_node_port() {
         {"name": "dns-tcp", "port": 53, "protocol": "TCP", "nodePort": 30001},
     ]});
     assert_eq!(
-        create_and_describe(&mut live(&[]), service("web", spec)),
+        create_and_describe(&mut tracker_with(&[]), service("web", spec)),
         [
             "allocated clusterIP 10.96.0.5 from the lower band of 10.96.0.0/24, as requested",
             "allocated nodePort 30030 (port https) from the upper band of 30000-30063, as requested",
@@ -48,7 +48,7 @@ fn describe_names_each_field_and_the_ports_of_a_node_port() {
 
 #[test]
 fn describe_reports_a_spill_exactly_when_the_upper_band_is_full() {
-    let lines = describe_node_ports(&mut live(&[]), 64);
+    let lines = describe_node_ports(&mut tracker_with(&[]), 64);
     assert_eq!(lines[..48], ["the upper band of 30000-30063"; 48]);
     assert_eq!(lines[48..], ["the lower band of 30000-30063, because the upper band is full"; 16]);
 }
@@ -69,7 +69,7 @@ fn describe_uses_the_bands_of_the_pool_until_it_falls_back(
     // The whole pool is in the lower band of the range.
     let spec = json!({"nodePorts": [{"firstPort": 30002, "lastPort": 30003}], "lowerBand": {"nodePorts": lower_band}});
     let fallback = "the upper band of 30000-30063, because ServicePool gold is full";
-    assert_eq!(describe_node_ports(&mut live(&[pool("gold", spec)]), 3), [first, second, fallback]);
+    assert_eq!(describe_node_ports(&mut tracker_with(&[pool("gold", spec)]), 3), [first, second, fallback]);
 }
 
 #[rstest]
@@ -87,13 +87,13 @@ fn describe_uses_the_bands_of_the_pool_until_it_falls_back(
     "ServicePool gold, because it is reserved for this Service"
 )]
 fn describe_names_a_pool_only_if_it_affected_the_choice(#[case] spec: Json, #[case] expected: &str) {
-    assert_eq!(describe_node_ports(&mut live(&[pool("gold", spec)]), 1), [expected]);
+    assert_eq!(describe_node_ports(&mut tracker_with(&[pool("gold", spec)]), 1), [expected]);
 }
 
 #[test]
 fn describe_does_not_call_a_returned_value_a_spill() {
     let spec = json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30063}], "coolDownSeconds": 60});
-    let mut cluster = live(&[pool("gold", spec)]);
+    let mut cluster = tracker_with(&[pool("gold", spec)]);
     let first =
         create(&mut cluster, service("s0", json!({"ports": [{"port": 80, "nodePort": 30001}]}))).unwrap();
     delete(&mut cluster, &first);

@@ -1,10 +1,10 @@
-//! Pools beside plain models: nothing is given twice, nothing leaks, and without a pool the choice is upstream's.
+//! The tests of pools, and a small cluster that they share.
 
 mod describe;
-mod histories;
 mod policy;
 mod reservations;
 mod rules;
+mod sequences;
 
 use k8s_openapi::api::core::v1::Service;
 use rand::SeedableRng as _;
@@ -14,11 +14,11 @@ use serde_json::json;
 use super::*;
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
-use crate::plan::{Plan, PlanOptions};
-use crate::port::{NodePortRange, PortSharing};
+use crate::plan::{Allocations, Plan, PlanOptions};
+use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::{PlanError, prefix::Family};
 
-/// A cluster of two ranges: 10.96.0.0/24 and 64 node ports from 30000 on.
+/// Allocations with two ranges: 10.96.0.0/24 and 64 node ports from 30000 on.
 fn ledger() -> Allocations {
     let ports = PortLedger::new(NodePortRange::new(30000, 30063).unwrap(), PortSharing::WithinService);
     let mut ledger = Allocations::new(ClusterFamilies::single(Family::V4), ports);
@@ -31,7 +31,7 @@ fn pool(name: &str, spec: serde_json::Value) -> ServicePool {
     ServicePool::new(name, serde_json::from_value(spec).unwrap())
 }
 
-#[allow(clippy::needless_pass_by_value)] // as `json!` gives it
+#[allow(clippy::needless_pass_by_value)] // Callers pass the result of `json!`.
 fn service(name: &str, spec: serde_json::Value) -> Service {
     let mut service = json!({
         "metadata": {"name": name, "namespace": "shop", "labels": {"tier": "gold"}},
@@ -43,14 +43,14 @@ fn service(name: &str, spec: serde_json::Value) -> Service {
     serde_json::from_value(service).unwrap()
 }
 
-/// A small cluster: what is taken, and pools that follow it.
+/// A small cluster: its allocations, and pools that are kept in step with them.
 struct Cluster {
     ledger: Allocations,
     pools: Pools,
     now: Seconds,
     share: Share,
     rng: StdRng,
-    /// Whether Services are looked at as members of a pool.
+    /// Whether pools select the Services.
     members: bool,
 }
 
@@ -68,7 +68,7 @@ impl Cluster {
 
     fn plan(&mut self, service: &mut Service) -> Result<Plan, PlanError> {
         let pool = if self.members { self.pools.find(service, &BTreeMap::new()) } else { None };
-        let mut source = Steered {
+        let mut source = SinglePoolChooser {
             pools: &self.pools,
             pool,
             service: crate::spec::key(service),
@@ -79,7 +79,7 @@ impl Cluster {
         self.ledger.plan_create_from(service, &mut source, PlanOptions::default())
     }
 
-    #[allow(clippy::needless_pass_by_value)] // as `json!` gives it
+    #[allow(clippy::needless_pass_by_value)] // Callers pass the result of `json!`.
     fn create(&mut self, name: &str, spec: serde_json::Value) -> Result<Service, String> {
         let mut service = service(name, spec);
         let plan = self.plan(&mut service).map_err(|error| error.to_string())?;
@@ -95,16 +95,16 @@ impl Cluster {
     fn commit(&mut self, plan: &Plan) {
         self.ledger.commit(plan);
         for address in &plan.release_addresses {
-            self.pools.give_back(Value::Address(*address), Some(&plan.service), self.now);
+            self.pools.mark_released(Value::Address(*address), Some(&plan.service), self.now);
         }
         for port in &plan.release_ports {
-            self.pools.give_back(Value::Port(*port), Some(&plan.service), self.now);
+            self.pools.mark_released(Value::Port(*port), Some(&plan.service), self.now);
         }
         for address in &plan.take_addresses {
-            self.pools.take(Value::Address(*address));
+            self.pools.mark_allocated(Value::Address(*address));
         }
         for claim in &plan.take_ports {
-            self.pools.take(Value::Port(claim.port));
+            self.pools.mark_allocated(Value::Port(claim.port));
         }
     }
 }

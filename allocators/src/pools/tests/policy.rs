@@ -1,4 +1,4 @@
-//! `Chooser` and `Policy` on a ledger that follows stored objects.
+//! `Chooser` and `Policy` with an `AllocationTracker` that follows stored objects.
 
 use rstest::rstest;
 use serde_json::Value as Json;
@@ -6,31 +6,31 @@ use serde_json::Value as Json;
 use super::*;
 use crate::{AllocationTracker, Claim};
 
-pub(super) fn live(pools: &[ServicePool]) -> AllocationTracker {
-    let mut live = AllocationTracker::new(ledger().families, ledger().ports);
-    live.ledger = ledger();
+pub(super) fn tracker_with(pools: &[ServicePool]) -> AllocationTracker {
+    let mut tracker = AllocationTracker::new(ledger().families, ledger().ports);
+    tracker.ledger = ledger();
     for pool in pools {
-        live.set_pool(pool);
+        tracker.set_pool(pool);
     }
-    live
+    tracker
 }
 
-pub(super) fn create(live: &mut AllocationTracker, mut service: Service) -> Result<Service, String> {
+pub(super) fn create(tracker: &mut AllocationTracker, mut service: Service) -> Result<Service, String> {
     let mut rng = StdRng::seed_from_u64(3);
-    let mut chooser = Chooser::new(&live.pools, &service, &BTreeMap::new(), 0, &mut rng);
-    let plan = live
+    let mut chooser = Chooser::new(&tracker.pools, &service, &BTreeMap::new(), 0, &mut rng);
+    let plan = tracker
         .ledger
         .plan_create_from(&mut service, &mut chooser, PlanOptions::default())
         .map_err(|error| error.to_string())?;
-    live.move_addresses(&plan.service, &[], &plan.take_addresses, 0);
-    live.set_service(None, Some(&service), 0);
+    tracker.move_addresses(&plan.service, &[], &plan.take_addresses, 0);
+    tracker.set_service(None, Some(&service), 0);
     Ok(service)
 }
 
-pub(super) fn delete(live: &mut AllocationTracker, service: &Service) {
+pub(super) fn delete(tracker: &mut AllocationTracker, service: &Service) {
     let claim = Claim::of(service);
-    live.move_addresses(&claim.service, &claim.addresses, &[], 0);
-    live.set_service(Some(service), None, 0);
+    tracker.move_addresses(&claim.service, &claim.addresses, &[], 0);
+    tracker.set_service(Some(service), None, 0);
 }
 
 pub(super) fn node_ports(service: &Service) -> Vec<i32> {
@@ -47,21 +47,21 @@ pub(super) fn node_ports(service: &Service) -> Vec<i32> {
 #[case::by_name(json!([{"name": "https", "port": 80}, {"name": "http", "port": 8080}]), &[30017, 30011])]
 #[case::by_port(json!([{"name": "tls", "port": 443}, {"name": "web", "port": 80}]), &[30017, 30011])]
 #[case::added(json!([{"name": "new", "port": 1}, {"name": "http", "port": 80}, {"name": "tls", "port": 443}]), &[30011, 30017])]
-fn each_port_gets_its_own_number_back(
+fn recreate_returns_each_node_port_to_the_port_that_had_it(
     #[case] ports: Json,
     #[case] expected: &[i32],
     #[values(false, true)] restart: bool,
 ) {
     let mut gold =
         pool("gold", json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30019}], "coolDownSeconds": 60}));
-    let mut cluster = live(std::slice::from_ref(&gold));
+    let mut cluster = tracker_with(std::slice::from_ref(&gold));
     let before = json!([{"name": "http", "port": 80, "nodePort": 30011}, {"name": "https", "port": 443, "nodePort": 30017}]);
     let web = create(&mut cluster, service("web", json!({"ports": before}))).unwrap();
     delete(&mut cluster, &web);
     if restart {
         gold.status.get_or_insert_default().cooling_down = cluster.pools.cooling_down("gold", 0, 9);
         let saved = cluster.pools.cooling_ports("gold", 0, 9);
-        cluster = live(&[gold]);
+        cluster = tracker_with(&[gold]);
         let unchanged = json!({"ports": [{"name": "http", "port": 80}, {"name": "https", "port": 443}]});
         let by_position = create(&mut cluster.clone(), service("web", unchanged)).unwrap();
         assert_eq!(node_ports(&by_position), [30011, 30017]);
@@ -72,9 +72,9 @@ fn each_port_gets_its_own_number_back(
 }
 
 #[test]
-fn a_rejection_accounts_for_every_value() {
+fn rejection_accounts_for_every_value_of_the_pool() {
     let reservations = json!([{"address": "10.96.0.128", "namespace": "shop", "name": "till"}]);
-    let mut cluster = live(&[pool(
+    let mut cluster = tracker_with(&[pool(
         "gold",
         json!({"addresses": ["10.96.0.128/30"], "coolDownSeconds": 60, "fallback": "Forbidden", "reservations": reservations}),
     )]);
@@ -94,12 +94,12 @@ fn a_rejection_accounts_for_every_value() {
 }
 
 #[test]
-fn a_nested_pool_takes_only_its_own_values_and_kinds() {
+fn nested_pool_takes_only_its_own_values_and_kinds() {
     let all = pool(
         "all",
         json!({"priority": -1, "addresses": ["10.96.0.0/24"], "nodePorts": [{"firstPort": 30005, "lastPort": 30005}]}),
     );
-    let mut cluster = live(&[all, pool("team", json!({"addresses": ["10.96.0.128/32"]}))]);
+    let mut cluster = tracker_with(&[all, pool("team", json!({"addresses": ["10.96.0.128/32"]}))]);
     assert_eq!(cluster.pools.faults(), []);
     let web = create(&mut cluster, service("web", json!({}))).unwrap();
     assert_eq!((ip(&web).as_str(), port(&web)), ("10.96.0.128", 30005));
@@ -112,7 +112,7 @@ fn a_nested_pool_takes_only_its_own_values_and_kinds() {
 #[case(Some("other"), "10.96.0.129", 30020, &["ExclusivePoolViolated", "PoolFallback"])]
 #[case(None, "10.96.0.129", 30001, &[])]
 #[case(None, "10.96.0.128", 30001, &["ReservationViolated"])]
-fn violations(
+fn violations_name_each_broken_rule(
     #[case] team: Option<&str>,
     #[case] address: &str,
     #[case] port: u16,
@@ -121,7 +121,7 @@ fn violations(
     let gold = json!({"addresses": ["10.96.0.128/30"], "fallback": "Forbidden", "exclusive": true,
         "namespaceSelector": {"matchLabels": {"team": "gold"}},
         "reservations": [{"address": "10.96.0.128", "namespace": "shop", "name": "till"}]});
-    let mut cluster = live(&[
+    let mut cluster = tracker_with(&[
         pool("gold", gold),
         pool("ports", json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}]})),
     ]);
@@ -136,7 +136,7 @@ fn violations(
 #[rstest]
 #[case("more", 10)]
 #[case("kubernetes", 95)]
-fn only_the_default_range_can_exceed_the_flag(#[case] name: &str, #[case] available: u64) {
+fn effective_ranges_exceed_the_flag_only_with_the_default_range(#[case] name: &str, #[case] available: u64) {
     let range = serde_json::from_value(
         json!({"metadata": {"name": name}, "spec": {"firstPort": 30005, "lastPort": 30099}}),
     )

@@ -5,7 +5,7 @@ use rstest::rstest;
 use serde_json::Value as Json;
 use service_api::service::{ports, prepare_update, spec_of};
 
-use super::policy::{create, delete, live, node_ports};
+use super::policy::{create, delete, node_ports, tracker_with};
 use super::*;
 use crate::AllocationTracker;
 
@@ -15,7 +15,7 @@ fn cluster(size: i32, reserved: &[i32], cool_down: i64) -> AllocationTracker {
         reserved.iter().map(|port| json!({"nodePort": port, "namespace": "shop", "name": "web"})).collect();
     let spec = json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30009 + size}], "fallback": "Forbidden",
         "coolDownSeconds": cool_down, "reservations": reservations});
-    live(&[pool("gold", spec)])
+    tracker_with(&[pool("gold", spec)])
 }
 
 /// A NodePort Service whose ports are written as `name/number/protocol`, optionally followed by `/nodePort`.
@@ -28,17 +28,17 @@ fn web(ports: &str) -> Service {
     service("web", json!({"ports": ports.split(' ').map(port).collect::<Vec<_>>()}))
 }
 
-fn update(live: &mut AllocationTracker, old: &Service, mut new: Service) -> Result<Service, PlanError> {
+fn update(tracker: &mut AllocationTracker, old: &Service, mut new: Service) -> Result<Service, PlanError> {
     prepare_update(&mut new, old);
     let mut rng = StdRng::seed_from_u64(3);
-    let mut chooser = Chooser::new(&live.pools, &new, &BTreeMap::new(), 0, &mut rng).replacing(Some(old));
-    let _ = live.ledger.plan_update_from(old, &mut new, &mut chooser, PlanOptions::default())?;
-    live.set_service(Some(old), Some(&new), 0);
+    let mut chooser = Chooser::new(&tracker.pools, &new, &BTreeMap::new(), 0, &mut rng).replacing(Some(old));
+    let _ = tracker.ledger.plan_update_from(old, &mut new, &mut chooser, PlanOptions::default())?;
+    tracker.set_service(Some(old), Some(&new), 0);
     Ok(new)
 }
 
-fn unused(live: &AllocationTracker, new: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
-    Policy { pools: &live.pools, ledger: &live.ledger, now: 0 }.unused_reservations(new, old)
+fn unused(tracker: &AllocationTracker, new: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
+    Policy { pools: &tracker.pools, ledger: &tracker.ledger, now: 0 }.unused_reservations(new, old)
 }
 
 #[rstest]
@@ -51,24 +51,24 @@ fn unused(live: &AllocationTracker, new: &Service, old: Option<&Service>) -> Vec
 #[case::both_protocols(&[30010, 30011], "a/53/TCP b/53/UDP", "c/54/TCP d/54/UDP", &[30010, 30010])]
 #[case::one_for_each_protocol(&[30010, 30011], "a/53/TCP/30010 b/53/UDP/30011", "c/54/TCP d/54/UDP", &[30010, 30011])]
 #[case::unreserved_in_a_full_pool(&[], "a/80/TCP/30010 b/81/TCP", "a/80/TCP c/82/TCP", &[30010, 30011])]
-fn a_new_port_takes_the_node_port_of_the_one_it_replaces(
+fn update_gives_a_new_port_the_node_port_of_the_one_it_replaces(
     #[case] reserved: &[i32],
     #[case] before: &str,
     #[case] after: &str,
     #[case] expected: &[i32],
     #[values(0, 60)] cool_down: i64,
 ) {
-    let mut live = cluster(2, reserved, cool_down);
-    let old = create(&mut live, web(before)).unwrap();
-    assert_eq!(node_ports(&update(&mut live, &old, web(after)).unwrap()), expected);
+    let mut tracker = cluster(2, reserved, cool_down);
+    let old = create(&mut tracker, web(before)).unwrap();
+    assert_eq!(node_ports(&update(&mut tracker, &old, web(after)).unwrap()), expected);
 }
 
 #[test]
-fn a_recreated_service_may_reorder_the_protocols_of_a_port() {
-    let mut live = cluster(2, &[30010], 60);
-    let old = create(&mut live, web("a/53/TCP b/53/UDP")).unwrap();
-    delete(&mut live, &old);
-    let new = create(&mut live, web("c/90/TCP b/53/UDP a/53/TCP")).unwrap();
+fn recreate_keeps_a_reservation_when_protocols_are_reordered() {
+    let mut tracker = cluster(2, &[30010], 60);
+    let old = create(&mut tracker, web("a/53/TCP b/53/UDP")).unwrap();
+    delete(&mut tracker, &old);
+    let new = create(&mut tracker, web("c/90/TCP b/53/UDP a/53/TCP")).unwrap();
     assert_eq!(node_ports(&new), [30011, 30010, 30010]);
 }
 
@@ -95,15 +95,15 @@ fn any_service() -> impl Strategy<Value = Service> {
 
 proptest! {
     #[test]
-    fn a_reservation_survives_every_edit_of_the_ports(
+    fn update_keeps_a_reservation_through_every_edit_of_the_ports(
         edits in prop::collection::vec(any_service(), 1..12),
         reservations in 1..4,
         spare in prop::sample::select(vec![0, 1, 2, 40]),
         cool_down in prop::sample::select(vec![0, 60]),
     ) {
         let reserved: Vec<i32> = (30010..30010 + reservations).collect();
-        let mut live = cluster(reservations + spare, &reserved, cool_down);
-        let mut old = create(&mut live, web("a/80/TCP")).unwrap();
+        let mut tracker = cluster(reservations + spare, &reserved, cool_down);
+        let mut old = create(&mut tracker, web("a/80/TCP")).unwrap();
         for mut edit in edits {
             prepare_update(&mut edit, &old);
             let (before, kept) = (node_ports(&old), node_ports(&edit));
@@ -112,7 +112,7 @@ proptest! {
                 crate::spec::allocates_node_ports(spec_of(&edit)) && ports(spec_of(&edit))[*index].node_port.is_none()
             };
             let open: Vec<usize> = (0..ports(spec_of(&edit)).len()).filter(is_open).collect();
-            let Ok(new) = update(&mut live, &old, edit.clone()) else {
+            let Ok(new) = update(&mut tracker, &old, edit.clone()) else {
                 let own = before.iter().chain(&reserved).filter(|port| !kept.contains(port) && Some(**port) != old_check);
                 let adds_check = old_check.is_none() && service_api::service::needs_health_check(spec_of(&edit));
                 prop_assert!(spare < 40 && (adds_check || open.len() > own.collect::<BTreeSet<_>>().len()), "needless rejection");
@@ -130,7 +130,7 @@ proptest! {
                 prop_assert!(reserved.iter().all(|port| after.contains(port) || Some(*port) == old_check), "a reservation was skipped");
             }
             if retained < vacated.len() && after.iter().any(|port| !reserved.contains(port)) {
-                prop_assert!(!unused(&live, &new, Some(&old)).is_empty(), "a reservation was released silently");
+                prop_assert!(!unused(&tracker, &new, Some(&old)).is_empty(), "a reservation was released silently");
             }
             old = new;
         }
@@ -144,7 +144,7 @@ proptest! {
 #[case(json!({"nodePort": 30012}), UnusedCause::Invalid, "shop/first as well as")]
 #[case(json!({"nodePort": 30090}), UnusedCause::OutOfRange, "outside the usable ranges")]
 #[case(json!({"nodePort": 30010}), UnusedCause::OtherValue, "the Service has 30011")]
-fn an_unused_reservation_is_reported(
+fn unused_reservations_reports_each_cause(
     #[case] mut reservation: Json,
     #[case] cause: UnusedCause,
     #[case] message: &str,
@@ -154,19 +154,19 @@ fn an_unused_reservation_is_reported(
     let first = json!({"nodePort": 30012, "namespace": "shop", "name": "first"});
     let spec =
         json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30099}], "reservations": [first, reservation]});
-    let mut live = live(&[pool("gold", spec)]);
-    live.pools.advance(0, &live.ledger);
-    let web = create(&mut live, web("a/80/TCP/30011")).unwrap();
-    let found = unused(&live, &web, None);
+    let mut tracker = tracker_with(&[pool("gold", spec)]);
+    tracker.pools.advance(0, &tracker.ledger);
+    let web = create(&mut tracker, web("a/80/TCP/30011")).unwrap();
+    let found = unused(&tracker, &web, None);
     assert!(matches!(&found[..], [one] if one.cause == cause && one.message.contains(message)), "{found:?}");
-    assert_eq!(unused(&live, &web, Some(&web)), []);
+    assert_eq!(unused(&tracker, &web, Some(&web)), []);
 }
 
 #[test]
-fn a_spare_reservation_is_not_reported() {
-    let mut live = cluster(2, &[30010, 30011], 0);
-    let web = create(&mut live, web("a/80/TCP")).unwrap();
-    assert_eq!(unused(&live, &web, None), []);
+fn unused_reservations_omits_a_spare_one() {
+    let mut tracker = cluster(2, &[30010, 30011], 0);
+    let web = create(&mut tracker, web("a/80/TCP")).unwrap();
+    assert_eq!(unused(&tracker, &web, None), []);
 }
 
 /// The ports that the warnings about ambiguous reservations name, each with its node port.

@@ -1,4 +1,4 @@
-//! One rule a test.
+//! One test for each rule of a pool.
 
 use rstest::rstest;
 
@@ -7,7 +7,7 @@ use super::*;
 const GOLD: &str = r#"{"addresses": ["10.96.0.128/28"], "nodePorts": [{"firstPort": 30032, "lastPort": 30041}],
     "serviceSelector": {"matchLabels": {"tier": "gold"}}}"#;
 
-#[allow(clippy::needless_pass_by_value)] // as `json!` gives it
+#[allow(clippy::needless_pass_by_value)] // Callers pass the result of `json!`.
 fn gold(more: serde_json::Value) -> ServicePool {
     let mut spec: serde_json::Value = serde_json::from_str(GOLD).unwrap();
     for (key, value) in more.as_object().cloned().unwrap_or_default() {
@@ -17,12 +17,12 @@ fn gold(more: serde_json::Value) -> ServicePool {
 }
 
 #[test]
-fn its_services_get_its_values_all_of_them_and_then_others() {
+fn create_uses_the_upper_band_then_the_lower_band_then_falls_back() {
     let mut cluster = Cluster::new(&[gold(json!({"lowerBand": {"addresses": 4, "nodePorts": 2}}))]);
     let services: Vec<Service> =
         (0..18).map(|i| cluster.create(&format!("s{i}"), json!({})).unwrap()).collect();
     let last_byte = |s: &Service| ip(s).rsplit('.').next().unwrap().parse::<u32>().unwrap();
-    // A part has no network and no broadcast address of its own.
+    // A pool's CIDR has no network or broadcast address of its own.
     assert!(services[..12].iter().all(|s| (132..144).contains(&last_byte(s))), "the upper band first");
     assert!(services[12..16].iter().all(|s| (128..132).contains(&last_byte(s))));
     assert!(services[16..].iter().all(|s| !(128..144).contains(&last_byte(s))));
@@ -32,24 +32,25 @@ fn its_services_get_its_values_all_of_them_and_then_others() {
 }
 
 #[test]
-fn a_full_pool_without_fallback_refuses_and_says_why() {
+fn create_is_rejected_outside_a_pool_that_forbids_fallback() {
     let mut cluster = Cluster::new(&[gold(json!({"fallback": "Forbidden"}))]);
     for i in 0..10 {
         cluster.create(&format!("s{i}"), json!({})).unwrap();
     }
     let error = cluster.create("late", json!({})).unwrap_err();
     assert!(error.contains("ServicePool gold has no free values and forbids fallback"), "{error}");
-    let error =
-        cluster.create("asks", json!({"clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"]})).unwrap_err();
+    let error = cluster
+        .create("requester", json!({"clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"]}))
+        .unwrap_err();
     assert!(error.contains("10.96.0.9 is outside of ServicePool gold"), "{error}");
 }
 
 #[test]
-fn an_exclusive_pool_keeps_others_out() {
+fn create_gives_no_value_of_an_exclusive_pool_to_a_non_member() {
     let mut cluster = Cluster::new(&[gold(json!({"exclusive": true}))]);
     cluster.members = false;
     let error = cluster
-        .create("asks", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))
+        .create("requester", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))
         .unwrap_err();
     assert!(
         error.contains("10.96.0.130 is in ServicePool gold, which is exclusive to other Services"),
@@ -60,18 +61,18 @@ fn an_exclusive_pool_keeps_others_out() {
         assert!(!(30032..=30041).contains(&port(&service)));
         count += 1;
     }
-    assert_eq!(count, 64 - 10, "all other ports are given, and none of the pool");
+    assert_eq!(count, 64 - 10, "all other ports are allocated, and none of the pool");
 }
 
 #[test]
-fn a_reservation_is_for_its_service_alone_until_it_ends() {
+fn create_gives_a_reserved_value_only_to_its_service_until_it_expires() {
     let reservations = json!([
         {"address": "10.96.0.135", "namespace": "shop", "name": "till", "until": "1970-01-01T01:00:00Z"},
         {"nodePort": 30040, "namespace": "shop", "name": "till"},
     ]);
     let mut cluster = Cluster::new(&[gold(json!({"reservations": reservations}))]);
-    let asked = json!({"clusterIP": "10.96.0.135", "clusterIPs": ["10.96.0.135"]});
-    let error = cluster.create("other", asked.clone()).unwrap_err();
+    let requested = json!({"clusterIP": "10.96.0.135", "clusterIPs": ["10.96.0.135"]});
+    let error = cluster.create("other", requested.clone()).unwrap_err();
     assert!(error.contains("10.96.0.135 is reserved for Service shop/till by ServicePool gold"), "{error}");
     let till = cluster.create("till", json!({})).unwrap();
     assert_eq!((ip(&till).as_str(), port(&till)), ("10.96.0.135", 30040));
@@ -81,11 +82,11 @@ fn a_reservation_is_for_its_service_alone_until_it_ends() {
         assert!(ip(&other) != "10.96.0.135" && port(&other) != 30040);
     }
     cluster.now = 3600;
-    cluster.create("other", asked).unwrap();
+    cluster.create("other", requested).unwrap();
 }
 
 #[test]
-fn an_expired_reservation_is_free_for_everybody() {
+fn create_chooses_a_value_whose_reservation_has_expired() {
     let reserved =
         json!([{"address": "10.96.0.135", "namespace": "a", "name": "b", "until": "1970-01-01T01:00:00Z"}]);
     let mut cluster =
@@ -100,7 +101,7 @@ fn an_expired_reservation_is_free_for_everybody() {
 }
 
 #[test]
-fn a_value_cools_down_and_the_oldest_comes_back_first() {
+fn create_reuses_released_values_after_their_cool_down_oldest_first() {
     let mut cluster =
         Cluster::new(&[gold(json!({"coolDownSeconds": 60, "fallback": "Forbidden", "nodePorts": []}))]);
     let services: Vec<Service> =
@@ -109,9 +110,9 @@ fn a_value_cools_down_and_the_oldest_comes_back_first() {
         cluster.delete(service);
         cluster.now += 10;
     }
-    assert!(cluster.create("new", json!({})).is_err(), "all of them cool down");
-    let asked = json!({"clusterIP": ip(&services[9]), "clusterIPs": [ip(&services[9])]});
-    let error = cluster.create("new", asked).unwrap_err();
+    assert!(cluster.create("new", json!({})).is_err(), "all of them are cooling down");
+    let requested = json!({"clusterIP": ip(&services[9]), "clusterIPs": [ip(&services[9])]});
+    let error = cluster.create("new", requested).unwrap_err();
     assert!(
         error.contains(
             "was released by Service shop/s9 and is cooling down in ServicePool gold for another 50s"
@@ -119,14 +120,14 @@ fn a_value_cools_down_and_the_oldest_comes_back_first() {
         "{error}"
     );
     let again = cluster.create("s2", json!({})).unwrap();
-    assert_eq!(ip(&again), ip(&services[2]), "the same name has it back at once");
+    assert_eq!(ip(&again), ip(&services[2]), "a Service of the same name gets it back immediately");
     cluster.now += 100;
     assert_eq!(ip(&cluster.create("new", json!({})).unwrap()), ip(&services[4]));
     assert_eq!(ip(&cluster.create("newer", json!({})).unwrap()), ip(&services[9]));
 }
 
 #[test]
-fn a_value_in_flight_is_not_chosen_again_until_it_is_given_up() {
+fn create_skips_a_held_value_until_the_hold_expires() {
     let mut cluster = Cluster::new(&[gold(json!({"fallback": "Forbidden", "nodePorts": []}))]);
     for i in 0..16 {
         let mut service = service(&format!("s{i}"), json!({}));
@@ -144,7 +145,7 @@ fn a_value_in_flight_is_not_chosen_again_until_it_is_given_up() {
 #[case(2)]
 #[case(3)]
 #[case(7)]
-fn replicas_that_know_nothing_of_each_other_never_choose_alike(#[case] replicas: u32) {
+fn replicas_with_different_shares_never_choose_the_same_value(#[case] replicas: u32) {
     let objects = [gold(json!({"coolDownSeconds": 5}))];
     let mut chosen = std::collections::BTreeSet::new();
     for index in 0..replicas {
@@ -169,7 +170,7 @@ fn replicas_that_know_nothing_of_each_other_never_choose_alike(#[case] replicas:
 }
 
 #[test]
-fn the_first_pool_that_is_for_a_service_counts() {
+fn find_returns_the_selecting_pool_with_the_highest_priority() {
     let general = pool("a-general", json!({"addresses": ["10.96.0.64/28"]}));
     let pools = Pools::new(&[general.clone(), gold(json!({"priority": 1}))]);
     let names: Vec<&str> = pools.names().map(|(_, name)| name).collect();
@@ -189,7 +190,7 @@ fn the_first_pool_that_is_for_a_service_counts() {
 }
 
 #[test]
-fn what_is_wrong_with_a_pool_is_told() {
+fn new_reports_each_fault_of_a_pool() {
     let bad = pool(
         "bad",
         json!({
@@ -206,7 +207,7 @@ fn what_is_wrong_with_a_pool_is_told() {
     );
     let pools = Pools::new(&[bad, gold(json!({"priority": 1}))]);
     let texts: Vec<String> = pools.faults().iter().map(|f| format!("{}: {}", f.pool, f.text)).collect();
-    insta_like(
+    assert_texts(
         &texts,
         &[
             "bad: \"x\" is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)",
@@ -222,19 +223,19 @@ fn what_is_wrong_with_a_pool_is_told() {
     let outside: Vec<String> = pools.outside(&ledger()).into_iter().map(|f| f.text).collect();
     let ignored =
         "the reservation of 2 for Service a/b is ignored: the value is excluded or outside the usable ranges";
-    insta_like(&pools.unusable_reservations(&ServiceKey::new("a", "b"), &ledger()), &[ignored]);
-    insta_like(
+    assert_texts(&pools.unusable_reservations(&ServiceKey::new("a", "b"), &ledger()), &[ignored]);
+    assert_texts(
         &outside,
         &["10.97.0.0/24 is in no ServiceCIDR", "1-10 is in no usable node port range", ignored],
     );
 }
 
-fn insta_like(found: &[String], expected: &[&str]) {
+fn assert_texts(found: &[String], expected: &[&str]) {
     assert_eq!(found, expected, "{found:#?}");
 }
 
 #[test]
-fn usage_counts_what_is_taken_by_anybody() {
+fn usage_counts_requested_and_chosen_values_by_band() {
     let mut cluster = Cluster::new(&[gold(json!({"lowerBand": {"addresses": 4}}))]);
     cluster.create("a", json!({"clusterIP": "10.96.0.129", "clusterIPs": ["10.96.0.129"]})).unwrap();
     cluster.create("b", json!({})).unwrap();
@@ -245,7 +246,7 @@ fn usage_counts_what_is_taken_by_anybody() {
 }
 
 #[test]
-fn a_changed_pool_takes_up_what_was_known() {
+fn adopt_keeps_allocations_and_cool_downs_when_a_pool_changes() {
     let mut cluster = Cluster::new(&[gold(json!({"coolDownSeconds": 60, "nodePorts": []}))]);
     let a = cluster.create("a", json!({})).unwrap();
     let b = cluster.create("b", json!({})).unwrap();
@@ -261,7 +262,7 @@ fn a_changed_pool_takes_up_what_was_known() {
 }
 
 #[test]
-fn a_pool_that_covers_a_range_has_the_bands_of_that_range() {
+fn default_bands_of_a_pool_equal_those_of_the_range_that_it_covers() {
     let mut cluster = Cluster::new(&[pool("all", json!({"addresses": ["10.96.0.0/24"]}))]);
     for number in 17..=254 {
         let created = cluster.create(&format!("s{number}"), json!({"type": "ClusterIP"})).unwrap();
@@ -274,7 +275,7 @@ fn a_pool_that_covers_a_range_has_the_bands_of_that_range() {
 #[case::cooling(1059, (2, 1), Some(1060))]
 #[case::cooled(1060, (2, 0), Some(1200))]
 #[case::expired(1200, (1, 0), None)]
-fn the_free_values_are_those_that_new_members_get(
+fn availability_counts_the_values_that_new_members_can_get(
     #[case] now: Seconds,
     #[case] withheld: (u64, u64),
     #[case] first_available: Option<Seconds>,

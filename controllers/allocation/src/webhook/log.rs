@@ -1,6 +1,6 @@
 //! The log lines of a decision.
 
-use service_allocators::pools::Value;
+use service_allocators::pools::object_name;
 
 use super::decide::{ChosenValue, Decision, Reason};
 use super::review::{Change, Stage, Verdict};
@@ -25,7 +25,7 @@ fn chosen_values(stage: Stage, change: &Change, decision: &Decision) {
             namespace = change.key.namespace(),
             service = change.key.name(),
             servicepool = pool.as_deref(),
-            objects = object_of(description.subject.value),
+            objects = object_name(description.subject.value),
             rule = description.reason.rule(),
             decision = decision.warnings.first(),
             withdrawn = withdrawn(change),
@@ -54,7 +54,7 @@ fn outcome(stage: Stage, change: &Change, decision: &Decision) {
         namespace = change.key.namespace(),
         service = change.key.name(),
         servicepool = list(|reason| reason.pool.clone()),
-        objects = list(|reason| reason.value.map(object_of)),
+        objects = list(|reason| reason.value.map(object_name)),
         rule = list(|reason| Some(reason.rule.to_owned())),
         decision = explanation,
         withdrawn = withdrawn(change),
@@ -66,12 +66,4 @@ fn outcome(stage: Stage, change: &Change, decision: &Decision) {
 /// The number of values from an earlier invocation that the response takes back, if there are any.
 fn withdrawn(change: &Change) -> Option<usize> {
     Some(change.withdrawn.values.len()).filter(|count| *count > 0)
-}
-
-/// Names a value as the ledger's log lines do, so that `logs --object` finds both.
-fn object_of(value: Value) -> String {
-    match value {
-        Value::Address(address) => format!("ipaddresses/{address}"),
-        Value::Port(port) => format!("nodeports/{port}"),
-    }
 }

@@ -233,7 +233,7 @@ impl Input<'_> {
 
     /// Whether the API server's own choice of a value of this kind could break a rule.
     fn restricts(&self, membership: Membership, kind: Kind) -> bool {
-        let by_pools = self.known.pool_state().steers(membership.pool(kind), &self.change.key, kind);
+        let by_pools = self.known.pool_state().restricts(membership.pool(kind), kind);
         match kind {
             Kind::Port => by_pools || self.known.has_manual_ports() || self.ranges_restrict_ports(),
             Kind::V4 | Kind::V6 => by_pools && self.known.knows_addresses(),

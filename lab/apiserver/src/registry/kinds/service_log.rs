@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::pools::{self, Policy, Value, fields_of, values_of};
+use service_allocators::pools::{self, Policy, Value, fields_of, object_name, values_of};
 use service_allocators::{AllocationTracker, ServiceKey};
 
 use super::typed;
@@ -51,7 +51,7 @@ pub(super) fn log(allocations: &[Allocated]) {
             namespace = service.namespace(),
             service = service.name(),
             servicepool = pool.as_deref(),
-            objects = object(description.subject.value),
+            objects = object_name(description.subject.value),
             rule = description.reason.rule(),
             "{description}"
         );
@@ -69,7 +69,7 @@ pub(super) fn log_releases(service: &serde_json::Value, values: &BTreeSet<Value>
         tracing::info!(
             namespace = meta(service, "namespace"),
             service = meta(service, "name"),
-            objects = object(released.value),
+            objects = object_name(released.value),
             "released {released}"
         );
     }
@@ -77,7 +77,7 @@ pub(super) fn log_releases(service: &serde_json::Value, values: &BTreeSet<Value>
 
 /// Logs that the values of a Service could not be allocated. `requested` are those that the client specified.
 pub(super) fn log_rejection(service: &Service, requested: &[Value], error: &ApiError) {
-    let objects: Vec<String> = requested.iter().copied().map(object).collect();
+    let objects: Vec<String> = requested.iter().copied().map(object_name).collect();
     tracing::info!(
         namespace = service.metadata.namespace.as_deref(),
         service = service.metadata.name.as_deref(),
@@ -85,12 +85,4 @@ pub(super) fn log_rejection(service: &Service, requested: &[Value], error: &ApiE
         decision = error.to_string(),
         "rejected a Service"
     );
-}
-
-/// The name under which `logs --object` finds a value.
-fn object(value: Value) -> String {
-    match value {
-        Value::Address(address) => format!("ipaddresses/{address}"),
-        Value::Port(port) => format!("nodeports/{port}"),
-    }
 }

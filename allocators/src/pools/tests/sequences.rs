@@ -1,4 +1,4 @@
-//! Random histories.
+//! Random sequences of creates, deletes and holds.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::*;
 
 #[derive(Debug, Clone)]
 enum Step {
-    Create { name: u8, member: bool, ask: Option<u8> },
+    Create { name: u8, member: bool, requested: Option<u8> },
     Delete { name: u8 },
     Wait { seconds: u8 },
     Hold { name: u8 },
@@ -17,7 +17,7 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => (0_u8..60, any::<bool>(), prop::option::weighted(0.2, any::<u8>()))
-            .prop_map(|(name, member, ask)| Step::Create { name, member, ask }),
+            .prop_map(|(name, member, requested)| Step::Create { name, member, requested }),
         4 => (0_u8..60).prop_map(|name| Step::Delete { name }),
         1 => any::<u8>().prop_map(|seconds| Step::Wait { seconds }),
         1 => (0_u8..60).prop_map(|name| Step::Hold { name }),
@@ -37,16 +37,16 @@ fn objects(cool_down: u8, exclusive: bool) -> Vec<ServicePool> {
 
 proptest! {
     #[test]
-    fn no_value_is_given_twice_and_none_leaks(
+    fn random_steps_neither_duplicate_nor_leak_a_value(
         steps in prop::collection::vec(step(), 1..150), cool_down in 0_u8..40, exclusive in any::<bool>()
     ) {
         let mut cluster = Cluster::new(&objects(cool_down, exclusive));
         let mut stored: BTreeMap<u8, Service> = BTreeMap::new();
         for step in steps {
             match step {
-                Step::Create { name, member, ask } if !stored.contains_key(&name) => {
+                Step::Create { name, member, requested } if !stored.contains_key(&name) => {
                     cluster.members = member;
-                    let spec = ask.map_or(json!({}), |n| {
+                    let spec = requested.map_or(json!({}), |n| {
                         let ip = format!("10.96.0.{n}");
                         json!({"clusterIP": ip, "clusterIPs": [ip]})
                     });
@@ -83,19 +83,19 @@ proptest! {
         }
         cluster.now += 10_000;
         cluster.pools.advance(cluster.now, &cluster.ledger);
-        let mut given = BTreeSet::new();
+        let mut allocated = BTreeSet::new();
         cluster.members = true;
         for i in 0..254 {
-            let made = cluster.create(&format!("n{i}"), json!({"type": "ClusterIP"}));
+            let created = cluster.create(&format!("n{i}"), json!({"type": "ClusterIP"}));
             // One address stays reserved.
-            prop_assert_eq!(made.is_ok(), i < 253, "number {}: {:?}", i, made);
-            given.extend(made.ok().map(|s| ip(&s)));
+            prop_assert_eq!(created.is_ok(), i < 253, "number {}: {:?}", i, created);
+            allocated.extend(created.ok().map(|s| ip(&s)));
         }
-        prop_assert_eq!(given.len(), 253);
+        prop_assert_eq!(allocated.len(), 253);
     }
 
     #[test]
-    fn without_a_pool_the_choice_is_the_same(seed in any::<u64>(), count in 1_u8..70) {
+    fn choice_without_a_pool_equals_that_of_the_ranges(seed in any::<u64>(), count in 1_u8..70) {
         let mut upstream = ledger();
         let mut rng = StdRng::seed_from_u64(seed);
         let mut cluster = Cluster::new(&[]);
@@ -115,16 +115,16 @@ proptest! {
     }
 
     #[test]
-    fn a_pool_for_others_changes_nothing_about_which_values_there_are(seed in any::<u64>()) {
+    fn non_members_get_every_value_of_the_range_in_the_order_of_its_bands(seed in any::<u64>()) {
         let mut cluster = Cluster::new(&[pool("x", json!({"addresses": ["10.96.0.8/29", "10.96.0.128/27"]}))]);
         (cluster.rng, cluster.members) = (StdRng::seed_from_u64(seed), false);
-        let mut given = Vec::new();
+        let mut allocated = Vec::new();
         for i in 0..254 {
-            given.push(ip(&cluster.create(&format!("s{i}"), json!({"type": "ClusterIP"})).unwrap()));
+            allocated.push(ip(&cluster.create(&format!("s{i}"), json!({"type": "ClusterIP"})).unwrap()));
         }
-        let last: BTreeSet<&String> = given[254 - 16..].iter().collect();
+        let last: BTreeSet<&String> = allocated[254 - 16..].iter().collect();
         let lower: Vec<String> = (1..=16).map(|n| format!("10.96.0.{n}")).collect();
         prop_assert_eq!(last, lower.iter().collect::<BTreeSet<_>>(), "the lower band comes last, as without the pool");
-        prop_assert_eq!(given.iter().collect::<BTreeSet<_>>().len(), 254);
+        prop_assert_eq!(allocated.iter().collect::<BTreeSet<_>>().len(), 254);
     }
 }

@@ -14,33 +14,34 @@ use crate::service_key::ServiceKey;
 
 /// A [`Source`] that applies pools. Prefer [`Chooser`], which finds the pool for each kind of value.
 #[derive(Debug)]
-pub struct Steered<'a, R> {
+pub struct SinglePoolChooser<'a, R> {
     /// All pools.
     pub pools: &'a Pools,
-    /// The one that is for the Service.
+    /// The pool that selects the Service, if one does.
     pub pool: Option<PoolId>,
-    /// The Service.
+    /// The Service to choose for.
     pub service: ServiceKey,
-    /// The part of the free values that is chosen from.
+    /// The share of the free values to choose from.
     pub share: Share,
-    /// The time.
+    /// The current time.
     pub now: Seconds,
-    /// Chance.
+    /// The source of randomness.
     pub rng: &'a mut R,
 }
 
-impl<R: Rng> Steered<'_, R> {
+impl<R: Rng> SinglePoolChooser<'_, R> {
     fn membership(&self) -> Membership {
         Membership::of(self.pools, self.pool)
     }
 
     fn chooser(&mut self) -> Chooser<'_, R> {
         let membership = self.membership();
-        Chooser::of(self.pools, self.service.clone(), membership, self.now, &mut *self.rng).within(self.share)
+        Chooser::with_membership(self.pools, self.service.clone(), membership, self.now, &mut *self.rng)
+            .within(self.share)
     }
 }
 
-impl<R: Rng> Source for Steered<'_, R> {
+impl<R: Rng> Source for SinglePoolChooser<'_, R> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
         self.chooser().choose_address(ledger, family)
     }

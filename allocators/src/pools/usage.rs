@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::Kind;
+use super::segments::Ranges;
+use super::{Kind, PoolId, Pools};
+use crate::plan::Allocations;
 
-/// How far below a threshold the fill must fall before that threshold is reported again, in per cent.
-const SLACK: u128 = 5;
+/// How far below a threshold the usage must fall before that threshold is reported again, in percentage points.
+const HYSTERESIS: u128 = 5;
 
 /// How full a pool is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,17 +39,17 @@ impl Level {
     /// that a Service that is repeatedly created and deleted does not cause an Event each time.
     #[must_use]
     pub fn next(self, used: u64, free: u64) -> Self {
-        let now = Self::of(used, free);
-        if now >= self {
-            return now;
+        let measured = Self::of(used, free);
+        if measured >= self {
+            return measured;
         }
         let total = u128::from(used) + u128::from(free);
-        let keeps = |threshold: u128| u128::from(used) * 100 > total * (threshold - SLACK);
+        let is_near = |threshold: u128| u128::from(used) * 100 > total * (threshold - HYSTERESIS);
         match self {
-            Self::Full if keeps(100) => Self::Full,
-            Self::Full | Self::Ninety if keeps(90) => Self::Ninety.max(now),
-            Self::Full | Self::Ninety | Self::Eighty if keeps(80) => Self::Eighty.max(now),
-            _ => now,
+            Self::Full if is_near(100) => Self::Full,
+            Self::Full | Self::Ninety if is_near(90) => Self::Ninety.max(measured),
+            Self::Full | Self::Ninety | Self::Eighty if is_near(80) => Self::Eighty.max(measured),
+            _ => measured,
         }
     }
 
@@ -68,7 +70,7 @@ impl Level {
 pub struct PoolUsage {
     /// The pool's name.
     pub pool: String,
-    /// The counts.
+    /// For each kind, the allocated and unallocated values of the lower band, and then those of the upper band.
     pub kinds: BTreeMap<Kind, [(u64, u64); 2]>,
 }
 
@@ -77,6 +79,31 @@ impl PoolUsage {
     pub fn total(&self, kind: Kind) -> Option<(u64, u64)> {
         let [lower, upper] = self.kinds.get(&kind)?;
         Some((lower.0.saturating_add(upper.0), lower.1.saturating_add(upper.1)))
+    }
+}
+
+impl Pools {
+    /// The usage of each pool, in the order of [`Self::names`].
+    pub fn usage<'a>(&'a self, allocations: &'a Allocations) -> impl Iterator<Item = PoolUsage> + 'a {
+        self.ids().map(|id| self.pool_usage(id, allocations))
+    }
+
+    /// The usage of the pool of this name.
+    pub fn usage_of(&self, name: &str, allocations: &Allocations) -> Option<PoolUsage> {
+        Some(self.pool_usage(self.id_of(name)?, allocations))
+    }
+
+    fn pool_usage(&self, id: PoolId, allocations: &Allocations) -> PoolUsage {
+        let of_kind = |kind| Some((kind, self.band_usage(id, kind, allocations)?));
+        PoolUsage {
+            pool: self.name(id).to_owned(),
+            kinds: Kind::ALL.into_iter().filter_map(of_kind).collect(),
+        }
+    }
+
+    /// One item of [`PoolUsage::kinds`], or `None` if the pool has no values of this kind. Values outside `ranges` are not counted.
+    pub(super) fn band_usage(&self, id: PoolId, kind: Kind, ranges: &dyn Ranges) -> Option<[(u64, u64); 2]> {
+        self.parts.get(&kind)?.usage(id, &ranges.all_segments(kind))
     }
 }
 
@@ -96,7 +123,7 @@ mod tests {
     #[case(0, 0, Level::Full)]
     #[case(u64::MAX, u64::MAX, Level::Normal)]
     #[case(0, u64::MAX, Level::Normal)]
-    fn levels(#[case] used: u64, #[case] free: u64, #[case] level: Level) {
+    fn level_follows_the_thresholds(#[case] used: u64, #[case] free: u64, #[case] level: Level) {
         assert_eq!(Level::of(used, free), level);
     }
 
@@ -111,7 +138,11 @@ mod tests {
     #[case(Level::Full, 99, Level::Full)]
     #[case(Level::Full, 95, Level::Ninety)]
     #[case(Level::Full, 0, Level::Normal)]
-    fn a_level_falls_later_than_it_rises(#[case] before: Level, #[case] used: u64, #[case] after: Level) {
+    fn next_level_falls_only_well_below_its_threshold(
+        #[case] before: Level,
+        #[case] used: u64,
+        #[case] after: Level,
+    ) {
         assert_eq!(before.next(used, 100 - used), after);
     }
 }

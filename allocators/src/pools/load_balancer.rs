@@ -1,11 +1,13 @@
-//! Pools that consist of address ranges outside any ServiceCIDR, from which the lowest free address is chosen.
+//! The operations through which [`crate::load_balancer`] keeps its ranges, reservations and cool-downs in [`Pools`].
+//!
+//! Its pools are outside every ServiceCIDR and have no bands, and their lowest free address is chosen first.
 
 use std::net::IpAddr;
 
 use service_api::crds::Reservation;
 
 use super::cooling::Cooling;
-use super::define::{Definition, Stretch};
+use super::define::{Definition, PoolRange};
 use super::{Key, Kind, PoolId, Pools, Seconds, Value};
 use crate::service_key::ServiceKey;
 
@@ -25,11 +27,11 @@ impl Pools {
         cool_down: Seconds,
         reservations: &[Reservation],
     ) -> PoolId {
-        let id = PoolId(self.all.len());
-        for stretch in ranges.map(|(first, last)| Stretch::of_range(first, last)) {
-            self.parts.entry(stretch.kind).or_default().add(id, &stretch);
+        let id = PoolId(self.definitions.len());
+        for range in ranges.map(|(first, last)| PoolRange::from_addresses(first, last)) {
+            self.parts.entry(range.kind).or_default().add(id, &range);
         }
-        self.all.push(Definition::without_members(name, cool_down));
+        self.definitions.push(Definition::without_members(name, cool_down));
         self.cooling.push(Cooling::new(cool_down));
         self.reserve(id, reservations);
         id
@@ -37,24 +39,28 @@ impl Pools {
 
     /// The inclusive ranges that belong to a pool.
     pub(crate) fn ranges(&self, id: PoolId, kind: Kind) -> impl Iterator<Item = (IpAddr, IpAddr)> {
-        let parts = self.parts.get(&kind).into_iter().flat_map(move |parts| parts.of(id));
+        let parts = self.parts.get(&kind).into_iter().flat_map(move |parts| parts.extents(id));
         parts.filter_map(move |(first, end, _)| address(kind, first).zip(address(kind, end - 1)))
     }
 
     /// The addresses that any Service may have at `now`: unused ones in ascending order, then those whose cool-down has ended.
     pub(crate) fn available(&self, id: PoolId, kind: Kind, now: Seconds) -> impl Iterator<Item = IpAddr> {
-        let parts = self.parts.get(&kind).into_iter().flat_map(move |parts| parts.of(id));
+        let parts = self.parts.get(&kind).into_iter().flat_map(move |parts| parts.extents(id));
         let unused = parts.flat_map(|(first, _, set)| {
-            (0..).map_while(move |index| set.select_free(index).map(|place| first + Key::from(place)))
+            (0..).map_while(move |index| set.select_free(index).map(|offset| first + Key::from(offset)))
         });
-        let cooled = self.cooling[id.0].cooled(kind, now).map(|(_, key)| key);
+        let cooled = self.cooling(id).cooled(kind, now);
         let cooled = cooled.filter(move |key| !self.reserved.contains_key(&(kind, *key)));
         unused.chain(cooled).filter_map(move |key| address(kind, key))
     }
 
     /// The addresses that are reserved for a Service.
     pub(crate) fn reserved_addresses(&self, service: &ServiceKey) -> impl Iterator<Item = IpAddr> {
-        self.reserved_for.get(service).into_iter().flatten().filter_map(|(kind, key)| address(*kind, *key))
+        self.reserved_by_service
+            .get(service)
+            .into_iter()
+            .flatten()
+            .filter_map(|(kind, key)| address(*kind, *key))
     }
 
     /// The addresses of a pool that a Service of this name released, latest first.
@@ -64,18 +70,19 @@ impl Pools {
         service: &ServiceKey,
         kind: Kind,
     ) -> impl Iterator<Item = IpAddr> {
-        self.cooling[id.0].of(service, kind).filter_map(move |key| address(kind, key))
+        self.cooling(id).released_by(service, kind).filter_map(move |key| address(kind, key))
     }
 
     /// Whether another Service released the address too recently.
     pub(crate) fn is_cooling(&self, address: IpAddr, service: &ServiceKey, now: Seconds) -> bool {
         let (kind, key) = Value::Address(address).locate();
-        self.part_of(kind, key).is_some_and(|id| self.cooling[id.0].keeps(kind, key, service, now).is_some())
+        self.pool_at(kind, key)
+            .is_some_and(|id| self.cooling(id).remaining_for(kind, key, service, now).is_some())
     }
 
     /// When the first reservation expires.
     pub(crate) fn first_expiry(&self) -> Option<Seconds> {
-        self.reserved_until.first().map(|(until, ..)| *until)
+        self.reserved_by_expiry.first().map(|(until, ..)| *until)
     }
 
     /// When the next cool-down after `now` ends.

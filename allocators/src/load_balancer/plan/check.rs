@@ -1,0 +1,101 @@
+//! Checks whether a Service may have one particular address.
+
+use std::net::IpAddr;
+
+use super::Planner;
+use crate::load_balancer::range::is_subnet_edge;
+use crate::load_balancer::{Exclusion, Pool, Problem, Reason};
+use crate::pools::Value;
+use crate::service_key::ServiceKey;
+
+impl Planner<'_> {
+    /// Checks the rules that apply to every address of a Service, including one that it already has. Returns the address's pool.
+    pub(super) fn check(&self, address: IpAddr) -> Result<&Pool, Problem> {
+        self.check_exclusions(address)?;
+        for holder in self.allocator.holders(address).filter(|holder| **holder != self.key) {
+            self.check_sharing(address, holder)?;
+        }
+        let pool = self.allocator.pool_of(address).ok_or_else(|| {
+            Problem::new(Reason::OutsideOfPools, format!("{address} is in no pool; add it to one"))
+                .with_fault_of(self.allocator.pools())
+        })?;
+        self.check_access(address, pool)?;
+        Ok(pool)
+    }
+
+    /// Checks an address that the Service does not have yet, to which further rules apply.
+    pub(super) fn check_new(&self, address: IpAddr) -> Result<(), Problem> {
+        let pool = self.check(address)?;
+        if !self.request.accepts_pool(pool) {
+            let message = format!("{address} is in {pool}, but another pool is requested");
+            return Err(Problem::new(Reason::OutsideOfPools, message));
+        }
+        if pool.avoids_subnet_edges && address.is_ipv4() && is_subnet_edge(address) {
+            let message = format!("{address} is excluded by avoidBuggyIPs of {pool}");
+            return Err(Problem::new(Reason::AddressExcluded, message));
+        }
+        let is_reserved_for_service = self.reserved_for(address) == Some(&self.key);
+        if !is_reserved_for_service && self.allocator.state.is_cooling(address, &self.key, self.now) {
+            let message = format!("{address} was released recently, and is cooling down in {pool}");
+            return Err(Problem::new(Reason::AddressReserved, message));
+        }
+        Ok(())
+    }
+
+    fn check_exclusions(&self, address: IpAddr) -> Result<(), Problem> {
+        match self.allocator.exclusions.iter().find(|exclusion| exclusion.range.contains(address)) {
+            Some(Exclusion { owner, alternative, .. }) => {
+                let message = format!("{address} belongs to {owner}; request another address{alternative}");
+                Err(Problem::new(Reason::AddressExcluded, message))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the Service can share an address with another Service that holds it.
+    fn check_sharing(&self, address: IpAddr, holder: &ServiceKey) -> Result<(), Problem> {
+        let other = self.allocator.claims.get(holder).map(|claim| &claim.sharing);
+        let Some(other) = other.filter(|other| other.key.is_some() && other.key == self.sharing.key) else {
+            return Err(self.address_in_use(address, holder));
+        };
+        match self.sharing.conflict(other) {
+            Some(conflict) => {
+                let message = format!("{address} cannot be shared with Service {holder}: {conflict}");
+                Err(Problem::new(Reason::SharingConflict, message))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn address_in_use(&self, address: IpAddr, holder: &ServiceKey) -> Problem {
+        let mut remedy = "to share it, give both the same allow-shared-ip annotation".to_owned();
+        let held = self.allocator.addresses(&self.key);
+        if !held.is_empty() && !held.contains(&address) {
+            remedy += "; to swap addresses, first let one of the Services request a free address";
+        }
+        Problem::new(Reason::AddressInUse, format!("{address} is used by Service {holder}; {remedy}"))
+    }
+
+    /// Checks the reservation of an address and the selectors of its pool. A reservation for the Service overrides the selectors.
+    fn check_access(&self, address: IpAddr, pool: &Pool) -> Result<(), Problem> {
+        if let Some(owner) = self.reserved_for(address) {
+            if *owner == self.key {
+                return Ok(());
+            }
+            // Once the owner holds the address, other Services may share it.
+            if self.allocator.holders(address).all(|holder| holder != owner) {
+                let message = format!("{address} is reserved for Service {owner} in {pool}");
+                return Err(Problem::new(Reason::AddressReserved, message));
+            }
+        }
+        if !self.is_selected_by(pool) {
+            let message = format!("{address} is in {pool}, which does not select this Service");
+            return Err(Problem::new(Reason::NotSelected, message).with_fault_of([pool]));
+        }
+        Ok(())
+    }
+
+    fn reserved_for(&self, address: IpAddr) -> Option<&ServiceKey> {
+        self.allocator.state.reserved_for(Value::Address(address))
+    }
+}

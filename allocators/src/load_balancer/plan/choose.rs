@@ -1,0 +1,136 @@
+//! Chooses an address for a Service that requests none, or explains why there is none.
+
+use std::net::IpAddr;
+
+use super::Planner;
+use crate::load_balancer::range::is_subnet_edge;
+use crate::load_balancer::{AddressRange, Exclusion, Pool, PoolKind, Problem, Reason};
+use crate::pools::{Kind, PoolId};
+use crate::prefix::Family;
+
+/// The most pools that a message lists.
+const MAX_LISTED_POOLS: usize = 5;
+/// The longest valid name of an object. A longer one from an annotation is cut off in messages.
+const MAX_NAME_LENGTH: usize = 253;
+
+impl Planner<'_> {
+    /// Chooses the first of these that is permitted: the Service's reserved address, its previous one, one that it can share, the
+    /// lowest free one, and one that another host was seen to use.
+    pub(super) fn choose(&self, family: Family) -> Result<IpAddr, Problem> {
+        if let Some(reserved) = self.reserved_address(family) {
+            return self.check_new(reserved).map(|()| reserved);
+        }
+        let (pools, kind) = (self.usable_pools(family)?, Kind::of(family));
+        let is_in_pools = |address: &IpAddr| {
+            Family::of(*address) == family && pools.iter().any(|(_, pool)| pool.contains(*address))
+        };
+        let is_not_avoided = |address: &IpAddr| !self.allocator.is_avoided(*address, self.now);
+
+        let previous =
+            pools.iter().flat_map(|(id, _)| self.allocator.state.released_by(*id, &self.key, kind));
+        previous
+            .filter(is_not_avoided)
+            .chain(self.shareable_addresses().filter(is_in_pools))
+            .chain(self.free_addresses(&pools, kind).filter(is_not_avoided))
+            .chain(self.allocator.avoided.keys().copied().filter(is_in_pools))
+            .find(|address| self.check_new(*address).is_ok())
+            .ok_or_else(|| self.pool_full(&pools, family))
+    }
+
+    /// The address that is reserved for the Service, unless it requests a pool that does not have that address.
+    fn reserved_address(&self, family: Family) -> Option<IpAddr> {
+        let is_in_requested_pool = |address: &IpAddr| {
+            let pool = self.allocator.pool_of(*address);
+            self.request.pool.is_none_or(|name| pool.is_some_and(|pool| pool.name == name))
+        };
+        let reserved = self.allocator.state.reserved_addresses(&self.key);
+        reserved.filter(|address| Family::of(*address) == family).find(is_in_requested_pool)
+    }
+
+    /// The addresses of the Services that have the same sharing key.
+    fn shareable_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let services = self.sharing.key.iter().flat_map(|key| self.allocator.by_sharing_key.get(key));
+        services.flat_map(|service| self.allocator.addresses(service)).copied()
+    }
+
+    /// The available addresses of the pools in order, with those that are a last resort after all others.
+    fn free_addresses(&self, pools: &[(PoolId, &Pool)], kind: Kind) -> impl Iterator<Item = IpAddr> {
+        [false, true].into_iter().flat_map(move |is_last_resort| {
+            pools.iter().flat_map(move |(id, pool)| {
+                let available = self.allocator.state.available(*id, kind, self.now);
+                available.filter(move |address| self.is_last_resort(pool, *address) == is_last_resort)
+            })
+        })
+    }
+
+    /// Whether a Service requests the address, or it may be the network or broadcast address of a subnet. MetalLB's pools have
+    /// `avoidBuggyIPs` for the latter instead.
+    fn is_last_resort(&self, pool: &Pool, address: IpAddr) -> bool {
+        self.allocator.requesters.contains(&address)
+            || (pool.kind == PoolKind::LoadBalancerPool && is_subnet_edge(address))
+    }
+
+    /// The pools from which the Service may get an address of this family. If there is none, the error names the first condition
+    /// that no remaining pool meets.
+    fn usable_pools(&self, family: Family) -> Result<Vec<(PoolId, &Pool)>, Problem> {
+        let mut pools: Vec<_> = self.allocator.pools.iter().map(|(id, pool)| (*id, pool)).collect();
+        let mut require = |condition: &dyn Fn(&Pool) -> bool, message: String| {
+            pools.retain(|(_, pool)| condition(pool));
+            if pools.is_empty() {
+                let accepted = self.allocator.pools().filter(|pool| self.request.accepts_pool(pool));
+                return Err(Problem::new(Reason::NoPool, message).with_fault_of(accepted));
+            }
+            Ok(())
+        };
+        let selects = |pool: &Pool| self.is_selected_by(pool);
+        let has_family = |pool: &Pool| pool.ranges_of(family).next().is_some();
+        let family = family.as_str();
+        if let Some(name) = self.request.pool {
+            let quoted = format!("{:?}", name.chars().take(MAX_NAME_LENGTH).collect::<String>());
+            require(&|pool| pool.name == name, format!("the requested pool {quoted} does not exist"))?;
+            require(&selects, format!("the requested pool {quoted} does not select this Service"))?;
+            require(&has_family, format!("the requested pool {quoted} has no {family} addresses"))?;
+        } else {
+            let message = "there is no pool; create a LoadBalancerPool, or set --metallb-namespace to the namespace \
+                           of MetalLB's IPAddressPools";
+            require(&|_| true, message.to_owned())?;
+            require(&selects, "no pool selects this Service; check the pools' selectors".to_owned())?;
+            require(&has_family, format!("no pool that selects this Service has {family} addresses"))?;
+            let message = "the pools that select this Service have autoAssign: false; name one in the annotation \
+                           service-control-plane.io/address-pool";
+            require(&|pool| pool.auto_assign, message.to_owned())?;
+        }
+        Ok(pools)
+    }
+
+    fn pool_full(&self, pools: &[(PoolId, &Pool)], family: Family) -> Problem {
+        let pools: Vec<&Pool> = pools.iter().map(|(_, pool)| *pool).collect();
+        let describe = |pool: &&Pool| {
+            let withheld = self.allocator.withheld(pool, family, self.now);
+            if withheld.count() == 0 { pool.to_string() } else { format!("{pool} ({withheld})") }
+        };
+        let names = pools.iter().take(MAX_LISTED_POOLS).map(describe).collect::<Vec<_>>().join(" or ");
+        let remedy = self.remedy_for_full(&pools, family);
+        let message = format!("no {} address is free in {names}; {remedy}", family.as_str());
+        Problem::new(Reason::PoolFull, message).with_fault_of(pools)
+    }
+
+    /// Names an exclusion or another pool that overlaps the full pools, because that makes them smaller than they look.
+    fn remedy_for_full(&self, pools: &[&Pool], family: Family) -> String {
+        let overlaps = |other: AddressRange| {
+            pools.iter().flat_map(|pool| pool.ranges_of(family)).any(|range| range.overlaps(other))
+        };
+        if let Some(Exclusion { range, owner, alternative, .. }) =
+            self.allocator.exclusions.iter().find(|exclusion| overlaps(exclusion.range))
+        {
+            return format!(
+                "{range} belongs to {owner} and is never assigned, so add other addresses{alternative}"
+            );
+        }
+        let mut others = self.allocator.pools().filter(|other| !pools.contains(other));
+        match others.find(|other| other.ranges.iter().copied().any(overlaps)) {
+            Some(other) => format!("add addresses to it, or remove its overlap with {other}"),
+            None => "add addresses to it".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Plans the addresses of one Service. It keeps an address that it has, unless it requests another address or pool itself.
+//!
+//! `check` has the rules for one address, and `choose` finds an address for a Service that requests none.
+
+mod check;
+mod choose;
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Service;
+
+use super::pool::{Labels, Pool};
+use super::request::{Request, Sharing, listed_families, recorded_pools};
+use super::{LoadBalancers, Problem, Reason};
+use crate::pools::Seconds;
+use crate::prefix::Family;
+use crate::service_key::ServiceKey;
+use crate::spec;
+
+/// The addresses that a Service should have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Assignment {
+    /// The addresses, or none if the Service has to wait.
+    pub addresses: Vec<IpAddr>,
+    /// Why an address is missing or breaks a rule. A Service can have both addresses and a problem.
+    pub problem: Option<Problem>,
+    /// Whether the Service would take a further address that became free.
+    pub is_waiting: bool,
+}
+
+impl LoadBalancers {
+    /// Plans the addresses of a Service that has the addresses `current`, in a namespace with these labels.
+    pub fn plan(
+        &self,
+        service: &Service,
+        current: &[IpAddr],
+        namespace: &Labels,
+        now: Seconds,
+    ) -> Assignment {
+        let request = match Request::of(service) {
+            Ok(request) => request,
+            Err(error) => {
+                // A typing error in an annotation must not take an address away.
+                let families = listed_families(service);
+                let mut addresses = current.to_vec();
+                addresses.retain(|address| families.is_empty() || families.contains(&Family::of(*address)));
+                let problem = Some(Problem::new(Reason::InvalidRequest, error.to_string()));
+                return Assignment { addresses, problem, is_waiting: false };
+            }
+        };
+        let (key, sharing) = (spec::key(service), Sharing::of(service));
+        Planner { allocator: self, service, key, sharing, request, namespace, now }.plan(current)
+    }
+}
+
+/// The inputs of one plan.
+struct Planner<'a> {
+    allocator: &'a LoadBalancers,
+    service: &'a Service,
+    key: ServiceKey,
+    sharing: Sharing,
+    request: Request<'a>,
+    namespace: &'a Labels,
+    now: Seconds,
+}
+
+impl Planner<'_> {
+    fn plan(&self, current: &[IpAddr]) -> Assignment {
+        let Request { families, needs_all_families, .. } = &self.request;
+        let mut addresses = current.to_vec();
+        addresses.retain(|address| families.contains(&Family::of(*address)));
+        let is_new = addresses.is_empty();
+
+        // The first problem of a family that the Service needs, and of one that `PreferDualStack` lets it do without.
+        let (mut required_problem, mut optional_problem) = (None, None);
+        for &family in families {
+            match self.new_address(family, &addresses) {
+                Ok(Some(address)) => replace_address_of_family(&mut addresses, address),
+                Ok(None) => {}
+                Err(problem) if self.requires(family, &addresses) => {
+                    required_problem.get_or_insert(problem);
+                }
+                Err(problem) => {
+                    optional_problem.get_or_insert(problem);
+                }
+            }
+        }
+
+        let is_waiting = required_problem.is_some() || optional_problem.is_some();
+        if is_new && *needs_all_families && is_waiting {
+            // A new Service gets all of its addresses or none.
+            addresses.clear();
+        }
+        let problem = required_problem
+            .or(optional_problem.filter(|_| addresses.is_empty()))
+            .or_else(|| addresses.iter().find_map(|address| self.check(*address).err()));
+        Assignment { addresses, problem, is_waiting }
+    }
+
+    /// The address of a family that a Service with `addresses` should get, or `None` if nothing changes for that family.
+    fn new_address(&self, family: Family, addresses: &[IpAddr]) -> Result<Option<IpAddr>, Problem> {
+        let Request { needs_all_families, addresses: requested, .. } = &self.request;
+        match (first_of_family(addresses, family), first_of_family(requested, family)) {
+            (_, Some(requested)) if addresses.contains(&requested) => Ok(None),
+            (_, Some(requested)) => self.check_new(requested).map(|()| Some(requested)),
+            (Some(held), None) if !self.requests_another_pool(held) => Ok(None),
+            // With `PreferDualStack`, a Service that requests one address gets only that one.
+            (None, None) if !needs_all_families && !requested.is_empty() => Ok(None),
+            (_, None) => self.choose(family).map(Some),
+        }
+    }
+
+    /// Whether the Service needs an address of this family, or already has or requests one.
+    fn requires(&self, family: Family, addresses: &[IpAddr]) -> bool {
+        self.request.needs_all_families
+            || first_of_family(addresses, family).is_some()
+            || first_of_family(&self.request.addresses, family).is_some()
+    }
+
+    /// Whether the Service names a pool other than the one that its address came from. It keeps an address that was removed from
+    /// the pool that it names.
+    fn requests_another_pool(&self, held: IpAddr) -> bool {
+        self.request.pool.is_some_and(|name| {
+            !self.allocator.pools().any(|pool| pool.name == name && pool.contains(held))
+                && recorded_pools(self.service).all(|recorded| recorded != name)
+        })
+    }
+
+    fn is_selected_by(&self, pool: &Pool) -> bool {
+        let labels = self.service.metadata.labels.as_ref();
+        pool.selects(self.key.namespace(), self.namespace, labels.unwrap_or(&Labels::new()))
+    }
+}
+
+fn first_of_family(addresses: &[IpAddr], family: Family) -> Option<IpAddr> {
+    addresses.iter().copied().find(|address| Family::of(*address) == family)
+}
+
+/// Puts `new` in the place of the addresses of its family, or at the end if there are none.
+fn replace_address_of_family(addresses: &mut Vec<IpAddr>, new: IpAddr) {
+    let is_same_family = |address: &IpAddr| Family::of(*address) == Family::of(new);
+    let position = addresses.iter().position(is_same_family).unwrap_or(addresses.len());
+    addresses.retain(|address| !is_same_family(address));
+    addresses.insert(position, new);
+}

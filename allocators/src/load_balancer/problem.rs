@@ -1,0 +1,68 @@
+//! Why a Service lacks a load balancer address, or should not have the one that it has.
+
+use super::pool::Pool;
+
+/// Why a Service lacks an address, or should not have the one that it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The requested addresses are invalid.
+    InvalidRequest,
+    /// No pool that the Service may use has addresses of its IP family.
+    NoPool,
+    /// The pools that it may use have no free address.
+    PoolFull,
+    /// The address is in no pool, or not in the requested one.
+    OutsideOfPools,
+    /// The pool of the address does not select the Service.
+    NotSelected,
+    /// The address belongs to a node or a ServiceCIDR, or `avoidBuggyIPs` of its pool excludes it.
+    AddressExcluded,
+    /// The address is reserved or cooling down for another Service.
+    AddressReserved,
+    /// Another Service has the address, and their sharing keys differ.
+    AddressInUse,
+    /// Another Service with the same sharing key has the address, but their ports or traffic policies conflict.
+    SharingConflict,
+}
+
+impl Reason {
+    /// The reason of a condition or an Event.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::InvalidRequest => "InvalidRequest",
+            Self::NoPool => "NoPool",
+            Self::PoolFull => "PoolFull",
+            Self::OutsideOfPools => "OutsideOfPools",
+            Self::NotSelected => "NotSelected",
+            Self::AddressExcluded => "AddressExcluded",
+            Self::AddressReserved => "AddressReserved",
+            Self::AddressInUse => "AddressInUse",
+            Self::SharingConflict => "SharingConflict",
+        }
+    }
+}
+
+/// A reason, and a message that changes only when the cause does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The kind of problem.
+    pub reason: Reason,
+    /// The cause and its remedy, for the user.
+    pub message: String,
+}
+
+impl Problem {
+    pub(super) const fn new(reason: Reason, message: String) -> Self {
+        Self { reason, message }
+    }
+
+    /// Appends the first invalid entry or selector of these pools to the message, because it may be the real cause.
+    pub(super) fn with_fault_of<'a>(mut self, pools: impl IntoIterator<Item = &'a Pool>) -> Self {
+        if let Some((pool, fault)) = pools.into_iter().find_map(|pool| Some((pool, pool.faults.first()?))) {
+            self.message = format!("{}. Correct {pool}: {fault}", self.message);
+        }
+        self
+    }
+}

@@ -1,0 +1,69 @@
+//! Chooses among the values that no Service has a claim to. Each `skip` lists values to leave out, in ascending order.
+
+use rand::Rng;
+
+use super::{Chooser, Wanted};
+use crate::bands::Band;
+use crate::pick;
+use crate::pools::parts::Parts;
+use crate::pools::{Key, PoolId, Value, keys_of_kind};
+
+/// The order in which the bands are used.
+const BANDS: [Band; 2] = [Band::Upper, Band::Lower];
+
+impl<R: Rng> Chooser<'_, R> {
+    /// A random free value of the pool. The pool's own bands apply, not those of the ranges around it.
+    pub(super) fn free_pool_value(
+        &mut self,
+        wanted: Wanted<'_>,
+        pool: PoolId,
+        skip: &[Key],
+    ) -> Option<Value> {
+        let kind = wanted.kind();
+        let parts = self.pools.parts.get(&kind)?;
+        let segments = wanted.ranges().all_segments(kind);
+        BANDS.into_iter().find_map(|band| {
+            let intervals = parts.pool_intervals(pool, &segments, band, self.share);
+            Value::at(kind, pick::uniform(&intervals, skip, self.rng)?)
+        })
+    }
+
+    /// A random free value that is in no pool, or in one for which `is_shared_pool` is true. The bands of the ranges apply.
+    pub(super) fn free_shared_value(
+        &mut self,
+        wanted: Wanted<'_>,
+        skip: &[Key],
+        is_shared_pool: impl Fn(PoolId) -> bool + Copy,
+    ) -> Option<Value> {
+        let (kind, no_parts) = (wanted.kind(), Parts::default());
+        let parts = self.pools.parts.get(&kind).unwrap_or(&no_parts);
+        // Only the parts of pools record held values as unavailable, so those outside the pools must be skipped here.
+        let mut skip: Vec<Key> = skip.iter().copied().chain(keys_of_kind(&self.pools.holds, kind)).collect();
+        skip.sort_unstable();
+        BANDS.into_iter().find_map(|band| {
+            let segments = wanted.ranges().band_segments(kind, band);
+            let intervals = parts.shared_intervals(&segments, is_shared_pool, self.share);
+            Value::at(kind, pick::uniform(&intervals, &skip, self.rng)?)
+        })
+    }
+
+    /// The value of the pool whose cool-down ended first, or else one whose reservation has expired.
+    pub(super) fn expired_value(&self, wanted: Wanted<'_>, pool: PoolId, skip: &[Key]) -> Option<Value> {
+        let kind = wanted.kind();
+        let parts = self.pools.parts.get(&kind)?;
+        let no_longer_reserved = self
+            .pools
+            .reserved_by_expiry
+            .iter()
+            .take_while(|(until, ..)| *until <= self.now)
+            .filter(|(_, own_kind, key)| *own_kind == kind && parts.pool_of(*key) == Some(pool))
+            .map(|(.., key)| *key);
+        self.pools
+            .cooling(pool)
+            .cooled(kind, self.now)
+            .chain(no_longer_reserved)
+            .filter(|key| parts.is_in_share(*key, self.share) && skip.binary_search(key).is_err())
+            .filter_map(|key| Value::at(kind, key))
+            .find(|value| !self.pools.is_held(*value) && wanted.is_free(*value) && self.is_permitted(*value))
+    }
+}

@@ -1,0 +1,283 @@
+//! Chooses the values of one Service. It takes the first of these that is available:
+//!
+//! | Choice | Module |
+//! | --- | --- |
+//! | A value that is reserved for the Service | `reserved` |
+//! | A value of its pool that it had before, or that was chosen for the same request before | `reuse` |
+//! | A free value of its pool: the upper band, the lower band, and then a value whose cool-down has ended | `free` |
+//! | A free value of the shared ranges, if the Service has no pool or its pool allows fallback | `free` |
+//! | A value that the API server has probably leaked | `reuse` |
+//!
+//! If there is none, `shortage` explains why.
+
+mod free;
+mod hints;
+mod reserved;
+mod reuse;
+mod shortage;
+mod wanted;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use rand::Rng;
+
+use self::hints::NO_HINTS;
+use self::wanted::Wanted;
+use super::ports::{Fit, ServicePorts};
+use super::{Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Share, Value, is_system_service};
+use crate::error::AddressError;
+use crate::ip::AddressLedger;
+use crate::plan::Source;
+use crate::port::{PortError, PortLedger};
+use crate::prefix::Family;
+use crate::service_key::ServiceKey;
+use crate::spec;
+
+pub use self::hints::Hints;
+pub use self::shortage::Shortage;
+
+/// A [`Source`] that applies ServicePools.
+#[derive(Debug)]
+pub struct Chooser<'a, R> {
+    pools: &'a Pools,
+    service: ServiceKey,
+    membership: Membership,
+    ports: ServicePorts,
+    share: Share,
+    hints: &'a Hints,
+    checks_requests: bool,
+    now: Seconds,
+    rng: &'a mut R,
+    /// Why a choice fell back or failed.
+    shortage: Option<Shortage>,
+    /// The message of the last choice that failed.
+    failure: Option<String>,
+}
+
+impl<'a, R: Rng> Chooser<'a, R> {
+    /// Chooses for `service`, whose namespace has the labels `namespace`.
+    pub fn new(
+        pools: &'a Pools,
+        service: &Service,
+        namespace: &BTreeMap<String, String>,
+        now: Seconds,
+        rng: &'a mut R,
+    ) -> Self {
+        let membership = pools.membership_of(service, namespace);
+        let chooser = Self::with_membership(pools, spec::key(service), membership, now, rng);
+        Self { ports: ServicePorts::of(service), ..chooser }
+    }
+
+    /// Chooses for a Service whose pools are given and whose ports are unknown.
+    pub(super) fn with_membership(
+        pools: &'a Pools,
+        service: ServiceKey,
+        membership: Membership,
+        now: Seconds,
+        rng: &'a mut R,
+    ) -> Self {
+        Self {
+            pools,
+            service,
+            membership,
+            ports: ServicePorts::default(),
+            share: Share::WHOLE,
+            hints: &NO_HINTS,
+            checks_requests: true,
+            now,
+            rng,
+            shortage: None,
+            failure: None,
+        }
+    }
+
+    /// Chooses for an update of `old`, if there is one.
+    #[must_use]
+    pub fn replacing(self, old: Option<&Service>) -> Self {
+        Self { ports: self.ports.replacing(old), ..self }
+    }
+
+    /// Chooses only from one share of the free values.
+    #[must_use]
+    pub fn within(self, share: Share) -> Self {
+        Self { share, ..self }
+    }
+
+    /// Takes requests in flight into account.
+    #[must_use]
+    pub fn with_hints(self, hints: &'a Hints) -> Self {
+        Self { hints, ..self }
+    }
+
+    /// Leaves the checking of requested values to the caller; see [`Source::checks_requests`].
+    #[must_use]
+    pub fn trusting_requests(self) -> Self {
+        Self { checks_requests: false, ..self }
+    }
+
+    /// The Service's pools.
+    pub fn membership(&self) -> Membership {
+        self.membership
+    }
+
+    /// Why a choice fell back or failed, if one did.
+    pub fn shortage(&self) -> Option<&Shortage> {
+        self.shortage.as_ref()
+    }
+
+    /// Chooses one value. Returns `None` if the ranges are full, and an error if the rule of a pool rejects the Service.
+    fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
+        let skip_lists = self.hints.skip_lists(wanted);
+        if self.hints.disposable {
+            return Ok(self.choose_disposable(wanted, &skip_lists[0]));
+        }
+        if let Some(value) = self.reserved_value(wanted)? {
+            return Ok(Some(value));
+        }
+        if let Some(pool) = self.membership.pool(wanted.kind()) {
+            if let Some(value) = self.choose_from_pool(wanted, pool, &skip_lists) {
+                return Ok(Some(value));
+            }
+            let shortage = self.pool_shortage(wanted, pool);
+            if !self.pools.allows_fallback(pool) && !is_system_service(&self.service) {
+                return self.choose_without_fallback(wanted, pool, shortage).map(Some);
+            }
+            self.record_shortage(shortage);
+        }
+        let chosen = self.choose_from_shared_ranges(wanted, &skip_lists);
+        if chosen.is_none()
+            && let Some(shortage) = self.range_shortage(wanted)
+        {
+            self.record_failure(shortage);
+        }
+        Ok(chosen)
+    }
+
+    /// Chooses for a Service that will not be stored. The value may leak, so it comes from a pool only if no other is free.
+    fn choose_disposable(&mut self, wanted: Wanted<'_>, skip: &[Key]) -> Option<Value> {
+        self.free_shared_value(wanted, skip, |_| false)
+            .or_else(|| self.free_shared_value(wanted, skip, |_| true))
+    }
+
+    fn choose_from_pool(
+        &mut self,
+        wanted: Wanted<'_>,
+        pool: PoolId,
+        skip_lists: &[Vec<Key>],
+    ) -> Option<Value> {
+        self.previous_value(wanted, pool, Fit::Position)
+            .or_else(|| self.first_suitable(&self.hints.preferred, wanted, |owner| owner == Some(pool)))
+            .or_else(|| {
+                skip_lists.iter().find_map(|skip| {
+                    self.free_pool_value(wanted, pool, skip)
+                        .or_else(|| self.expired_value(wanted, pool, skip))
+                })
+            })
+            .or_else(|| self.vacated_node_port(wanted, pool))
+            .or_else(|| self.previous_value(wanted, pool, Fit::Unrelated))
+    }
+
+    /// Handles a full pool that forbids fallback. Trying a value that has probably leaked is better than a certain rejection.
+    fn choose_without_fallback(
+        &mut self,
+        wanted: Wanted<'_>,
+        pool: PoolId,
+        shortage: Shortage,
+    ) -> Result<Value, PoolRefusal> {
+        if let Some(value) = self.leaked_value(wanted, |owner| owner == Some(pool)) {
+            self.record_shortage(shortage);
+            return Ok(value);
+        }
+        let message = format!("{}; the pool forbids fallback", shortage.message);
+        self.record_failure(Shortage { message, ..shortage });
+        Err(PoolRefusal::Full { pool: self.pools.name(pool).to_owned() })
+    }
+
+    /// Chooses among the values that are in no pool, or in another pool that is not exclusive.
+    fn choose_from_shared_ranges(&mut self, wanted: Wanted<'_>, skip_lists: &[Vec<Key>]) -> Option<Value> {
+        let (pools, hints) = (self.pools, self.hints);
+        let own_pool = self.membership.pool(wanted.kind());
+        let is_shared_pool = |pool: PoolId| Some(pool) != own_pool && !pools.definition(pool).exclusive;
+        let is_shared = |owner: Option<PoolId>| owner.is_none_or(is_shared_pool);
+        self.first_suitable(&hints.preferred, wanted, is_shared)
+            .or_else(|| {
+                skip_lists.iter().find_map(|skip| {
+                    let mut shared_pools = pools.ids().filter(|pool| is_shared_pool(*pool));
+                    self.free_shared_value(wanted, skip, is_shared_pool)
+                        .or_else(|| shared_pools.find_map(|pool| self.expired_value(wanted, pool, skip)))
+                        .or_else(|| self.first_suitable(&hints.rolled_back, wanted, is_shared))
+                })
+            })
+            .or_else(|| self.leaked_value(wanted, |owner| owner == own_pool || is_shared(owner)))
+    }
+
+    /// Whether the rules of all pools let the Service have the value.
+    fn is_permitted(&self, value: Value) -> bool {
+        self.pools.check(&self.service, Some(self.membership), value, self.now).is_ok()
+    }
+
+    /// Whether no pool, hold or hint applies, so that the ranges can choose on their own.
+    fn is_unrestricted(&self) -> bool {
+        let Hints { preferred, avoided, leaked, .. } = self.hints;
+        self.pools.is_empty()
+            && self.pools.holds.is_empty()
+            && preferred.is_empty()
+            && avoided.is_empty()
+            && leaked.is_empty()
+    }
+}
+
+impl<R: Rng> Source for Chooser<'_, R> {
+    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
+        if self.is_unrestricted() {
+            return ledger.choose(family, self.rng);
+        }
+        match self.choose(Wanted::Address(ledger, family))? {
+            Some(Value::Address(address)) => Ok(address),
+            _ => Err(AddressError::Full),
+        }
+    }
+
+    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
+        self.choose_port_for(None, ledger, except)
+    }
+
+    fn choose_port_for(
+        &mut self,
+        target: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        if self.is_unrestricted() {
+            return ledger.choose(except, self.rng);
+        }
+        match self.choose(Wanted::Port { ledger, target, except })? {
+            Some(Value::Port(port)) => {
+                // Only reservations depend on the earlier choices, and recording one scans all ports.
+                if self.pools.reserved_by_service.contains_key(&self.service) {
+                    self.ports.assign(target, port);
+                }
+                Ok(port)
+            }
+            _ => Err(PortError::Full),
+        }
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.failure.clone()
+    }
+
+    fn checks_requests(&self) -> bool {
+        self.checks_requests
+    }
+
+    fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
+        Ok(self.pools.admit(&self.service, self.membership, Value::Address(address), self.now)?)
+    }
+
+    fn admit_port(&self, port: u16) -> Result<(), PortError> {
+        Ok(self.pools.admit(&self.service, self.membership, Value::Port(port), self.now)?)
+    }
+}

@@ -1,0 +1,110 @@
+//! Chooses a value that a pool reserves for the Service.
+//!
+//! A reservation names a Service but not one of its ports. A reserved node port therefore goes to the port that had it before, if
+//! that is known, and otherwise to the first port that needs one.
+
+use rand::Rng;
+
+use super::{Chooser, Shortage, Wanted};
+use crate::pools::ports::Fit;
+use crate::pools::{Kind, PoolId, PoolRefusal, Value, is_system_service};
+
+/// A value that is reserved for the Service, and that the plan does not have yet.
+struct Candidate {
+    value: Value,
+    pool: PoolId,
+    fit: Fit,
+    /// Whether the stored Service has the value, and loses it unless another of its ports takes it.
+    is_stored: bool,
+    /// Whether nothing else holds the value.
+    is_available: bool,
+}
+
+impl<R: Rng> Chooser<'_, R> {
+    /// The reserved value that suits `wanted` best. If something else holds it, the Service is rejected instead of getting
+    /// another value.
+    pub(super) fn reserved_value(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
+        if !self.pools.reserved_by_service.contains_key(&self.service) {
+            return Ok(None);
+        }
+        let (available, in_use): (Vec<_>, Vec<_>) = self
+            .pools
+            .reserved_values(&self.service)
+            .filter_map(|value| self.candidate(wanted, value))
+            .partition(|candidate| candidate.is_available);
+        let chosen =
+            self.shared_between_protocols(wanted, &available).or_else(|| self.best_fit(wanted, &available));
+        if chosen.is_some() || is_system_service(&self.service) {
+            return Ok(chosen);
+        }
+        match in_use.iter().find(|candidate| candidate.fit != Fit::OtherPort) {
+            Some(blocked) => Err(self.reject(blocked)),
+            None => Ok(None),
+        }
+    }
+
+    /// Rates a reserved value for `wanted`. Returns `None` if the reservation has expired or does not apply.
+    fn candidate(&self, wanted: Wanted<'_>, value: Value) -> Option<Candidate> {
+        if value.kind() != wanted.kind() {
+            return None;
+        }
+        let pool = self.pools.reserving_pool(&self.service, value, self.now)?;
+        let is_available = wanted.is_available(value, &self.service)?;
+        let stored_fit = match value {
+            Value::Port(port) if self.ports.changes_purpose(wanted.target(), port) => return None,
+            Value::Port(port) => self.ports.fit_of_stored(wanted.target(), port),
+            Value::Address(_) => None,
+        };
+        let released_fit = self
+            .pools
+            .release_by(&self.service, value)
+            .map(|freed| self.ports.fit_of_released(wanted.target(), &freed.port_use));
+        let fit = stored_fit.or(released_fit).unwrap_or(Fit::Position);
+        Some(Candidate { value, pool, fit, is_stored: stored_fit.is_some(), is_available })
+    }
+
+    /// The reserved node port of another port with the same number. A create gives one node port to all protocols of a number, so
+    /// an update does too, unless the Service would then lose another reserved node port.
+    fn shared_between_protocols(&self, wanted: Wanted<'_>, available: &[Candidate]) -> Option<Value> {
+        let Wanted::Port { ledger, target, .. } = wanted else { return None };
+        let stored = available.iter().filter(|candidate| candidate.is_stored).count();
+        if stored > self.ports.unassigned(target) {
+            return None;
+        }
+        let including_planned = Wanted::Port { ledger, target, except: &[] };
+        self.ports.shareable(target?).map(Value::Port).find(|value| {
+            self.candidate(including_planned, *value).is_some_and(|candidate| candidate.is_available)
+        })
+    }
+
+    /// The best of the available candidates. One that belongs to another port is left for that port, provided that enough ports
+    /// remain to take all of them.
+    fn best_fit(&self, wanted: Wanted<'_>, available: &[Candidate]) -> Option<Value> {
+        let is_left_for_another_port = |candidate: &Candidate| {
+            let remaining_ports = if candidate.is_stored {
+                self.ports.unassigned(wanted.target())
+            } else {
+                self.ports.unassigned_numbers(wanted.target())
+            };
+            candidate.fit == Fit::OtherPort && available.len() <= remaining_ports
+        };
+        available
+            .iter()
+            .filter(|candidate| !is_left_for_another_port(candidate))
+            .min_by_key(|candidate| (candidate.fit == Fit::OtherPort, !candidate.is_stored, candidate.fit))
+            .map(|candidate| candidate.value)
+    }
+
+    /// Rejects the Service because something else holds its reserved value.
+    fn reject(&mut self, candidate: &Candidate) -> PoolRefusal {
+        let (value, pool) = (candidate.value, self.pools.name(candidate.pool).to_owned());
+        let refusal = PoolRefusal::Reserved { value, owner: self.service.clone(), pool: pool.clone() };
+        let resource = if value.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
+        let advice = self.hints.leak_notice(value).unwrap_or_else(|| {
+            format!("release it (see `kubectl get {resource} {value}`) or remove the reservation")
+        });
+        let message = format!("{refusal}, but is still allocated; {advice}");
+        self.record_failure(Shortage { message, pending: false, pools: vec![pool] });
+        refusal
+    }
+}

@@ -1,0 +1,79 @@
+//! Chooses a value that was used before: by the same Service, by an earlier attempt of its request, or by a request that failed.
+
+use std::cmp::Reverse;
+
+use rand::Rng;
+use rand::seq::IteratorRandom as _;
+
+use super::{Chooser, Wanted};
+use crate::pools::ports::Fit;
+use crate::pools::{PoolId, Value};
+
+impl<R: Rng> Chooser<'_, R> {
+    /// The best value of the pool that a Service of this name released, if it fits at least as well as `worst_fit`. Of values that
+    /// fit equally well, the one that was released last is chosen.
+    pub(super) fn previous_value(&self, wanted: Wanted<'_>, pool: PoolId, worst_fit: Fit) -> Option<Value> {
+        let (kind, cooling) = (wanted.kind(), self.pools.cooling(pool));
+        let candidates = cooling.released_by(&self.service, kind).filter_map(|key| {
+            let (value, freed) = (Value::at(kind, key)?, cooling.get(kind, key)?);
+            // During the cool-down no other Service can get the value, so a hold can only be this Service's own.
+            let is_held_for_another = cooling.end_of(freed) <= self.now && self.pools.is_held(value);
+            let is_usable = !is_held_for_another
+                && !self.hints.leaked.contains(&value)
+                && wanted.is_available(value, &self.service)?
+                && self.is_permitted(value);
+            is_usable.then(|| {
+                let fit = self.ports.fit_of_released(wanted.target(), &freed.port_use);
+                (fit, Reverse(freed.at), freed.position, value)
+            })
+        });
+        candidates.min().filter(|(fit, ..)| *fit <= worst_fit).map(|(.., value)| value)
+    }
+
+    /// An unreserved node port of the pool whose port this update removes. With it, a Service can replace a port in a full pool.
+    pub(super) fn vacated_node_port(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
+        let is_vacated = |node_port: &u16| {
+            let value = Value::Port(*node_port);
+            wanted.is_available(value, &self.service) == Some(true)
+                && self.pools.pool_containing(value) == Some(pool)
+                && !self.ports.changes_purpose(wanted.target(), *node_port)
+                && self.pools.reserving_pool(&self.service, value, self.now).is_none()
+                && self.is_permitted(value)
+        };
+        self.ports.stored().find(is_vacated).map(Value::Port)
+    }
+
+    /// The first of `values` that is free and permitted. `accepts_pool` is called with the pool that contains a value.
+    pub(super) fn first_suitable(
+        &self,
+        values: &[Value],
+        wanted: Wanted<'_>,
+        accepts_pool: impl Fn(Option<PoolId>) -> bool,
+    ) -> Option<Value> {
+        values.iter().copied().find(|value| self.is_suitable(wanted, *value, &accepts_pool))
+    }
+
+    /// The last resort: a value that the API server may have freed by now, or may not have leaked after all.
+    pub(super) fn leaked_value(
+        &mut self,
+        wanted: Wanted<'_>,
+        accepts_pool: impl Fn(Option<PoolId>) -> bool,
+    ) -> Option<Value> {
+        let mut candidates = self.hints.leaked.clone();
+        candidates
+            .retain(|value| self.is_suitable(wanted, *value, &accepts_pool) && !self.pools.is_held(*value));
+        candidates.into_iter().choose(self.rng)
+    }
+
+    fn is_suitable(
+        &self,
+        wanted: Wanted<'_>,
+        value: Value,
+        accepts_pool: impl Fn(Option<PoolId>) -> bool,
+    ) -> bool {
+        value.kind() == wanted.kind()
+            && accepts_pool(self.pools.pool_containing(value))
+            && wanted.is_free(value)
+            && self.is_permitted(value)
+    }
+}

@@ -1,0 +1,119 @@
+//! Explains why a pool or the ranges have no value for a Service.
+
+use std::collections::BTreeSet;
+
+use rand::Rng;
+
+use super::{Chooser, Wanted};
+use crate::pools::{Key, PoolId, Value, keys_of_kind};
+
+/// Why a Service did not get a value from its reservation, its pool or the ranges.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Shortage {
+    /// The cause, with counts, for the user.
+    pub message: String,
+    /// Whether values are held for requests in flight, and so may become free shortly.
+    pub pending: bool,
+    /// The names of the pools that had no available value.
+    pub pools: Vec<String>,
+}
+
+/// The numbers of unallocated values that a pool withholds. A value counts only for the first cause that applies.
+struct WithheldCounts {
+    reserved: u64,
+    cooling: u64,
+    held: u64,
+    leaked: u64,
+}
+
+impl<R: Rng> Chooser<'_, R> {
+    /// Records a shortage. If the Service has had one for another value, the two are merged and the later message is kept.
+    pub(super) fn record_shortage(&mut self, mut shortage: Shortage) {
+        if let Some(earlier) = self.shortage.take() {
+            shortage.pending |= earlier.pending;
+            shortage.pools.extend(earlier.pools);
+            shortage.pools.dedup();
+        }
+        self.shortage = Some(shortage);
+    }
+
+    /// Records a shortage that leaves the Service without a value.
+    pub(super) fn record_failure(&mut self, shortage: Shortage) {
+        self.failure = Some(shortage.message.clone());
+        self.record_shortage(shortage);
+    }
+
+    /// Accounts for every value of a pool that has none for this Service.
+    pub(super) fn pool_shortage(&self, wanted: Wanted<'_>, pool: PoolId) -> Shortage {
+        let kind = wanted.kind();
+        let (name, noun) = (self.pools.name(pool), kind.noun());
+        let [(lower_used, lower_free), (upper_used, upper_free)] =
+            self.pools.band_usage(pool, kind, wanted.ranges()).unwrap_or_default();
+        let (used, unallocated) = (lower_used + upper_used, lower_free.saturating_add(upper_free));
+        let total = used.saturating_add(unallocated);
+        if total == 0 {
+            let message = format!("ServicePool {name} has no usable {noun} (see its Ready condition)");
+            return Shortage { message, pending: false, pools: Vec::new() };
+        }
+
+        let WithheldCounts { reserved, cooling, held, leaked } = self.count_withheld(wanted, pool);
+        let planned = unallocated.saturating_sub(reserved + cooling + held + leaked);
+        let mut counts = vec![format!("{used} used, {reserved} reserved, {cooling} cooling down")];
+        for (count, cause) in [
+            (held, "held for other requests"),
+            (leaked, "probably leaked by the API server"),
+            (planned, "needed by other ports of this Service"),
+        ] {
+            counts.extend((count > 0).then(|| format!("{count} {cause}")));
+        }
+        let is_in_pool =
+            |value: &Value| value.kind() == kind && self.pools.pool_containing(*value) == Some(pool);
+        Shortage {
+            message: format!(
+                "ServicePool {name} has no free {noun} ({total} in total: {})",
+                counts.join(", ")
+            ),
+            pending: held > 0 || self.hints.unconfirmed.iter().any(is_in_pool),
+            pools: vec![name.to_owned()],
+        }
+    }
+
+    fn count_withheld(&self, wanted: Wanted<'_>, pool: PoolId) -> WithheldCounts {
+        let (pools, kind) = (self.pools, wanted.kind());
+        let mut counted = BTreeSet::new();
+        let mut count = |keys: &mut dyn Iterator<Item = Key>| {
+            keys.filter(|key| pools.pool_at(kind, *key) == Some(pool))
+                .filter_map(|key| Value::at(kind, key))
+                .filter(|value| wanted.is_free(*value) && counted.insert(*value))
+                .count() as u64
+        };
+        let cooling = pools.cooling(pool).cooling_at(self.now).filter(|(own_kind, ..)| *own_kind == kind);
+        let leaked = self.hints.leaked.iter().filter(|value| value.kind() == kind);
+        WithheldCounts {
+            reserved: count(&mut keys_of_kind(&pools.reserved, kind)),
+            cooling: count(&mut cooling.map(|(_, key, _)| key)),
+            held: count(&mut keys_of_kind(&pools.holds, kind)),
+            leaked: count(&mut leaked.map(|value| value.locate().1)),
+        }
+    }
+
+    /// Explains ranges that have unallocated values, but none for this Service. Returns `None` if all values are allocated, which
+    /// the planner describes itself.
+    pub(super) fn range_shortage(&self, wanted: Wanted<'_>) -> Option<Shortage> {
+        let kind = wanted.kind();
+        let (mut used, mut unallocated) = (0, 0_u64);
+        for (.., set) in wanted.ranges().all_segments(kind) {
+            used += set.taken();
+            unallocated = unallocated.saturating_add(set.free());
+        }
+        (unallocated > 0).then(|| Shortage {
+            message: format!(
+                "range is full: {used} {} are used, and {unallocated} are reserved, cooling down, in exclusive ServicePools or being allocated",
+                kind.noun()
+            ),
+            pending: keys_of_kind(&self.pools.holds, kind).next().is_some(),
+            pools: Vec::new(),
+        })
+    }
+}

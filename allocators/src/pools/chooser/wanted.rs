@@ -1,0 +1,79 @@
+//! One value that the planner needs, and the ranges that it can come from.
+
+use k8s_openapi::api::core::v1::ServicePort;
+
+use crate::ip::AddressLedger;
+use crate::pools::segments::Ranges;
+use crate::port::PortLedger;
+use crate::prefix::Family;
+use crate::service_key::ServiceKey;
+use crate::value::{Kind, Value};
+
+/// One value to choose.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted<'a> {
+    Address(&'a AddressLedger, Family),
+    Port {
+        ledger: &'a PortLedger,
+        /// The port of the Service that needs a node port, or `None` for the health check.
+        target: Option<&'a ServicePort>,
+        /// The node ports that the plan already has, in ascending order.
+        except: &'a [u16],
+    },
+}
+
+impl<'a> Wanted<'a> {
+    pub(super) fn kind(self) -> Kind {
+        match self {
+            Self::Address(_, family) => Kind::of(family),
+            Self::Port { .. } => Kind::Port,
+        }
+    }
+
+    pub(super) fn ranges(self) -> &'a dyn Ranges {
+        match self {
+            Self::Address(ledger, _) => ledger,
+            Self::Port { ledger, .. } => ledger,
+        }
+    }
+
+    pub(super) fn target(self) -> Option<&'a ServicePort> {
+        match self {
+            Self::Address(..) => None,
+            Self::Port { target, .. } => target,
+        }
+    }
+
+    pub(super) fn except(self) -> &'a [u16] {
+        match self {
+            Self::Address(..) => &[],
+            Self::Port { except, .. } => except,
+        }
+    }
+
+    /// Whether the value is unallocated, is not in the plan yet, and may be chosen automatically.
+    pub(super) fn is_free(self, value: Value) -> bool {
+        match (self, value) {
+            (Self::Address(ledger, _), Value::Address(ip)) => ledger.is_usable(ip) && !ledger.contains(ip),
+            (Self::Port { ledger, except, .. }, Value::Port(port)) => {
+                ledger.is_dynamic(port) && !ledger.contains(port) && except.binary_search(&port).is_err()
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether `service` can get a value that is reserved for it or that it had before. Unlike a free value, that may be a
+    /// `StaticOnly` port, or a port that the Service itself holds. Returns `None` if it is out of range or already in the plan.
+    pub(super) fn is_available(self, value: Value, service: &ServiceKey) -> Option<bool> {
+        match (self, value) {
+            (Self::Address(ledger, _), Value::Address(ip)) => {
+                ledger.is_usable(ip).then(|| !ledger.contains(ip))
+            }
+            (Self::Port { ledger, except, .. }, Value::Port(port)) => {
+                let applies = ledger.check_range(port.into()).is_ok() && except.binary_search(&port).is_err();
+                applies.then(|| ledger.holders(port).iter().all(|holder| holder.owner == *service))
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! One view of the address ranges and the node port ranges, so that pools treat both alike.
+
+use super::{Key, Kind};
+use crate::bands::Band;
+use crate::free::FreeSet;
+use crate::ip::AddressLedger;
+use crate::plan::Allocations;
+use crate::port::PortLedger;
+use crate::prefix::Family;
+
+/// Consecutive values in one band of the ranges: the first key, the key after the last, and the set of those that are allocated.
+pub(super) type Segment<'a> = (Key, Key, &'a FreeSet);
+
+/// The ranges from which values are chosen automatically.
+pub(super) trait Ranges {
+    /// The segments of one band.
+    fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>>;
+
+    /// The segments of both bands.
+    fn all_segments(&self, kind: Kind) -> Vec<Segment<'_>> {
+        [self.band_segments(kind, Band::Upper), self.band_segments(kind, Band::Lower)].concat()
+    }
+}
+
+impl Ranges for AddressLedger {
+    fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>> {
+        let family = if kind == Kind::V6 { Family::V6 } else { Family::V4 };
+        self.segments(family, band).collect()
+    }
+}
+
+impl Ranges for PortLedger {
+    fn band_segments(&self, _kind: Kind, band: Band) -> Vec<Segment<'_>> {
+        self.segments(band).collect()
+    }
+}
+
+impl Ranges for Allocations {
+    fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>> {
+        match kind {
+            Kind::V4 | Kind::V6 => self.addresses.band_segments(kind, band),
+            Kind::Port => self.ports.band_segments(kind, band),
+        }
+    }
+}

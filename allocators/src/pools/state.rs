@@ -1,0 +1,157 @@
+//! Records which values of the pools are allocated, cooling down or held, and expires holds and reservations.
+
+use super::{Freed, Key, Kind, Pools, Seconds, Value};
+use crate::plan::Allocations;
+use crate::service_key::ServiceKey;
+
+impl Pools {
+    /// Records that the value is allocated, which ends its hold and its cool-down.
+    pub fn mark_allocated(&mut self, value: Value) {
+        let (kind, key) = value.locate();
+        if let Some(until) = self.holds.remove(&(kind, key)) {
+            self.holds_by_expiry.remove(&(until, kind, key));
+        }
+        if let Some(id) = self.pool_at(kind, key) {
+            self.cooling[id.0].remove(kind, key);
+        }
+        self.update_availability(kind, key, true);
+    }
+
+    /// The released name of [`Self::mark_allocated`].
+    pub fn take(&mut self, value: Value) {
+        self.mark_allocated(value);
+    }
+
+    /// Records that the value was released at `now`, by `owner` if that is known.
+    pub fn mark_released(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
+        self.cool(value, Freed::new(owner.cloned(), now));
+    }
+
+    /// The released name of [`Self::mark_released`].
+    pub fn give_back(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
+        self.mark_released(value, owner, now);
+    }
+
+    /// Records a release, and starts the cool-down if the value's pool has one.
+    pub(crate) fn cool(&mut self, value: Value, freed: Freed) {
+        let (kind, key) = value.locate();
+        if let Some(id) = self.pool_at(kind, key)
+            && self.definition(id).cool_down > 0
+            && let Some((evicted_kind, evicted_key)) = self.cooling[id.0].insert(kind, key, freed)
+        {
+            self.update_availability(evicted_kind, evicted_key, false);
+        }
+        self.update_availability(kind, key, false);
+    }
+
+    /// The Service that released the value, if its pool has a cool-down and no Service has used it since.
+    pub fn last_owner(&self, value: Value) -> Option<&ServiceKey> {
+        self.last_release(value)?.owner.as_ref()
+    }
+
+    /// The release of the value, if `service` is its [last owner](Self::last_owner).
+    pub(super) fn release_by(&self, service: &ServiceKey, value: Value) -> Option<&Freed> {
+        self.last_release(value).filter(|freed| freed.owner.as_ref() == Some(service))
+    }
+
+    fn last_release(&self, value: Value) -> Option<&Freed> {
+        let (kind, key) = value.locate();
+        self.cooling(self.pool_at(kind, key)?).get(kind, key)
+    }
+
+    /// Copies from `allocations` whether the value is allocated, without starting or ending a cool-down.
+    pub(crate) fn follow(&mut self, value: Value, allocations: &Allocations) {
+        if !self.is_empty() {
+            let (kind, key) = value.locate();
+            self.update_availability(kind, key, allocations.contains(value));
+        }
+    }
+
+    /// Keeps a chosen value from being chosen again before `until`. Allocating it ends the hold.
+    pub fn hold(&mut self, value: Value, until: Seconds) {
+        let (kind, key) = value.locate();
+        self.hold_key(kind, key, until);
+    }
+
+    fn hold_key(&mut self, kind: Kind, key: Key, until: Seconds) {
+        if let Some(previous) = self.holds.insert((kind, key), until) {
+            self.holds_by_expiry.remove(&(previous, kind, key));
+        }
+        self.holds_by_expiry.insert((until, kind, key));
+        self.update_availability(kind, key, false);
+    }
+
+    pub(super) fn is_held(&self, value: Value) -> bool {
+        self.holds.contains_key(&value.locate())
+    }
+
+    /// Replaces all holds (see [`Self::hold`]) with those of `values` that are not allocated. The new holds do not expire.
+    pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, allocations: &Allocations) {
+        self.holds_by_expiry.clear();
+        for (kind, key) in std::mem::take(&mut self.holds).into_keys() {
+            self.follow_key(kind, key, allocations);
+        }
+        for value in values.into_iter().filter(|value| !allocations.contains(*value)) {
+            self.hold(value, Seconds::MAX);
+        }
+    }
+
+    /// Ends the holds and the reservations that have expired at `now`.
+    pub fn advance(&mut self, now: Seconds, allocations: &Allocations) {
+        while let Some(&(until, kind, key)) = self.holds_by_expiry.first()
+            && until <= now
+        {
+            self.holds_by_expiry.pop_first();
+            self.holds.remove(&(kind, key));
+            self.follow_key(kind, key, allocations);
+        }
+        while let Some(&(until, kind, key)) = self.reserved_by_expiry.first()
+            && until <= now
+        {
+            self.reserved_by_expiry.pop_first();
+            self.remove_reservation(kind, key);
+            self.follow_key(kind, key, allocations);
+        }
+    }
+
+    /// Takes over the allocated values from `allocations`, and the cool-downs and holds from `before`, which are the pools before
+    /// one of their objects changed. A value keeps its cool-down if the pool of the same name still contains it.
+    pub fn adopt(&mut self, before: &Self, allocations: &Allocations) {
+        for (&(kind, key), &until) in &before.holds {
+            self.hold_key(kind, key, until);
+        }
+        for (previous_id, name) in before.names() {
+            let Some(id) = self.id_of(name).filter(|id| self.definition(*id).cool_down > 0) else { continue };
+            for (kind, key, freed) in before.cooling(previous_id).iter() {
+                if self.pool_at(kind, key) == Some(id) {
+                    self.cooling[id.0].insert(kind, key, freed.clone());
+                    self.update_availability(kind, key, false);
+                }
+            }
+        }
+        for address in allocations.addresses.iter() {
+            self.follow(Value::Address(address), allocations);
+        }
+        for (port, _) in allocations.ports.held() {
+            self.follow(Value::Port(port), allocations);
+        }
+    }
+
+    fn follow_key(&mut self, kind: Kind, key: Key, allocations: &Allocations) {
+        let is_allocated = Value::at(kind, key).is_some_and(|value| allocations.contains(value));
+        self.update_availability(kind, key, is_allocated);
+    }
+
+    /// Recomputes whether a random choice may return the value. A released value stays unavailable after its cool-down, because
+    /// such values are chosen in the order of their release, and only when the pool has no other.
+    pub(super) fn update_availability(&mut self, kind: Kind, key: Key, is_allocated: bool) {
+        let Some(id) = self.pool_at(kind, key) else { return };
+        let is_unavailable = is_allocated
+            || self.cooling(id).contains(kind, key)
+            || self.reserved.contains_key(&(kind, key))
+            || self.holds.contains_key(&(kind, key));
+        if let Some(parts) = self.parts.get_mut(&kind) {
+            parts.set_unavailable(key, is_unavailable);
+        }
+    }
+}
