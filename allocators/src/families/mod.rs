@@ -11,10 +11,10 @@ use service_api::service::{cluster_ips, families, needs_cluster_ip, policy, type
 use crate::prefix::{self, Family};
 use crate::spec::is_headless_without_selector;
 
-const SINGLE: &str = "SingleStack";
-const PREFER: &str = "PreferDualStack";
-const REQUIRE: &str = "RequireDualStack";
-const POLICY: &str = "spec.ipFamilyPolicy";
+const SINGLE_STACK: &str = "SingleStack";
+const PREFER_DUAL_STACK: &str = "PreferDualStack";
+const REQUIRE_DUAL_STACK: &str = "RequireDualStack";
+const POLICY_FIELD: &str = "spec.ipFamilyPolicy";
 
 /// The IP families that the cluster is configured for.
 ///
@@ -52,9 +52,11 @@ impl ClusterFamilies {
     }
 }
 
-/// Fills in `ipFamilyPolicy` and `ipFamilies` of a Service that is about to be created, or to
-/// replace `old`. On a downgrade the second cluster IP is dropped from it too.
-pub(crate) fn settle(
+/// Fills in `ipFamilyPolicy` and `ipFamilies` of a Service that is about to be created, or to replace `old`. A downgrade to
+/// single-stack also removes its second cluster IP.
+///
+/// The checks run in three groups, and only the errors of the first group that has any are returned, as in upstream.
+pub(crate) fn fill_in(
     new: &mut ServiceSpec,
     old: Option<&ServiceSpec>,
     cluster: ClusterFamilies,
@@ -65,35 +67,41 @@ pub(crate) fn settle(
     if new.ip_family_policy.is_none() {
         new.ip_family_policy = Some(default_policy(new, old));
     }
-    refuse(contradictions(new))?;
-    let mut errors = old.map_or(FieldErrors::new(), |old| release_second(new, old));
-    errors.extend(policy_contradictions(new));
+    reject_if_any(validate_fields(new))?;
+
+    let mut errors = old.map_or(FieldErrors::new(), |old| apply_downgrade(new, old));
+    errors.extend(validate_single_stack(new));
     errors.extend(infer_families(new, cluster));
-    refuse(errors)?;
-    if !is_headless_without_selector(new) {
-        refuse(unconfigured(new, cluster))?;
+    reject_if_any(errors)?;
+    if let Some(old) = old {
+        keep_pending_family(new, old);
     }
-    complete_families(new, cluster);
+
+    if !is_headless_without_selector(new) {
+        reject_if_any(validate_against_cluster(new, cluster))?;
+    }
+    add_default_families(new, cluster);
     Ok(())
 }
 
-/// The errors of fields that contradict each other, whatever families the cluster has.
-fn contradictions(new: &mut ServiceSpec) -> FieldErrors {
+/// The errors of fields that are malformed or contradict each other, whatever families the cluster has.
+fn validate_fields(new: &mut ServiceSpec) -> FieldErrors {
+    // The validation takes a whole Service. Moving the spec there and back avoids a copy.
     let service = Service { spec: Some(std::mem::take(new)), ..Service::default() };
     let errors = validate_cluster_ips(&service);
     *new = service.spec.unwrap_or_default();
     errors
 }
 
-fn refuse(errors: FieldErrors) -> Result<(), FieldErrors> {
+fn reject_if_any(errors: FieldErrors) -> Result<(), FieldErrors> {
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
-/// A `PreferDualStack` Service stays as it is when the cluster gains or loses a family. Only a change of its policy, its
-/// families or its addresses converts it.
+/// Whether an update leaves the families of a `PreferDualStack` Service alone. Such a Service is not converted when the cluster
+/// gains or loses a family, until an update changes its type, policy, families or addresses.
 pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let prefers = |policy: Option<&str>| policy.is_none_or(|p| p == PREFER);
-    new.ip_family_policy.as_deref() == Some(PREFER)
+    let prefers = |policy: Option<&str>| policy.is_none_or(|p| p == PREFER_DUAL_STACK);
+    new.ip_family_policy.as_deref() == Some(PREFER_DUAL_STACK)
         && prefers(old.ip_family_policy.as_deref())
         && type_of(old) == type_of(new)
         && needs_cluster_ip(new)
@@ -105,13 +113,15 @@ pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> b
 /// unless that is requested.
 fn default_policy(new: &ServiceSpec, old: Option<&ServiceSpec>) -> String {
     let kept = old.and_then(|old| old.ip_family_policy.clone());
-    kept.unwrap_or_else(|| if is_headless_without_selector(new) { REQUIRE } else { SINGLE }.to_owned())
+    kept.unwrap_or_else(|| {
+        if is_headless_without_selector(new) { REQUIRE_DUAL_STACK } else { SINGLE_STACK }.to_owned()
+    })
 }
 
 /// Handles a downgrade to single-stack. It requires the policy `SingleStack`; shortening only the lists is an error.
-fn release_second(new: &mut ServiceSpec, old: &ServiceSpec) -> FieldErrors {
-    let shrunk = |now: &[String], before: &[String]| !now.is_empty() && now.len() < before.len();
-    if new.ip_family_policy.as_deref() == Some(SINGLE) {
+fn apply_downgrade(new: &mut ServiceSpec, old: &ServiceSpec) -> FieldErrors {
+    let is_shortened = |now: &[String], before: &[String]| !now.is_empty() && now.len() < before.len();
+    if new.ip_family_policy.as_deref() == Some(SINGLE_STACK) {
         if cluster_ips(new) == cluster_ips(old) {
             new.cluster_ips.iter_mut().for_each(|ips| ips.truncate(1));
         }
@@ -121,27 +131,27 @@ fn release_second(new: &mut ServiceSpec, old: &ServiceSpec) -> FieldErrors {
         return FieldErrors::new();
     }
     let must_be_single = |what: &str| {
-        invalid(POLICY, policy(new), format!("must be 'SingleStack' to release the secondary {what}"))
+        invalid(POLICY_FIELD, policy(new), format!("must be 'SingleStack' to release the secondary {what}"))
     };
     let mut errors = FieldErrors::new();
-    if shrunk(cluster_ips(new), cluster_ips(old)) {
+    if is_shortened(cluster_ips(new), cluster_ips(old)) {
         errors.push(must_be_single("cluster IP"));
     }
-    if shrunk(families(new), families(old)) {
+    if is_shortened(families(new), families(old)) {
         errors.push(must_be_single("IP family"));
     }
     errors
 }
 
 /// The errors of a single-stack Service with two addresses or two families.
-fn policy_contradictions(new: &ServiceSpec) -> FieldErrors {
-    if policy(new) != SINGLE {
+fn validate_single_stack(new: &ServiceSpec) -> FieldErrors {
+    if policy(new) != SINGLE_STACK {
         return FieldErrors::new();
     }
     let must_be_dual = |what: &str| {
         let detail =
             format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
-        invalid(POLICY, policy(new), detail)
+        invalid(POLICY_FIELD, policy(new), detail)
     };
     let ips = (cluster_ips(new).len() == 2).then(|| must_be_dual("cluster IPs"));
     let both = (families(new).len() == 2).then(|| must_be_dual("IP families"));
@@ -164,11 +174,23 @@ fn infer_families(new: &mut ServiceSpec, cluster: ClusterFamilies) -> FieldError
     errors
 }
 
+/// Keeps the primary family of a Service that is still waiting for its cluster IP, if the update omits `ipFamilies`. For any
+/// other Service, that family is inferred from the address.
+fn keep_pending_family(new: &mut ServiceSpec, old: &ServiceSpec) {
+    if cluster_ips(old).is_empty() && cluster_ips(new).is_empty() && families(new).is_empty() {
+        new.ip_families = families(old).first().map(|primary| vec![primary.clone()]);
+    }
+}
+
 /// The errors of a Service that requests families that the cluster lacks.
-fn unconfigured(new: &ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
+fn validate_against_cluster(new: &ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    if policy(new) == REQUIRE && !cluster.is_dual() {
-        errors.push(invalid(POLICY, REQUIRE, "this cluster is not configured for dual-stack services"));
+    if policy(new) == REQUIRE_DUAL_STACK && !cluster.is_dual() {
+        errors.push(invalid(
+            POLICY_FIELD,
+            REQUIRE_DUAL_STACK,
+            "this cluster is not configured for dual-stack services",
+        ));
     }
     for (i, name) in families(new).iter().enumerate() {
         if Family::parse(name).is_none_or(|family| !cluster.contains(family)) {
@@ -181,8 +203,8 @@ fn unconfigured(new: &ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
 
 /// Adds the cluster's primary family if the Service names none, and the second family if it is dual-stack. A headless Service
 /// without a selector gets both even in a single-stack cluster, because another client manages its endpoints.
-fn complete_families(new: &mut ServiceSpec, cluster: ClusterFamilies) {
-    let wants_two = policy(new) != SINGLE && (cluster.is_dual() || is_headless_without_selector(new));
+fn add_default_families(new: &mut ServiceSpec, cluster: ClusterFamilies) {
+    let wants_two = policy(new) != SINGLE_STACK && (cluster.is_dual() || is_headless_without_selector(new));
     let list = new.ip_families.get_or_insert_default();
     if list.is_empty() {
         list.push(cluster.primary().as_str().to_owned());

@@ -1,4 +1,4 @@
-//! What becomes of families and policy, row by row.
+//! Tables of the IP families and policies that creates and updates result in.
 #![allow(clippy::needless_pass_by_value, reason = "JSON literals read best as plain arguments")]
 
 use rstest::rstest;
@@ -29,10 +29,10 @@ fn spec(mut value: Value) -> ServiceSpec {
     serde_json::from_value(value).unwrap()
 }
 
-/// `policy families addresses` of what comes out, or the errors.
+/// The resulting policy, families and addresses, or the errors.
 fn outcome(new: Value, old: Option<Value>, cluster: ClusterFamilies) -> String {
     let mut new = spec(new);
-    match settle(&mut new, old.map(spec).as_ref(), cluster) {
+    match fill_in(&mut new, old.map(spec).as_ref(), cluster) {
         Ok(()) => {
             let families = families(&new).join(",");
             let ips = cluster_ips(&new).join(",");
@@ -130,7 +130,7 @@ fn create_on_a_single_stack_cluster(#[case] new: Value, #[case] expected: &str) 
     V46,
     format!("[{TWO_IPS}, {TWO_FAMILIES}]")
 )]
-fn several_errors_keep_their_order(
+fn create_reports_errors_in_upstreams_order(
     #[case] new: Value,
     #[case] cluster: ClusterFamilies,
     #[case] expected: String,
@@ -142,7 +142,7 @@ fn several_errors_keep_their_order(
 #[case(json!({}), "SingleStack IPv6")]
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), "PreferDualStack IPv6,IPv4")]
 #[case(json!({"clusterIP": "None"}), "RequireDualStack IPv6,IPv4 None")]
-fn the_first_configured_range_is_the_primary_family(#[case] new: Value, #[case] expected: &str) {
+fn create_defaults_to_the_family_of_the_first_range(#[case] new: Value, #[case] expected: &str) {
     assert_eq!(outcome(new, None, V64), expected);
 }
 
@@ -182,7 +182,11 @@ fn with(mut base: Value, change: Value) -> Value {
     V46,
     "spec.clusterIPs[0]: Invalid value: \"10.0.0.1\": expected an IPv6 value as indicated by `ipFamilies[0]`"
 )]
-fn upgrades(#[case] change: Value, #[case] cluster: ClusterFamilies, #[case] expected: &str) {
+fn update_of_a_single_stack_service(
+    #[case] change: Value,
+    #[case] cluster: ClusterFamilies,
+    #[case] expected: &str,
+) {
     assert_eq!(outcome(with(single(), change), Some(single()), cluster), expected);
 }
 
@@ -199,21 +203,20 @@ const KEEPS_FAMILY: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualSta
 #[case(json!({"clusterIPs": ["10.0.0.1"]}), KEEPS_IP)]
 #[case(json!({"ipFamilies": ["IPv4"], "ipFamilyPolicy": null}), KEEPS_FAMILY)]
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), "PreferDualStack IPv4,IPv6 10.0.0.1,fd00::1")]
-fn downgrades(#[case] change: Value, #[case] expected: &str) {
+fn update_of_a_dual_stack_service(#[case] change: Value, #[case] expected: &str) {
     let old = dual("RequireDualStack");
     assert_eq!(outcome(with(old.clone(), change), Some(old), V46), expected);
 }
 
 #[test]
-fn releasing_both_at_once_is_told_twice() {
+fn update_that_shortens_both_lists_gets_two_errors() {
     let old = dual("RequireDualStack");
     let new = with(old.clone(), json!({"clusterIPs": ["10.0.0.1"], "ipFamilies": ["IPv4"]}));
     assert_eq!(outcome(new, Some(old), V46), format!("[{KEEPS_IP}, {KEEPS_FAMILY}]"));
 }
 
-/// A cluster that becomes dual-stack does not move Services that merely prefer it.
 #[test]
-fn a_preference_stays_as_it_is() {
+fn update_does_not_convert_an_unchanged_prefer_dual_stack_service() {
     let old = with(single(), json!({"ipFamilyPolicy": "PreferDualStack"}));
     assert_eq!(outcome(old.clone(), Some(old.clone()), V46), "PreferDualStack IPv4 10.0.0.1");
     let dual = dual("PreferDualStack");
@@ -226,13 +229,21 @@ fn a_preference_stays_as_it_is() {
 #[case(json!({"clusterIP": "None", "selector": {"a": "b"}}), "SingleStack IPv4 None")]
 #[case(json!({"clusterIP": "None"}), "RequireDualStack IPv4,IPv6 None")]
 #[case(json!({}), "SingleStack IPv4")]
-fn from_external_name(#[case] new: Value, #[case] expected: &str) {
+fn update_of_an_external_name(#[case] new: Value, #[case] expected: &str) {
     let old = json!({"type": "ExternalName", "externalName": "x.y"});
     assert_eq!(outcome(new, Some(old), V46), expected);
 }
 
+#[rstest]
+#[case(json!({}), "RequireDualStack IPv6,IPv4")]
+#[case(json!({"ipFamilyPolicy": "SingleStack"}), "SingleStack IPv6")]
+fn update_keeps_the_primary_family_of_a_pending_service(#[case] new: Value, #[case] expected: &str) {
+    let old = json!({"ipFamilies": ["IPv6", "IPv4"], "ipFamilyPolicy": "RequireDualStack"});
+    assert_eq!(outcome(new, Some(old), V46), expected);
+}
+
 #[test]
-fn a_headless_service_may_change_its_family() {
+fn update_may_change_the_family_of_a_headless_service() {
     let old = json!({
         "type": "ClusterIP", "clusterIP": "None", "selector": {"a": "b"},
         "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack",

@@ -1,124 +1,158 @@
-//! The cluster IPs of one Service.
+//! Plans the cluster IPs of one Service: one address for each entry of `ipFamilies`, in the same order.
 
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::ServiceSpec;
 use service_api::address::parse_lenient;
 use service_api::errors::invalid;
-use service_api::service::{cluster_ips, families, is_headless, needs_cluster_ip};
+use service_api::service::{cluster_ips, families, is_headless, needs_cluster_ip, stored_cluster_ips};
 
-use super::{Allocations, PlanOptions, Source};
+use super::{Allocations, Mode, Source};
 use crate::error::{AddressError, PlanError};
 use crate::families::is_unchanged_preference;
 use crate::prefix::Family;
 use crate::spec;
 
-type Moved = (Vec<IpAddr>, Vec<IpAddr>);
+/// The addresses that a create or update allocates and releases.
+#[derive(Default)]
+pub(super) struct AddressChanges {
+    pub(super) allocated: Vec<IpAddr>,
+    pub(super) released: Vec<IpAddr>,
+}
 
-impl Allocations {
-    /// An address for each family of a Service that has none yet. Returns those to take.
-    pub(super) fn assign_addresses(
-        &self,
-        spec: &mut ServiceSpec,
-        name: &str,
-        source: &mut impl Source,
-        options: PlanOptions,
-    ) -> Result<Vec<IpAddr>, PlanError> {
-        if !spec::holds_addresses(spec) {
-            return Ok(Vec::new());
-        }
-        let taken = self.fill(spec, 0, name, source, options)?;
-        spec.cluster_ip = cluster_ips(spec).first().cloned();
-        Ok(taken)
+impl AddressChanges {
+    fn releasing(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
+        Self { allocated: Vec::new(), released: addresses.into_iter().collect() }
+    }
+}
+
+/// Plans the cluster IPs of a Service whose IP families are already filled in.
+pub(super) struct AddressPlanner<'a, S> {
+    pub(super) allocations: &'a Allocations,
+    pub(super) source: &'a mut S,
+    pub(super) mode: Mode,
+    /// The name of the Service, for error messages.
+    pub(super) service: &'a str,
+}
+
+impl<S: Source> AddressPlanner<'_, S> {
+    /// Plans a new Service. A headless Service and an ExternalName get no address.
+    pub(super) fn create(&mut self, spec: &mut ServiceSpec) -> Result<AddressChanges, PlanError> {
+        self.add_addresses(spec, 0)
     }
 
-    /// What an update takes and releases.
-    pub(super) fn move_addresses(
-        &self,
+    /// Plans an update. A cluster IP cannot change, so an update can only add or release one. Validation rejects the
+    /// other changes afterwards.
+    pub(super) fn update(
+        &mut self,
         old: &ServiceSpec,
         new: &mut ServiceSpec,
-        name: &str,
-        source: &mut impl Source,
-        options: PlanOptions,
-    ) -> Result<Moved, PlanError> {
+    ) -> Result<AddressChanges, PlanError> {
         if is_unchanged_preference(old, new) {
-            return Ok(Moved::default());
+            return Ok(AddressChanges::default());
         }
         if !needs_cluster_ip(old) {
-            return Ok((self.assign_addresses(new, name, source, options)?, Vec::new()));
+            return self.create(new);
         }
-        let held = spec::held_addresses(old);
         if is_headless(old) || !needs_cluster_ip(new) {
-            return Ok((Vec::new(), held));
+            return Ok(AddressChanges::releasing(spec::held_addresses(old)));
+        }
+        let stored = stored_cluster_ips(old).len();
+        // A controller has yet to give a pending Service some of its addresses.
+        let is_pending = stored < families(old).len();
+        if is_pending {
+            return self.add_addresses(new, stored);
         }
         match (families(old).len(), families(new).len()) {
-            // There is no address of the other family to be had; that it may not become headless is told later.
-            (1, 2) if is_headless(new) && !self.families.is_dual() => Ok(Moved::default()),
-            (1, 2) => Ok((self.fill(new, 1, name, source, options)?, Vec::new())),
-            (2, 1) => Ok((Vec::new(), held.into_iter().skip(1).collect())),
-            _ => Ok(Moved::default()),
+            // A headless Service may have two families in a single-stack cluster, which has no address for the second.
+            // Validation rejects this update, because a Service cannot become headless.
+            (1, 2) if is_headless(new) && !self.allocations.families.is_dual() => {
+                Ok(AddressChanges::default())
+            }
+            (1, 2) => self.fill_in(new, 1),
+            (2, 1) => Ok(AddressChanges::releasing(spec::held_addresses(old).into_iter().skip(1))),
+            _ => Ok(AddressChanges::default()),
         }
     }
 
-    /// Gives `clusterIPs` an address for each family from number `start` on: what is asked for
-    /// there, or a free one. Returns them.
-    fn fill(
-        &self,
+    /// Gives the Service an address for each family after the first `kept`, unless it is headless or an ExternalName.
+    pub(super) fn add_addresses(
+        &mut self,
         spec: &mut ServiceSpec,
-        start: usize,
-        name: &str,
-        source: &mut impl Source,
-        options: PlanOptions,
-    ) -> Result<Vec<IpAddr>, PlanError> {
-        let families: Vec<Family> = families(spec).iter().filter_map(|f| Family::parse(f)).collect();
-        let ips = spec.cluster_ips.get_or_insert_default();
+        kept: usize,
+    ) -> Result<AddressChanges, PlanError> {
+        if spec::holds_addresses(spec) { self.fill_in(spec, kept) } else { Ok(AddressChanges::default()) }
+    }
+
+    /// Checks the requested entries of `clusterIPs` after the first `kept`, and chooses the missing ones.
+    fn fill_in(&mut self, spec: &mut ServiceSpec, kept: usize) -> Result<AddressChanges, PlanError> {
+        let families: Vec<Family> = families(spec).iter().filter_map(|name| Family::parse(name)).collect();
+        let mut ips = cluster_ips(spec).to_vec();
         ips.resize(ips.len().max(families.len()), String::new());
-        // What is asked for comes first: its refusal is the more useful answer.
-        for ip in ips.iter().skip(start).filter(|ip| !ip.is_empty()) {
-            let asked = parse_lenient(ip).ok_or(AddressError::MismatchedNetwork);
-            asked.and_then(|address| self.ask(address, source, options)).map_err(|error| {
-                let lies = match (&error, parse_lenient(ip)) {
-                    (AddressError::MismatchedNetwork, Some(address)) => self.addresses.closed_around(address),
-                    _ => String::new(),
-                };
-                let detail = format!("failed to allocate IP {ip}: {error}{lies}");
-                PlanError::Invalid(vec![invalid("spec.clusterIPs", ips.as_slice(), detail)].into())
-            })?;
+        // The requests are checked first, because a mistake in one is more useful to report than a full range.
+        for requested in ips.iter().skip(kept).filter(|ip| !ip.is_empty()) {
+            self.check_request(requested).map_err(|error| self.rejection(requested, &ips, &error))?;
         }
-        let mut taken = Vec::new();
-        for (ip, family) in ips.iter_mut().zip(families).skip(start) {
-            if ip.is_empty() {
-                let chosen = if options.dry_run {
-                    self.addresses.placeholder(family)
-                } else {
-                    source.choose_address(&self.addresses, family)
-                };
-                let chosen = chosen.map_err(|error| {
-                    let ranges = match error {
-                        AddressError::Full => self.addresses.fullness(family),
-                        _ => String::new(),
-                    };
-                    let why = source.failure().unwrap_or_else(|| format!("{error}{ranges}"));
-                    PlanError::Internal(format!("failed to allocate a serviceIP for Service {name:?}: {why}"))
-                })?;
+        let mut changes = AddressChanges::default();
+        for (ip, family) in ips.iter_mut().zip(families).skip(kept) {
+            if !ip.is_empty() {
+                changes.allocated.extend(parse_lenient(ip));
+            } else if let Some(chosen) = self.choose(family)? {
                 *ip = chosen.to_string();
-                taken.push(chosen);
-            } else if let Some(address) = parse_lenient(ip) {
-                taken.push(address);
+                changes.allocated.push(chosen);
             }
         }
-        Ok(taken)
+        ips.retain(|ip| !ip.is_empty());
+        spec.cluster_ip = ips.first().cloned();
+        spec.cluster_ips = (!ips.is_empty()).then_some(ips);
+        Ok(changes)
     }
 
-    fn ask(&self, address: IpAddr, source: &impl Source, options: PlanOptions) -> Result<(), AddressError> {
-        if !source.checks_requests() {
+    /// Checks that a requested address is in a ready ServiceCIDR, is free, and is not withheld by a pool.
+    fn check_request(&self, requested: &str) -> Result<(), AddressError> {
+        let address = parse_lenient(requested).ok_or(AddressError::MismatchedNetwork)?;
+        if !self.source.checks_requests() {
             return Ok(());
         }
-        if options.dry_run {
-            self.addresses.check_dry_run(address)?;
+        if self.mode == Mode::DryRun {
+            self.allocations.addresses.check_dry_run(address)?;
         } else {
-            self.addresses.check(address)?;
+            self.allocations.addresses.check(address)?;
         }
-        source.admit_address(address)
+        self.source.admit_address(address)
+    }
+
+    /// Chooses a free address. Returns `None` if a controller chooses it later.
+    fn choose(&mut self, family: Family) -> Result<Option<IpAddr>, PlanError> {
+        let ledger = &self.allocations.addresses;
+        let chosen = match self.mode {
+            Mode::Allocate => self.source.choose_address(ledger, family),
+            Mode::DryRun => ledger.placeholder(family),
+            Mode::RequestsOnly => return Ok(None),
+        };
+        chosen.map(Some).map_err(|error| self.exhaustion(family, &error))
+    }
+
+    /// The validation error for a requested address, which is one of `ips`.
+    fn rejection(&self, requested: &str, ips: &[String], error: &AddressError) -> PlanError {
+        let ranges = match (error, parse_lenient(requested)) {
+            (AddressError::MismatchedNetwork, Some(address)) => {
+                self.allocations.addresses.describe_mismatch(address)
+            }
+            _ => String::new(),
+        };
+        let detail = format!("failed to allocate IP {requested}: {error}{ranges}");
+        PlanError::Invalid(vec![invalid("spec.clusterIPs", ips, detail)].into())
+    }
+
+    /// The error for a failed choice, with the usage of the ranges.
+    fn exhaustion(&self, family: Family, error: &AddressError) -> PlanError {
+        let cause = self.source.failure().unwrap_or_else(|| match error {
+            AddressError::Full => {
+                format!("{error}{}", self.allocations.addresses.describe_exhaustion(family))
+            }
+            _ => error.to_string(),
+        });
+        PlanError::Internal(format!("failed to allocate a serviceIP for Service {:?}: {cause}", self.service))
     }
 }

@@ -1,24 +1,30 @@
-//! Plans the values that a stored Service still lacks, for an API server that does not allocate.
+//! Plans a Service in two steps, for an API server that does not allocate.
 //!
-//! Values that were allocated for the Service earlier are used first. Those that it already has are kept without a check, which
-//! is the job of [`crate::audit()`].
+//! 1. The server calls [`Allocations::check_requests`], and stores the Service with only its requested values. The Service is
+//!    then *pending*.
+//! 2. A controller calls [`Allocations::plan_missing`], allocates the chosen values, and writes them to the Service.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
-use service_api::service::{cluster_ips, families, fill_cluster_ips, needs_health_check, needs_node_port};
+use service_api::service::{self, cluster_ips, fill_cluster_ips, needs_health_check, needs_node_port};
 
-use super::{Allocations, Source};
-use crate::error::PlanError;
-use crate::families;
+use super::addresses::AddressPlanner;
+use super::port_claims::PortClaims;
+use super::ports::{add_health_check, health_check_port, node_port, protocol_of};
+use super::{Allocations, Mode, Source};
+use crate::error::{AddressError, PlanError};
+use crate::ip::AddressLedger;
+use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
-use crate::spec;
+use crate::{families, spec};
 
-/// Values that are allocated to a Service but are not in its spec, for example because a process exited between the two writes.
+/// Values that are allocated to a Service but are not in its spec, for example because the controller exited between
+/// creating their IPAddress or NodePort objects and writing the Service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TakenBefore {
-    /// Addresses.
+    /// Cluster IPs.
     pub addresses: Vec<IpAddr>,
     /// Node ports.
     pub ports: Vec<u16>,
@@ -27,139 +33,142 @@ pub struct TakenBefore {
 }
 
 impl Allocations {
-    /// Fills in the IP families of a Service as its API server would, without allocating. `old` is the Service that it replaces.
+    /// Checks the values that a create or an update of `old` requests, and fills in the IP families. The rules and the errors
+    /// are those of [`Self::plan_create_from`] and [`Self::plan_update_from`], but nothing is chosen, so a full range is not
+    /// an error.
+    ///
+    /// # Errors
+    /// [`PlanError::Invalid`] if the Service cannot have a requested value or family. It is then left unchanged.
+    pub fn check_requests(
+        &self,
+        old: Option<&Service>,
+        new: &mut Service,
+        source: &mut impl Source,
+    ) -> Result<(), PlanError> {
+        self.plan(old, new, source, Mode::RequestsOnly).map(drop)
+    }
+
+    /// Fills in only the IP families of a Service. `old` is the Service that it replaces.
     ///
     /// # Errors
     /// If the requested families contradict each other, or the cluster lacks one.
     pub fn settle_families(&self, old: Option<&Service>, new: &mut Service) -> Result<(), PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
         let old = old.and_then(|old| old.spec.as_ref());
-        families::settle(&mut spec, old, self.families).map_err(PlanError::Invalid)?;
+        families::fill_in(&mut spec, old, self.families).map_err(PlanError::Invalid)?;
         new.spec = Some(spec);
         Ok(())
     }
 
-    /// Fills in what a stored Service lacks: an address of each of its families, its node ports and its health check node port.
-    /// A Service that lacks nothing, or is rejected, is left unchanged.
+    /// Fills in the missing values of a stored Service: an address for each of its families, its node ports and its health
+    /// check node port. Values from `before` are used first, if the ranges and pools still allow them.
+    ///
+    /// The values that the Service already has are not checked; that is the job of [`crate::audit()`].
     ///
     /// # Errors
-    /// If no value is free, or the cluster lacks one of its families.
+    /// If no value is free, or the cluster lacks one of its families. The Service is then left unchanged.
     pub fn plan_missing(
         &self,
         service: &mut Service,
         before: &TakenBefore,
         source: &mut impl Source,
     ) -> Result<(), PlanError> {
-        let mut filled = service.clone();
-        filled.spec.iter_mut().for_each(fill_cluster_ips);
-        self.settle_families(None, &mut filled)?;
-        let mut spec = filled.spec.take().unwrap_or_default();
-        if spec::holds_addresses(&spec) {
-            self.missing_addresses(&mut spec, spec::key(service).name(), &before.addresses, source)?;
+        let mut spec = service.spec.clone().unwrap_or_default();
+        fill_cluster_ips(&mut spec);
+        families::fill_in(&mut spec, None, self.families).map_err(PlanError::Invalid)?;
+
+        let source = &mut Reusing { before, fallback: source };
+        let key = spec::key(service);
+        let kept = cluster_ips(&spec).len();
+        AddressPlanner { allocations: self, source, mode: Mode::Allocate, service: key.name() }
+            .add_addresses(&mut spec, kept)?;
+
+        let claims = &mut PortClaims::new(&self.ports, Some(&key), &spec, source, Mode::Allocate);
+        if needs_node_port(&spec) && spec::allocates_node_ports(&spec) {
+            add_missing_node_ports(&mut spec, claims)?;
         }
-        self.missing_ports(&mut spec, before, source)?;
+        if needs_health_check(&spec) && health_check_port(&spec).is_none() {
+            add_health_check(&mut spec, claims)?;
+        }
         service.spec = Some(spec);
         Ok(())
     }
+}
 
-    fn missing_addresses(
-        &self,
-        spec: &mut ServiceSpec,
-        name: &str,
-        before: &[IpAddr],
-        source: &mut impl Source,
-    ) -> Result<(), PlanError> {
-        let families: Vec<Family> = families(spec).iter().filter_map(|f| Family::parse(f)).collect();
-        let mut ips = cluster_ips(spec).to_vec();
-        ips.resize(ips.len().max(families.len()), String::new());
-        for (i, family) in families.into_iter().enumerate() {
-            if !ips[i].is_empty() {
-                continue;
-            }
-            let own = before
-                .iter()
-                .find(|ip| Family::of(**ip) == family && !ips.contains(&ip.to_string()))
-                .copied();
-            let chosen = own.map_or_else(|| source.choose_address(&self.addresses, family), Ok);
-            let refused = |error| {
-                let ranges = self.addresses.fullness(family);
-                let why = source.failure().unwrap_or_else(|| format!("{error}{ranges}"));
-                PlanError::Internal(format!("failed to allocate a serviceIP for Service {name:?}: {why}"))
-            };
-            ips[i] = chosen.map_err(refused)?.to_string();
+/// Gives a node port to each port that has none. As on a create, ports with the same number share one where they can.
+fn add_missing_node_ports(
+    spec: &mut ServiceSpec,
+    claims: &mut PortClaims<impl Source>,
+) -> Result<(), PlanError> {
+    let mut by_port_number: BTreeMap<i32, i32> = BTreeMap::new();
+    for port in service::ports(spec) {
+        if let Some(number) = node_port(port) {
+            claims.claim(number, protocol_of(port));
+            by_port_number.entry(port.port).or_insert(number);
         }
-        spec.cluster_ip = ips.first().cloned();
-        spec.cluster_ips = Some(ips);
-        Ok(())
+    }
+    if let Some(number) = health_check_port(spec) {
+        claims.keep_health_check(number);
+    }
+    for port in spec.ports.iter_mut().flatten().filter(|port| node_port(port).is_none()) {
+        let protocols = protocol_of(port);
+        match by_port_number.get(&port.port) {
+            Some(&shared) if claims.can_share(shared, protocols) => {
+                claims.claim(shared, protocols);
+                port.node_port = Some(shared);
+            }
+            _ => {
+                port.node_port = claims.choose(Some(port), protocols)?;
+                by_port_number.extend(port.node_port.map(|chosen| (port.port, chosen)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A [`Source`] that prefers the values that are already allocated to the Service.
+///
+/// It skips one that could not be chosen now, such as an address of a ServiceCIDR that has since been deleted. The API
+/// server would reject that value on every retry.
+struct Reusing<'a, S> {
+    before: &'a TakenBefore,
+    fallback: &'a mut S,
+}
+
+impl<S: Source> Source for Reusing<'_, S> {
+    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
+        let reusable = self.before.addresses.iter().copied().find(|&address| {
+            Family::of(address) == family && ledger.is_usable(address) && self.admit_address(address).is_ok()
+        });
+        reusable.map_or_else(|| self.fallback.choose_address(ledger, family), Ok)
     }
 
-    fn missing_ports(
-        &self,
-        spec: &mut ServiceSpec,
-        before: &TakenBefore,
-        source: &mut impl Source,
-    ) -> Result<(), PlanError> {
-        let mut choice = Choice { ledger: self, named: named(spec), source };
-        if needs_node_port(spec) && spec::allocates_node_ports(spec) {
-            // Ports of the same number get the same node port: one number serves TCP and UDP.
-            let mut of_port: BTreeMap<i32, i32> = BTreeMap::new();
-            for port in spec.ports.iter().flatten() {
-                if let Some(number) = port.node_port.filter(|number| *number != 0) {
-                    of_port.entry(port.port).or_insert(number);
-                }
-            }
-            for port in spec.ports.iter_mut().flatten() {
-                if port.node_port.is_some_and(|number| number != 0) {
-                    continue;
-                }
-                let known = of_port.get(&port.port).copied();
-                let number = known.map_or_else(
-                    || choice.any(Some(port), &before.ports, "failed to allocate a nodePort"),
-                    Ok,
-                )?;
-                of_port.insert(port.port, number);
-                port.node_port = Some(number);
-            }
-        }
-        if needs_health_check(spec) && spec.health_check_node_port.is_none_or(|number| number == 0) {
-            let number =
-                choice.any(None, &before.health_checks, "failed to allocate a HealthCheck NodePort 0")?;
-            spec.health_check_node_port = Some(number);
-        }
-        Ok(())
+    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
+        self.choose_port_for(None, ledger, except)
     }
-}
 
-/// The numbers that a Service has or got, ascending.
-fn named(spec: &ServiceSpec) -> Vec<u16> {
-    let ports = spec.ports.iter().flatten().filter_map(|port| port.node_port);
-    let mut named: Vec<u16> =
-        ports.chain(spec.health_check_node_port).filter_map(|port| u16::try_from(port).ok()).collect();
-    named.sort_unstable();
-    named.dedup();
-    named
-}
+    fn choose_port_for(
+        &mut self,
+        target: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        let candidates = if target.is_some() { &self.before.ports } else { &self.before.health_checks };
+        let reusable = candidates.iter().copied().find(|&port| {
+            except.binary_search(&port).is_err() && ledger.is_dynamic(port) && self.admit_port(port).is_ok()
+        });
+        reusable.map_or_else(|| self.fallback.choose_port_for(target, ledger, except), Ok)
+    }
 
-struct Choice<'a, S> {
-    ledger: &'a Allocations,
-    named: Vec<u16>,
-    source: &'a mut S,
-}
+    fn failure(&self) -> Option<String> {
+        self.fallback.failure()
+    }
 
-impl<S: Source> Choice<'_, S> {
-    /// One of those that were taken before, or a free one.
-    fn any(&mut self, target: Option<&ServicePort>, before: &[u16], what: &str) -> Result<i32, PlanError> {
-        let own = before.iter().find(|port| self.named.binary_search(port).is_err()).copied();
-        let chosen =
-            own.map_or_else(|| self.source.choose_port_for(target, &self.ledger.ports, &self.named), Ok);
-        let port = chosen.map_err(|error| {
-            let why =
-                self.source.failure().unwrap_or_else(|| format!("{error}{}", self.ledger.ports.fullness()));
-            PlanError::Internal(format!("{what}: {why}"))
-        })?;
-        if let Err(at) = self.named.binary_search(&port) {
-            self.named.insert(at, port);
-        }
-        Ok(i32::from(port))
+    fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
+        self.fallback.admit_address(address)
+    }
+
+    fn admit_port(&self, port: u16) -> Result<(), PortError> {
+        self.fallback.admit_port(port)
     }
 }

@@ -3,9 +3,18 @@
 //! A plan says what a create, update or delete allocates and releases, and it succeeds or fails as a whole. Planning changes
 //! only the Service that is passed in. The allocations change when the caller has stored the Service and calls
 //! [`Allocations::commit`].
+//!
+//! A Service is planned in three steps. Each checks the values that the Service requests, and takes the others from a [`Source`].
+//!
+//! 1. [`crate::families`] fills in `ipFamilies` and `ipFamilyPolicy`.
+//! 2. `addresses` plans one cluster IP for each family.
+//! 3. `ports` plans the node ports, and then the health check node port.
+//!
+//! `missing` divides the same work between an API server that does not allocate and a controller that does.
 
 mod addresses;
 mod missing;
+mod port_claims;
 mod ports;
 mod source;
 
@@ -16,6 +25,8 @@ use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
 use service_api::service::spec_of;
 
+use self::addresses::AddressPlanner;
+use self::port_claims::PortClaims;
 use crate::error::PlanError;
 use crate::families::{self, ClusterFamilies};
 use crate::ip::AddressLedger;
@@ -29,12 +40,29 @@ pub use self::Allocations as Ledger;
 pub use missing::TakenBefore;
 pub use source::{Source, WholeRanges};
 
-/// How to plan.
+/// The options of a plan.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlanOptions {
     /// Nothing will be stored. Automatic values are upstream's placeholders, which are the network address of the range and
     /// ports from 32769 on. The plan allocates and releases nothing.
     pub dry_run: bool,
+}
+
+/// How a plan fills in the values that the Service does not request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// With free values from the source.
+    Allocate,
+    /// With upstream's placeholders.
+    DryRun,
+    /// Not at all, because a controller chooses them after the Service is stored.
+    RequestsOnly,
+}
+
+impl PlanOptions {
+    fn mode(self) -> Mode {
+        if self.dry_run { Mode::DryRun } else { Mode::Allocate }
+    }
 }
 
 /// A port that the plan adds to a Service, or whose protocols it changes.
@@ -82,6 +110,7 @@ impl Plan {
             && self.release_ports.is_empty()
     }
 
+    /// Records the difference between the node ports that the Service holds before and after the change.
     fn set_ports(&mut self, before: &BTreeMap<u16, Protocols>, after: &BTreeMap<u16, Protocols>) {
         let changed = after.iter().filter(|(port, protocols)| before.get(port) != Some(protocols));
         self.take_ports = changed.map(|(&port, &protocols)| PortClaim { port, protocols }).collect();
@@ -134,12 +163,42 @@ impl Allocations {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<Plan, PlanError> {
-        self.plan(None, service, source, options)
+        self.plan(None, service, source, options.mode())
     }
 
     /// Plans an update of `old` to `new`, and fills in `new` as [`Self::plan_create`] does.
     ///
     /// First call `service_api::service::prepare_update`, which copies the values that `new` omits from `old`.
+    ///
+    /// ```
+    /// use k8s_openapi::api::core::v1::Service;
+    /// use service_allocators::{Allocations, ClusterFamilies, Family, PlanOptions, PortLedger, PortSharing, RangeState};
+    /// use service_api::service;
+    ///
+    /// let ports = PortLedger::new("30000-32767".parse()?, PortSharing::WithinService);
+    /// let mut allocations = Allocations::new(ClusterFamilies::single(Family::V4), ports);
+    /// allocations.addresses.set_range("kubernetes", &["10.96.0.0/24".parse()?], RangeState::Ready)?;
+    /// let manifest = |policy: &str| {
+    ///     serde_json::from_value::<Service>(serde_json::json!({
+    ///         "metadata": {"namespace": "shop", "name": "web"},
+    ///         "spec": {"type": "LoadBalancer", "externalTrafficPolicy": policy, "ports": [{"port": 80}]},
+    ///     }))
+    /// };
+    /// let mut old = manifest("Cluster")?;
+    /// let plan = allocations.plan_create(&mut old, &mut rand::rng(), PlanOptions::default())?;
+    /// allocations.commit(&plan);
+    ///
+    /// // The policy `Local` needs a health check node port. The cluster IP and the node port stay.
+    /// let mut new = manifest("Local")?;
+    /// service::prepare_update(&mut new, &old);
+    /// let plan = allocations.plan_update(&old, &mut new, &mut rand::rng(), PlanOptions::default())?;
+    /// allocations.commit(&plan);
+    ///
+    /// assert_eq!(plan.take_ports.len(), 1);
+    /// assert_eq!(service::spec_of(&new).health_check_node_port, Some(plan.take_ports[0].port.into()));
+    /// assert!(plan.take_addresses.is_empty() && plan.release_ports.is_empty());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn plan_update(
         &self,
         old: &Service,
@@ -158,22 +217,23 @@ impl Allocations {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<Plan, PlanError> {
-        self.plan(Some(old), new, source, options)
+        self.plan(Some(old), new, source, options.mode())
     }
 
+    /// Plans a create, or an update of `old`. It works on a copy of the spec, so that an error leaves `new` unchanged.
     fn plan(
         &self,
         old: Option<&Service>,
         new: &mut Service,
         source: &mut impl Source,
-        options: PlanOptions,
+        mode: Mode,
     ) -> Result<Plan, PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
         let mut plan = Plan::empty(spec::key(old.unwrap_or(new)));
-        self.plan_addresses(&mut plan, old.map(spec_of), &mut spec, source, options)?;
-        self.plan_ports(&mut plan, old.map(spec_of), &mut spec, source, options)?;
+        self.plan_addresses_in(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
+        self.plan_ports_in(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
         new.spec = Some(spec);
-        Ok(finish(plan, options))
+        Ok(if mode == Mode::DryRun { Plan::empty(plan.service) } else { plan })
     }
 
     /// Adds only the cluster IPs of a create or update to `plan`. After an error, `new` may be partly filled in.
@@ -185,13 +245,7 @@ impl Allocations {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<(), PlanError> {
-        families::settle(new, old, self.families).map_err(PlanError::Invalid)?;
-        let name = plan.service.name();
-        (plan.take_addresses, plan.release_addresses) = match old {
-            Some(old) => self.move_addresses(old, new, name, source, options)?,
-            None => (self.assign_addresses(new, name, source, options)?, Vec::new()),
-        };
-        Ok(())
+        self.plan_addresses_in(options.mode(), plan, old, new, source)
     }
 
     /// Adds only the node ports of a create or update to `plan`. After an error, `new` may be partly filled in.
@@ -203,9 +257,41 @@ impl Allocations {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<(), PlanError> {
+        self.plan_ports_in(options.mode(), plan, old, new, source)
+    }
+
+    fn plan_addresses_in(
+        &self,
+        mode: Mode,
+        plan: &mut Plan,
+        old: Option<&ServiceSpec>,
+        new: &mut ServiceSpec,
+        source: &mut impl Source,
+    ) -> Result<(), PlanError> {
+        families::fill_in(new, old, self.families).map_err(PlanError::Invalid)?;
+        let mut planner = AddressPlanner { allocations: self, source, mode, service: plan.service.name() };
+        let changes = match old {
+            Some(old) => planner.update(old, new)?,
+            None => planner.create(new)?,
+        };
+        plan.take_addresses = changes.allocated;
+        plan.release_addresses = changes.released;
+        Ok(())
+    }
+
+    fn plan_ports_in(
+        &self,
+        mode: Mode,
+        plan: &mut Plan,
+        old: Option<&ServiceSpec>,
+        new: &mut ServiceSpec,
+        source: &mut impl Source,
+    ) -> Result<(), PlanError> {
+        let owner = old.is_some().then_some(&plan.service);
+        let mut claims = PortClaims::new(&self.ports, owner, new, source, mode);
         match old {
-            Some(old) => self.move_ports(&plan.service, old, new, source, options)?,
-            None => self.assign_ports(new, source, options)?,
+            Some(old) => ports::update(old, new, &mut claims)?,
+            None => ports::create(new, &mut claims)?,
         }
         plan.set_ports(&old.map(spec::held_ports).unwrap_or_default(), &spec::held_ports(new));
         Ok(())
@@ -255,16 +341,11 @@ impl Allocations {
 
     /// The ports that a stored change of `service` from `old` to `new` allocates and releases.
     pub fn port_changes(service: &Service, old: Option<&Service>, new: Option<&Service>) -> Plan {
-        let held =
-            |s: Option<&Service>| s.and_then(|s| s.spec.as_ref()).map(spec::held_ports).unwrap_or_default();
+        let held = |service: Option<&Service>| service.map(spec_of).map(spec::held_ports).unwrap_or_default();
         let mut plan = Plan::empty(spec::key(service));
         plan.set_ports(&held(old), &held(new));
         plan
     }
-}
-
-fn finish(plan: Plan, options: PlanOptions) -> Plan {
-    if options.dry_run { Plan::empty(plan.service) } else { plan }
 }
 
 #[cfg(test)]

@@ -1,316 +1,179 @@
-//! The node ports and the health check node port of one Service.
+//! Decides which node ports a create or an update of a Service needs. `port_claims` checks or chooses each one.
+//!
+//! A Service of type `NodePort` or `LoadBalancer` gets a node port for each of its ports. A `LoadBalancer` with
+//! `allocateLoadBalancerNodePorts: false` gets only those that it requests.
+//!
+//! # The health check node port
+//!
+//! With `externalTrafficPolicy: Local`, a node forwards external traffic only to its own pods, so a load balancer must avoid
+//! the nodes that have none. It finds them with an HTTP request to `healthCheckNodePort`, on which each node's proxy reports
+//! whether the node has a ready endpoint.
+//!
+//! * A Service has this port exactly if it is a `LoadBalancer` with the policy `Local`, even if it has no other node ports.
+//! * It is a TCP port from the same ranges as the other node ports, and no TCP port of the Service can use it too. It can be
+//!   requested, and is otherwise chosen last.
+//! * It cannot change while the Service needs it, because the load balancer is configured with it. Validation enforces that.
+//! * It is released when the type or the policy changes, or when the Service is deleted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 
 use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
-use service_api::errors::{duplicate, invalid};
-use service_api::service::{needs_health_check, needs_node_port, protocol};
+use service_api::errors::duplicate;
+use service_api::service::{needs_health_check, needs_node_port, ports, protocol};
 
-use super::{Allocations, PlanOptions, Source};
+use super::Source;
+use super::port_claims::PortClaims;
 use crate::error::PlanError;
-use crate::port::{PortError, PortLedger, PortSharing, Protocols};
-use crate::service_key::ServiceKey;
+use crate::port::Protocols;
 use crate::spec;
 
-const HEALTH_CHECK: &str = "spec.healthCheckNodePort";
-
-/// The port that a dry run's placeholders come after.
-const PLACEHOLDER: i32 = 32768;
-
-/// The node ports that a plan has requested or chosen so far.
-struct Draft<'a, S> {
-    ledger: &'a PortLedger,
-    source: &'a mut S,
-    /// The Service that is updated.
-    owner: Option<&'a ServiceKey>,
-    dry_run: bool,
-    claimed: BTreeMap<i32, Protocols>,
-    /// The requested and chosen node ports, in ascending order. A choice skips them, so that it cannot take a node port that
-    /// a later port requests.
-    in_use: Vec<u16>,
-    /// The health check node port that an update keeps.
-    kept_health_check: Option<i32>,
-    /// The other node ports that the Service had before the update.
-    stored: BTreeSet<u16>,
+/// Fills in the node ports of a new Service.
+pub(super) fn create(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source>) -> Result<(), PlanError> {
+    if needs_node_port(spec) {
+        create_node_ports(spec, claims)?;
+    }
+    if needs_health_check(spec) {
+        add_health_check(spec, claims)?;
+    }
+    Ok(())
 }
 
-impl<'a, S: Source> Draft<'a, S> {
-    fn new(
-        ledger: &'a PortLedger,
-        owner: Option<&'a ServiceKey>,
-        spec: &ServiceSpec,
-        source: &'a mut S,
-        options: PlanOptions,
-    ) -> Self {
-        let ports = spec.ports.iter().flatten().filter_map(|p| p.node_port);
-        let numbers = ports.chain(spec.health_check_node_port).filter_map(|p| u16::try_from(p).ok());
-        let mut in_use: Vec<u16> = numbers.collect();
-        in_use.sort_unstable();
-        in_use.dedup();
-        Self {
-            ledger,
-            source,
-            owner,
-            dry_run: options.dry_run,
-            claimed: BTreeMap::new(),
-            in_use,
-            kept_health_check: None,
-            stored: BTreeSet::new(),
-        }
+/// Fills in the node ports of an updated Service. The caller finds the released ones by comparing `old` and `new`.
+pub(super) fn update(
+    old: &ServiceSpec,
+    new: &mut ServiceSpec,
+    claims: &mut PortClaims<impl Source>,
+) -> Result<(), PlanError> {
+    let old_node_ports = ports(old).iter().filter_map(node_port);
+    let kept_health_check =
+        health_check_port(old).filter(|_| needs_health_check(old) && needs_health_check(new));
+    if let Some(number) = kept_health_check {
+        claims.keep_health_check(number);
+        claims.set_previous(old_node_ports);
+    } else {
+        claims.set_previous(old_node_ports.chain(health_check_port(old)));
     }
-
-    /// Claims a node port that the Service requests.
-    fn request(&mut self, number: i32, protocols: Protocols) -> Result<(), PortError> {
-        let own = self.claimed.get(&number).copied();
-        let shares =
-            |own: Protocols| self.ledger.sharing() == PortSharing::PerProtocol && !own.overlap(protocols);
-        let checks = self.source.checks_requests();
-        if checks && !self.dry_run {
-            self.ledger.check_range(number)?;
-        }
-        if checks && let Ok(port) = u16::try_from(number) {
-            self.ledger.check_holders(port, protocols, self.owner)?;
-            self.source.admit_port(port)?;
-        }
-        if own.is_some_and(|own| !shares(own)) {
-            return Err(PortError::Allocated);
-        }
-        self.claimed.insert(number, own.unwrap_or_default().and(protocols));
-        Ok(())
+    if needs_node_port(new) {
+        update_node_ports(old, new, claims)?;
     }
+    if needs_health_check(new) && kept_health_check.is_none() {
+        add_health_check(new, claims)?;
+    }
+    Ok(())
+}
 
-    /// Chooses and claims a node port for `target`, or for the health check if that is `None`.
-    fn choose(&mut self, target: Option<&ServicePort>, protocols: Protocols) -> Result<i32, PortError> {
-        let number = if self.dry_run {
-            let is_new = |number: &&i32| Some(**number) != self.kept_health_check;
-            self.claimed.keys().rev().find(is_new).copied().unwrap_or(PLACEHOLDER) + 1
-        } else {
-            let port = match self.source.choose_port_for(target, self.ledger, &self.in_use) {
-                Err(PortError::Full) => self.reusable().ok_or(PortError::Full)?,
-                chosen => chosen?,
-            };
-            if let Err(at) = self.in_use.binary_search(&port) {
-                self.in_use.insert(at, port);
+/// Claims the requested health check node port, or chooses one.
+pub(super) fn add_health_check(
+    spec: &mut ServiceSpec,
+    claims: &mut PortClaims<impl Source>,
+) -> Result<(), PlanError> {
+    match health_check_port(spec) {
+        Some(requested) => claims.request("spec.healthCheckNodePort", requested, Protocols::TCP)?,
+        None => spec.health_check_node_port = claims.choose(None, Protocols::TCP)?,
+    }
+    Ok(())
+}
+
+/// Gives each port of a new Service its node port. Ports with the same number, such as 53/TCP and 53/UDP, share one unless
+/// they request different ones.
+fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source>) -> Result<(), PlanError> {
+    let is_automatic = spec::allocates_node_ports(spec);
+    let mut groups = group_by_number(ports(spec));
+    for (index, port) in spec.ports.iter_mut().flatten().enumerate() {
+        let requested = node_port(port);
+        if requested.is_none() && !is_automatic {
+            continue;
+        }
+        let group = groups.entry(port.port).or_default();
+        if let Some(number) = requested.filter(|_| requested != group.node_port) {
+            claims.request(&node_port_field(index), number, protocol_of(port))?;
+            continue;
+        }
+        if !group.is_claimed {
+            match group.node_port {
+                Some(number) => claims.request(&node_port_field(index), number, group.protocols)?,
+                None => group.node_port = claims.choose(Some(port), group.protocols)?,
             }
-            i32::from(port)
-        };
-        let claimed = self.claimed.entry(number).or_default();
-        *claimed = claimed.and(protocols);
-        Ok(number)
-    }
-
-    /// A node port that this update would release, and that no other Service shares.
-    fn reusable(&self) -> Option<u16> {
-        let is_own = |port: u16| self.ledger.holders(port).iter().all(|h| Some(&h.owner) == self.owner);
-        self.stored.iter().copied().find(|port| self.in_use.binary_search(port).is_err() && is_own(*port))
-    }
-
-    /// The error for a failed choice, with the usage of the range.
-    fn exhausted(&self, action: &str, error: &PortError) -> PlanError {
-        if let Some(why) = self.source.failure() {
-            return PlanError::Internal(format!("{action}: {why}"));
+            group.is_claimed = true;
         }
-        let mut text = format!("{action}: {error}");
-        if *error == PortError::Full {
-            text.push_str(&self.ledger.fullness());
-            if self.ledger.available() > 0 {
-                text.push_str(", and the Service requests the rest");
-            }
-        }
-        PlanError::Internal(text)
+        port.node_port = group.node_port;
     }
-
-    fn choose_node_port(&mut self, target: &ServicePort, protocols: Protocols) -> Result<i32, PlanError> {
-        self.choose(Some(target), protocols)
-            .map_err(|error| self.exhausted("failed to allocate a nodePort", &error))
-    }
-
-    /// Claims the requested health check node port, or chooses one. A request for one that is allocated or out of range is a
-    /// validation error.
-    fn health_check(&mut self, spec: &mut ServiceSpec) -> Result<(), PlanError> {
-        if let Some(requested) = spec.health_check_node_port.filter(|p| *p != 0) {
-            let ledger = self.ledger;
-            let reject = |error: PortError| rejection(ledger, HEALTH_CHECK.to_owned(), requested, &error);
-            return self.request(requested, Protocols::TCP).map_err(reject);
-        }
-        let chosen = self.choose(None, Protocols::TCP);
-        let chosen =
-            chosen.map_err(|error| self.exhausted("failed to allocate a HealthCheck NodePort 0", &error))?;
-        spec.health_check_node_port = Some(chosen);
-        Ok(())
-    }
+    Ok(())
 }
 
-impl Allocations {
-    /// Fills in the node ports of a new Service.
-    pub(super) fn assign_ports(
-        &self,
-        spec: &mut ServiceSpec,
-        source: &mut impl Source,
-        options: PlanOptions,
-    ) -> Result<(), PlanError> {
-        let mut draft = Draft::new(&self.ports, None, spec, source, options);
-        if needs_node_port(spec) {
-            assign_node_ports(spec, &mut draft)?;
-        }
-        if needs_health_check(spec) {
-            draft.health_check(spec)?;
-        }
-        Ok(())
-    }
-
-    /// Fills in the node ports of an updated Service. The caller finds the released ones by comparing `old` and `new`.
-    pub(super) fn move_ports(
-        &self,
-        owner: &ServiceKey,
-        old: &ServiceSpec,
-        new: &mut ServiceSpec,
-        source: &mut impl Source,
-        options: PlanOptions,
-    ) -> Result<(), PlanError> {
-        let mut draft = Draft::new(&self.ports, Some(owner), new, source, options);
-        let keeps_health_check = needs_health_check(old) && needs_health_check(new);
-        let held = old.ports.iter().flatten().filter_map(|p| p.node_port);
-        let held = held.chain(old.health_check_node_port.filter(|_| !keeps_health_check));
-        draft.stored = held.filter_map(|p| u16::try_from(p).ok()).filter(|p| *p != 0).collect();
-        if keeps_health_check && let Some(number) = old.health_check_node_port {
-            draft.kept_health_check = Some(number);
-            draft.claimed.insert(number, Protocols::TCP);
-        }
-        if needs_node_port(new) {
-            update_node_ports(old, new, &mut draft)?;
-        }
-        if needs_health_check(new) && !keeps_health_check {
-            draft.health_check(new)?;
-        }
-        Ok(())
-    }
-}
-
-fn rejection(ledger: &PortLedger, field: String, number: i32, error: &PortError) -> PlanError {
-    let detail = match u16::try_from(number).ok().and_then(|port| ledger.excluded_by(port)) {
-        Some((name, range)) => {
-            format!("provided port is not in the valid range: {range} is excluded by NodePortRange {name}")
-        }
-        None => error.to_string(),
-    };
-    PlanError::Invalid(vec![invalid(field, number, detail)].into())
-}
-
-fn node_port_field(index: usize) -> String {
-    format!("spec.ports[{index}].nodePort")
-}
-
-fn node_port_of(port: &ServicePort) -> i32 {
-    port.node_port.unwrap_or_default()
-}
-
-fn protocol_of(port: &ServicePort) -> Protocols {
-    Protocols::named(protocol(port))
-}
-
-/// The ports that have the same number, and differ in their protocol.
-#[derive(Clone, Copy, Default)]
+/// The ports of a new Service that have the same number, and differ in their protocol.
+#[derive(Default)]
 struct Group {
-    /// The first node port that one of them requests.
-    requested: Option<i32>,
-    /// The protocols of the ports that request this node port, or none.
+    /// The node port that they share: the first that one of them requests, or else the chosen one.
+    node_port: Option<i32>,
+    /// The protocols of the ports that request this node port, or request none.
     protocols: Protocols,
+    /// Whether the node port has been checked or chosen.
+    is_claimed: bool,
 }
 
 fn group_by_number(ports: &[ServicePort]) -> BTreeMap<i32, Group> {
     let mut groups: BTreeMap<i32, Group> = BTreeMap::new();
     for port in ports {
         let group = groups.entry(port.port).or_default();
-        group.requested = group.requested.or(Some(node_port_of(port)).filter(|n| *n != 0));
-    }
-    for port in ports {
-        let group = groups.entry(port.port).or_default();
-        if [0, group.requested.unwrap_or(0)].contains(&node_port_of(port)) {
+        group.node_port = group.node_port.or(node_port(port));
+        if node_port(port).is_none_or(|requested| Some(requested) == group.node_port) {
             group.protocols = group.protocols.and(protocol_of(port));
         }
     }
     groups
 }
 
-/// Ports of the same number get the same node port: one number serves TCP and UDP.
-fn assign_node_ports<S: Source>(spec: &mut ServiceSpec, draft: &mut Draft<S>) -> Result<(), PlanError> {
-    let automatic = spec::allocates_node_ports(spec);
-    let mut ports = spec.ports.take().unwrap_or_default();
-    let groups = group_by_number(&ports);
-    let mut of_port: BTreeMap<i32, i32> = BTreeMap::new();
-    for (i, entry) in ports.iter_mut().enumerate() {
-        let (port, number) = (entry.port, node_port_of(entry));
-        if number == 0 && !automatic {
-            continue;
-        }
-        let known = of_port.get(&port).copied();
-        entry.node_port = Some(match known {
-            Some(known) if number == 0 || number == known => known,
-            Some(_) => {
-                request_node_port(draft, i, number, protocol_of(entry))?;
-                number
-            }
-            None => {
-                let Group { requested, protocols } = groups.get(&port).copied().unwrap_or_default();
-                let number = match requested {
-                    Some(number) => request_node_port(draft, i, number, protocols).map(|()| number)?,
-                    None => draft.choose_node_port(entry, protocols)?,
-                };
-                of_port.insert(port, number);
-                number
-            }
-        });
-    }
-    spec.ports = (!ports.is_empty()).then_some(ports);
-    Ok(())
-}
-
-fn request_node_port<S: Source>(
-    draft: &mut Draft<S>,
-    index: usize,
-    number: i32,
-    protocols: Protocols,
-) -> Result<(), PlanError> {
-    draft
-        .request(number, protocols)
-        .map_err(|error| rejection(draft.ledger, node_port_field(index), number, &error))
-}
-
-/// Any port may request a node port that the Service already has, whichever port had it before.
-fn update_node_ports<S: Source>(
+/// Gives each port of an updated Service its node port.
+///
+/// As in upstream, the rules differ from those of a create. Any port may request a node port that the Service already has,
+/// whichever port had it before, and each port without a node port gets its own.
+fn update_node_ports(
     old: &ServiceSpec,
     new: &mut ServiceSpec,
-    draft: &mut Draft<S>,
+    claims: &mut PortClaims<impl Source>,
 ) -> Result<(), PlanError> {
-    let mut had: BTreeMap<i32, Protocols> = BTreeMap::new();
-    for port in old.ports.iter().flatten().filter(|_| needs_node_port(old)) {
-        let protocols = had.entry(node_port_of(port)).or_default();
-        *protocols = protocols.and(protocol_of(port));
-    }
-    let automatic = spec::allocates_node_ports(new);
-    let per_protocol = draft.ledger.sharing() == PortSharing::PerProtocol;
-    let mut seen = BTreeSet::new();
-    let mut numbers = BTreeSet::new();
-    for (i, port) in new.ports.iter_mut().flatten().enumerate() {
-        let (number, protocols) = (node_port_of(port), protocol_of(port));
-        if number != 0 {
-            let kept = had.get(&number).is_some_and(|had| !per_protocol || had.overlap(protocols));
-            let is_claimed = numbers.contains(&number) && !per_protocol;
-            if !kept && !is_claimed {
-                request_node_port(draft, i, number, protocols)?;
+    let is_automatic = spec::allocates_node_ports(new);
+    // A node port is allocated as a whole, or for one protocol at a time.
+    let is_per_protocol = claims.is_per_protocol();
+    let unit = |port: &ServicePort, number: i32| (number, is_per_protocol.then(|| protocol_of(port)));
+    let old_ports = ports(old).iter().filter(|_| needs_node_port(old));
+    let stored: HashSet<_> = old_ports.filter_map(|port| Some(unit(port, node_port(port)?))).collect();
+    let mut seen_numbers = HashSet::new();
+    let mut seen_with_protocol = HashSet::new();
+    for (index, port) in new.ports.iter_mut().flatten().enumerate() {
+        if let Some(number) = node_port(port) {
+            let is_claimed = !is_per_protocol && seen_numbers.contains(&number);
+            if !stored.contains(&unit(port, number)) && !is_claimed {
+                claims.request(&node_port_field(index), number, protocol_of(port))?;
             }
-        } else if automatic {
-            port.node_port = Some(draft.choose_node_port(port, protocols)?);
-        } else {
-            continue;
+        } else if is_automatic {
+            port.node_port = claims.choose(Some(port), protocol_of(port))?;
         }
-        let pair = (port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), node_port_of(port));
-        numbers.insert(pair.1);
-        if seen.contains(&pair) {
-            return Err(PlanError::Invalid(vec![duplicate(node_port_field(i), pair.1)].into()));
+        let Some(number) = node_port(port) else { continue };
+        seen_numbers.insert(number);
+        let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".to_owned());
+        if !seen_with_protocol.insert((number, protocol)) {
+            return Err(PlanError::Invalid(vec![duplicate(node_port_field(index), number)].into()));
         }
-        seen.insert(pair);
     }
     Ok(())
+}
+
+fn node_port_field(index: usize) -> String {
+    format!("spec.ports[{index}].nodePort")
+}
+
+/// The node port of a port. As in the API, 0 means that it has none.
+pub(super) fn node_port(port: &ServicePort) -> Option<i32> {
+    port.node_port.filter(|number| *number != 0)
+}
+
+/// The health check node port. As in the API, 0 means that there is none.
+pub(super) fn health_check_port(spec: &ServiceSpec) -> Option<i32> {
+    spec.health_check_node_port.filter(|number| *number != 0)
+}
+
+pub(super) fn protocol_of(port: &ServicePort) -> Protocols {
+    Protocols::named(protocol(port))
 }

@@ -1,4 +1,6 @@
-//! Where the values of a plan come from: the whole ranges, or a part of them. A source chooses values but never allocates them.
+//! The source of a plan's values, which is either the whole ranges or a part of them, such as a pool.
+//!
+//! A source chooses values but never allocates them.
 
 use std::net::IpAddr;
 
@@ -12,23 +14,23 @@ use crate::prefix::Family;
 
 /// Chooses values for one Service, and may reject those that it requests.
 pub trait Source {
-    /// A free address.
+    /// Chooses a free address.
     ///
     /// # Errors
-    /// When none is left for this Service.
+    /// If none is left for this Service.
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError>;
 
-    /// A free port that is none of `except`, which is ascending.
+    /// Chooses a free port. It skips those in `except`, which must be in ascending order.
     ///
     /// # Errors
-    /// When none is left for this Service.
+    /// If none is left for this Service.
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError>;
 
     /// [`Self::choose_port`] for one port of the Service, or for its health check if `port` is `None`. The result may be a
     /// node port that the update would release, or one of `except` that the Service uses only for other protocols.
     ///
     /// # Errors
-    /// When none is left for this Service.
+    /// If none is left for this Service.
     fn choose_port_for(
         &mut self,
         port: Option<&ServicePort>,
@@ -44,8 +46,8 @@ pub trait Source {
         None
     }
 
-    /// Whether the planner checks that requested values are free and in range. Not wanted when the ledger is a cache and an
-    /// API server checks them afterwards.
+    /// Whether the planner checks that requested values are free and in range. Return false if the ledger is only a cache,
+    /// and an API server checks them afterwards.
     fn checks_requests(&self) -> bool {
         true
     }

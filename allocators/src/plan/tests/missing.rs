@@ -1,7 +1,8 @@
-//! What a stored Service lacks, and where it comes from.
+//! Tests of planning in two steps: the check of a Service's requests, and the choice of its missing values.
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use service_api::crds::Role;
 
 use super::*;
 use crate::plan::{TakenBefore, WholeRanges};
@@ -14,7 +15,7 @@ fn fill(cluster: &Cluster, spec: Value, before: &TakenBefore) -> Result<Value, P
 }
 
 #[test]
-fn what_a_service_has_stays_and_what_was_taken_for_it_comes_first() {
+fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
     let cluster = Cluster::new(&["10.96.0.0/24", "fd00::/120"], "30000-30019");
     let before = TakenBefore {
         addresses: vec!["10.96.0.200".parse().unwrap(), "fd00::77".parse().unwrap()],
@@ -35,25 +36,78 @@ fn what_a_service_has_stays_and_what_was_taken_for_it_comes_first() {
 }
 
 #[test]
-fn a_service_that_is_refused_stays_as_it_was() {
+fn plan_missing_leaves_the_service_unchanged_in_a_full_range() {
     let cluster = Cluster::new(&["10.96.0.0/24"], "30000-30000");
     let two = json!({"type": "NodePort", "ports": [{"name": "a", "port": 1}, {"name": "b", "port": 2}]});
     let mut service = service("web", two.clone());
     let before = service.clone();
     let mut rng = StdRng::seed_from_u64(3);
-    let refused = cluster
+    let error = cluster
         .ledger
         .plan_missing(&mut service, &TakenBefore::default(), &mut WholeRanges(&mut rng))
         .unwrap_err();
-    assert!(refused.to_string().contains("failed to allocate a nodePort: range is full"), "{refused}");
+    assert!(error.to_string().contains("failed to allocate a nodePort: range is full"), "{error}");
     assert_eq!(service, before);
 }
 
 #[rstest]
 #[case(json!({"type": "ExternalName", "externalName": "example.com"}))]
 #[case(json!({"clusterIP": "None", "clusterIPs": ["None"], "selector": {"a": "b"}}))]
-fn services_without_values_get_none(#[case] spec: Value) {
+fn plan_missing_gives_no_address_to_a_service_that_needs_none(#[case] spec: Value) {
     let cluster = Cluster::new(&["10.96.0.0/24"], "30000-30019");
     let filled = fill(&cluster, spec, &TakenBefore::default()).unwrap();
     assert!(filled.get("clusterIP").is_none_or(|ip| ip == "None"), "{filled}");
+}
+
+#[test]
+fn plan_missing_skips_earlier_allocations_that_the_ranges_no_longer_allow() {
+    let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30002");
+    cluster
+        .ledger
+        .addresses
+        .set_range("old", &["10.97.0.0/24".parse().unwrap()], RangeState::Deleting)
+        .unwrap();
+    cluster.ledger.ports.set_range("excluded", "30000-30000".parse().unwrap(), Role::Excluded, None);
+    cluster.ledger.ports.set_range("static", "30001-30001".parse().unwrap(), Role::StaticOnly, None);
+    let before =
+        TakenBefore { addresses: vec![ip("10.97.0.50")], ports: vec![30000, 30001], health_checks: vec![] };
+    let filled = fill(&cluster, json!({"type": "NodePort", "ports": [{"port": 80}]}), &before).unwrap();
+    assert!(filled["clusterIP"].as_str().unwrap().starts_with("10.96.0."), "{filled}");
+    assert_eq!(filled["ports"][0]["nodePort"], 30002);
+}
+
+#[test]
+fn plan_missing_does_not_share_a_node_port_whose_protocol_another_port_uses() {
+    let cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
+    let spec = json!({"type": "NodePort", "ports": [
+        {"name": "a", "port": 53, "nodePort": 30000},
+        {"name": "b", "port": 80, "protocol": "UDP", "nodePort": 30000},
+        {"name": "c", "port": 53, "protocol": "UDP"},
+    ]});
+    assert_eq!(fill(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][2]["nodePort"], 30001);
+}
+
+#[test]
+fn plan_missing_does_not_share_a_node_port_whose_protocol_another_service_holds() {
+    let ports = PortLedger::new("30000-30001".parse().unwrap(), PortSharing::PerProtocol);
+    let mut cluster = Cluster::with(&["10.96.0.0/24"], ports);
+    let other = json!({"type": "NodePort", "ports": [{"port": 9, "protocol": "UDP", "nodePort": 30000}]});
+    cluster.create("other", other).unwrap();
+    let spec = json!({"type": "NodePort", "ports": [
+        {"name": "a", "port": 53, "nodePort": 30000}, {"name": "b", "port": 53, "protocol": "UDP"},
+    ]});
+    assert_eq!(fill(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][1]["nodePort"], 30001);
+}
+
+#[test]
+fn check_requests_chooses_nothing_and_accepts_a_full_range() {
+    let mut cluster = Cluster::new(&["10.96.0.0/30"], "30000-30000");
+    cluster.create("a", json!({"type": "NodePort", "ports": [{"port": 80}]})).unwrap();
+    cluster.create("b", json!({})).unwrap();
+    let mut spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
+    let mut pending = service("web", spec.clone());
+    cluster.ledger.check_requests(None, &mut pending, &mut WholeRanges(&mut cluster.rng)).unwrap();
+    spec["ipFamilies"] = json!(["IPv4"]);
+    spec["ipFamilyPolicy"] = json!("SingleStack");
+    assert_eq!(pending, service("web", spec));
 }

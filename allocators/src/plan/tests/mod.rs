@@ -1,4 +1,4 @@
-//! Whole plans: what each kind of Service takes, keeps and gives back, and what it is told.
+//! Tests of whole plans and of cluster IPs, and the cluster that all tests of the planner use.
 #![allow(unused_must_use, reason = "the cluster below has committed every plan that it returns")]
 #![allow(clippy::needless_pass_by_value, reason = "JSON literals read best as plain arguments")]
 
@@ -18,7 +18,7 @@ use crate::ip::RangeState;
 use crate::port::PortSharing;
 use crate::prefix::{Family, ServicePrefix};
 
-/// A ledger and its Services, driven as a server would.
+/// Allocations and their Services, which it plans and commits as an API server would.
 struct Cluster {
     ledger: Allocations,
     services: BTreeMap<String, Service>,
@@ -117,7 +117,7 @@ fn ip(text: &str) -> IpAddr {
 #[case(json!({"clusterIP": "None"}), 0)]
 #[case(json!({"clusterIP": "None", "selector": {"a": "b"}}), 0)]
 #[case(json!({"type": "ExternalName", "externalName": "x.y"}), 0)]
-fn addresses_of_a_create(#[case] spec: Value, #[case] expected: usize) {
+fn create_allocates_an_address_for_each_family(#[case] spec: Value, #[case] expected: usize) {
     let mut cluster = dual();
     let plan = cluster.create("a", spec).unwrap();
     assert_eq!(plan.take_addresses.len(), expected);
@@ -131,7 +131,7 @@ fn addresses_of_a_create(#[case] spec: Value, #[case] expected: usize) {
 }
 
 #[test]
-fn explicit_addresses_in_both_orders() {
+fn create_accepts_requested_addresses_in_either_order() {
     let mut cluster = dual();
     let both =
         |a: &str, b: &str| json!({"clusterIP": a, "clusterIPs": [a, b], "ipFamilyPolicy": "PreferDualStack"});
@@ -146,13 +146,17 @@ fn explicit_addresses_in_both_orders() {
     assert_eq!(cluster.allocated().0, 6);
 }
 
-/// Report P01: the address at fault is blamed, and the good one is not kept.
+/// The error names the bad address.
 #[rstest]
 #[case(&["10.96.0.11", "fd00::b"], "fd00::b", "the provided network does not match the current range")]
 #[case(&["fd00::b", "10.96.0.11"], "fd00::b", "the provided network does not match the current range")]
 #[case(&["10.96.0.11", "fd00:10:96::b"], "fd00:10:96::b", "provided IP is already allocated")]
 #[case(&["10.96.0.5", "fd00:10:96::c"], "10.96.0.5", "provided IP is already allocated")]
-fn a_refused_pair_keeps_nothing(#[case] ips: &[&str], #[case] blamed: &str, #[case] why: &str) {
+fn create_with_one_bad_address_allocates_neither(
+    #[case] ips: &[&str],
+    #[case] blamed: &str,
+    #[case] why: &str,
+) {
     let mut cluster = dual();
     let taken = json!({
         "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5", "fd00:10:96::b"], "ipFamilyPolicy": "RequireDualStack",
@@ -177,7 +181,7 @@ fn a_refused_pair_keeps_nothing(#[case] ips: &[&str], #[case] blamed: &str, #[ca
 }
 
 #[test]
-fn a_refused_upgrade_leaves_the_first_address() {
+fn update_with_a_bad_second_address_keeps_the_first() {
     let mut cluster = dual();
     cluster.create("a", json!({"clusterIP": "10.96.0.11"})).unwrap();
     let change = json!({"clusterIPs": ["10.96.0.11", "fd00::b"], "ipFamilyPolicy": "RequireDualStack"});
@@ -187,24 +191,23 @@ fn a_refused_upgrade_leaves_the_first_address() {
     assert_eq!(cluster.allocated().0, 1);
 }
 
-/// An address that is asked for is refused before a range that is full for the other one.
 #[test]
-fn the_useful_refusal_comes_first() {
+fn create_reports_a_bad_request_before_a_full_range() {
     let mut cluster = Cluster::new(&["10.96.0.0/30", "fd00::/126"], "30000-32767");
     for name in ["a", "b"] {
         cluster.create(name, json!({})).unwrap();
     }
-    let asked =
+    let requested =
         json!({"clusterIPs": ["fd00::9"], "clusterIP": "fd00::9", "ipFamilyPolicy": "RequireDualStack"});
     assert_eq!(
-        cluster.create("c", asked).unwrap_err().to_string(),
+        cluster.create("c", requested).unwrap_err().to_string(),
         "spec.clusterIPs: Invalid value: [\"fd00::9\",\"\"]: failed to allocate IP fd00::9: \
          the provided network does not match the current range"
     );
 }
 
 #[test]
-fn a_full_range_is_not_the_users_mistake() {
+fn create_in_a_full_range_is_an_internal_error() {
     let mut cluster = Cluster::new(&["10.20.0.0/30", "fd00::/112"], "30000-32767");
     cluster.create("a", json!({})).unwrap();
     cluster.create("b", json!({})).unwrap();
@@ -220,7 +223,7 @@ fn a_full_range_is_not_the_users_mistake() {
 }
 
 #[test]
-fn stacks_are_added_and_given_back() {
+fn update_adds_and_releases_the_second_address() {
     let mut cluster = dual();
     cluster.create("a", json!({"clusterIP": "10.96.0.10"})).unwrap();
     let up = cluster.change("a", json!({"ipFamilyPolicy": "PreferDualStack"})).unwrap();
@@ -237,7 +240,7 @@ fn stacks_are_added_and_given_back() {
 }
 
 #[test]
-fn types_come_and_go() {
+fn update_to_and_from_external_name_releases_and_allocates() {
     let mut cluster = dual();
     cluster
         .create("a", json!({"clusterIP": "10.96.0.10", "type": "ClusterIP", "ports": [{"port": 80}]}))
@@ -257,7 +260,7 @@ fn types_come_and_go() {
 }
 
 #[test]
-fn a_headless_service_moves_nothing() {
+fn update_of_a_headless_service_allocates_nothing() {
     let mut cluster = dual();
     cluster.create("h", json!({"clusterIP": "None", "selector": {"a": "b"}})).unwrap();
     for policy in ["RequireDualStack", "SingleStack"] {
@@ -267,7 +270,7 @@ fn a_headless_service_moves_nothing() {
 }
 
 #[test]
-fn an_address_of_a_range_that_is_gone_is_given_back() {
+fn delete_releases_an_address_of_a_removed_range() {
     let mut cluster = single();
     let extra = ["10.200.0.0/24".parse().unwrap()];
     cluster.ledger.addresses.set_range("extra", &extra, RangeState::Ready).unwrap();
@@ -281,7 +284,7 @@ fn an_address_of_a_range_that_is_gone_is_given_back() {
 }
 
 #[test]
-fn dry_runs_show_placeholders_and_plan_nothing() {
+fn dry_run_returns_placeholders_and_an_empty_plan() {
     let mut cluster = dual();
     cluster.create("a", json!({"clusterIP": "10.96.0.10", "type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]})).unwrap();
     let mut dry = |spec: Value| {
@@ -319,18 +322,18 @@ fn dry_runs_show_placeholders_and_plan_nothing() {
 }
 
 #[test]
-fn a_refused_service_stays_as_it_was() {
+fn create_leaves_a_rejected_service_unchanged() {
     let mut cluster = single();
-    let asked = json!({"type": "NodePort", "ports": [{"port": 80}, {"port": 81, "nodePort": 80}]});
-    let mut refused = service("a", asked);
-    let before = refused.clone();
-    let result = cluster.ledger.plan_create(&mut refused, &mut cluster.rng, PlanOptions::default());
+    let requested = json!({"type": "NodePort", "ports": [{"port": 80}, {"port": 81, "nodePort": 80}]});
+    let mut rejected = service("a", requested);
+    let before = rejected.clone();
+    let result = cluster.ledger.plan_create(&mut rejected, &mut cluster.rng, PlanOptions::default());
     assert!(result.is_err());
-    assert_eq!(refused, before);
+    assert_eq!(rejected, before);
 }
 
 #[test]
-fn a_plan_may_be_committed_twice() {
+fn commit_is_idempotent() {
     let mut cluster = dual();
     let plan = cluster.create("a", json!({"type": "NodePort", "ports": [{"port": 80}]})).unwrap();
     cluster.ledger.commit(&plan);
@@ -341,7 +344,7 @@ fn a_plan_may_be_committed_twice() {
 }
 
 #[test]
-fn automatic_addresses_come_from_the_upper_band() {
+fn create_chooses_addresses_from_the_upper_band() {
     let mut cluster = single();
     let prefix: ServicePrefix = "10.96.0.0/24".parse().unwrap();
     for n in 0..150 {

@@ -1,5 +1,5 @@
-//! Random histories of Services against a plain model: nothing is given twice, nothing leaks, and
-//! a ledger that is rebuilt from the objects is the same.
+//! Random sequences of operations on Services. No value is allocated twice, none leaks, and allocations that are rebuilt
+//! from the Services are the same.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use super::*;
 
 #[derive(Debug, Clone)]
 enum Step {
-    Create(u8, Wish),
-    Update(u8, Wish),
+    Create(u8, Manifest),
+    Update(u8, Manifest),
     Delete(u8),
-    /// A second range comes or goes.
+    /// Adds or removes a second range.
     Extra(bool),
 }
 
 #[derive(Debug, Clone)]
-struct Wish {
+struct Manifest {
     kind: u8,
     policy: u8,
     ip: Option<u8>,
@@ -27,24 +27,25 @@ struct Wish {
     health: Option<u8>,
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn manifest() -> impl Strategy<Value = Manifest> {
     let port = (0_u8..3, prop::option::weighted(0.4, 0_u8..22), any::<bool>());
     let ports = prop::collection::vec(port, 1..4);
     let health = prop::option::weighted(0.3, 0_u8..22);
-    (0_u8..5, 0_u8..4, prop::option::weighted(0.3, 0_u8..18), ports, any::<bool>(), health)
-        .prop_map(|(kind, policy, ip, ports, local, health)| Wish { kind, policy, ip, ports, local, health })
+    (0_u8..5, 0_u8..4, prop::option::weighted(0.3, 0_u8..18), ports, any::<bool>(), health).prop_map(
+        |(kind, policy, ip, ports, local, health)| Manifest { kind, policy, ip, ports, local, health },
+    )
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        5 => (0_u8..12, wish()).prop_map(|(n, w)| Step::Create(n, w)),
-        5 => (0_u8..12, wish()).prop_map(|(n, w)| Step::Update(n, w)),
+        5 => (0_u8..12, manifest()).prop_map(|(n, w)| Step::Create(n, w)),
+        5 => (0_u8..12, manifest()).prop_map(|(n, w)| Step::Update(n, w)),
         3 => (0_u8..12).prop_map(Step::Delete),
         1 => any::<bool>().prop_map(Step::Extra),
     ]
 }
 
-impl Wish {
+impl Manifest {
     fn spec(&self) -> Value {
         let kind =
             ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "Headless"][usize::from(self.kind)];
@@ -78,8 +79,8 @@ impl Wish {
 }
 
 /// An update as a client sends it: addresses are kept, which is what the carry-over does.
-fn carried_over(old: &ServiceSpec, wish: &Wish) -> Value {
-    let mut spec = wish.spec();
+fn carried_over(old: &ServiceSpec, manifest: &Manifest) -> Value {
+    let mut spec = manifest.spec();
     let keeps = |spec: &Value| spec["type"] != "ExternalName";
     if keeps(&spec) && needs_cluster_ip(old) {
         spec["clusterIP"] = json!(old.cluster_ip);
@@ -94,7 +95,7 @@ fn carried_over(old: &ServiceSpec, wish: &Wish) -> Value {
     spec
 }
 
-/// What all Services hold, and a failure when two hold the same.
+/// The values of all Services. It fails if two have the same value.
 fn held(cluster: &Cluster) -> Result<(BTreeSet<IpAddr>, BTreeSet<u16>), TestCaseError> {
     let (mut addresses, mut ports) = (BTreeSet::new(), BTreeSet::new());
     for (name, service) in &cluster.services {
@@ -114,7 +115,7 @@ fn held(cluster: &Cluster) -> Result<(BTreeSet<IpAddr>, BTreeSet<u16>), TestCase
     Ok((addresses, ports))
 }
 
-fn agrees(cluster: &Cluster) -> Result<(), TestCaseError> {
+fn check_allocations(cluster: &Cluster) -> Result<(), TestCaseError> {
     let (addresses, ports) = held(cluster)?;
     for usage in cluster.ledger.addresses.usage() {
         let inside = addresses.iter().filter(|a| usage.prefix.offset(**a).is_some()).count() as u64;
@@ -139,7 +140,7 @@ fn usage(ledger: &Allocations) -> Vec<crate::RangeUsage> {
     ledger.addresses.usage().collect()
 }
 
-/// What a ledger says that is made anew from the stored Services.
+/// The usage of allocations that are rebuilt from the stored Services.
 fn rebuilt(cluster: &Cluster) -> (Vec<crate::RangeUsage>, u64) {
     let mut ledger = Cluster::new(&["10.96.0.0/28", "fd00::/125"], "30000-30019").ledger;
     let extra: Vec<_> = cluster.ledger.addresses.usage().skip(1).map(|u| u.prefix).collect();
@@ -155,7 +156,7 @@ fn rebuilt(cluster: &Cluster) -> (Vec<crate::RangeUsage>, u64) {
 
 proptest! {
     #[test]
-    fn nothing_is_given_twice_and_nothing_leaks(
+    fn random_operations_neither_duplicate_nor_leak_a_value(
         steps in prop::collection::vec(step(), 1..60),
         seed in any::<u64>(),
     ) {
@@ -163,16 +164,16 @@ proptest! {
         cluster.rng = StdRng::seed_from_u64(seed);
         for step in steps {
             let before = (cluster.allocated(), cluster.services.clone());
-            let refused = match step {
-                Step::Create(n, wish) => {
+            let rejected = match step {
+                Step::Create(n, manifest) => {
                     let name = format!("s{n}");
-                    !cluster.services.contains_key(&name) && cluster.create(&name, wish.spec()).is_err()
+                    !cluster.services.contains_key(&name) && cluster.create(&name, manifest.spec()).is_err()
                 }
-                Step::Update(n, wish) => {
+                Step::Update(n, manifest) => {
                     let name = format!("s{n}");
                     match cluster.services.get(&name).cloned() {
                         Some(old) => {
-                            let mut new = service(&name, carried_over(old.spec.as_ref().unwrap(), &wish));
+                            let mut new = service(&name, carried_over(old.spec.as_ref().unwrap(), &manifest));
                             let options = PlanOptions::default();
                             match cluster.ledger.plan_update(&old, &mut new, &mut cluster.rng, options) {
                                 Ok(plan) => {
@@ -202,10 +203,10 @@ proptest! {
                     false
                 }
             };
-            if refused {
+            if rejected {
                 prop_assert_eq!(before, (cluster.allocated(), cluster.services.clone()));
             }
-            agrees(&cluster)?;
+            check_allocations(&cluster)?;
         }
         prop_assert_eq!(&rebuilt(&cluster), &(usage(&cluster.ledger), cluster.allocated().1));
         for name in cluster.services.keys().cloned().collect::<Vec<_>>() {

@@ -1,5 +1,7 @@
 //! Node ports and health check node ports.
 
+use service_api::crds::Role;
+
 use super::*;
 
 fn node_port(ports: Value) -> Value {
@@ -11,7 +13,7 @@ fn local(ports: Value, health: i32) -> Value {
 }
 
 #[test]
-fn one_number_serves_both_protocols() {
+fn create_shares_a_node_port_between_protocols() {
     let mut cluster = single();
     let plan = cluster
         .create(
@@ -23,7 +25,7 @@ fn one_number_serves_both_protocols() {
     assert_eq!(ports[0], ports[1]);
     assert_eq!(plan.take_ports.len(), 1);
     assert_eq!(plan.take_ports[0].protocols.to_string(), "TCP and UDP");
-    // Also when only one of them names it, first or last.
+    // Also when only one of them requests it, first or last.
     for (name, first, second) in [("x", 30053, 0), ("y", 0, 30054)] {
         let ports = json!([
             {"name": "t", "port": 53, "nodePort": first},
@@ -37,9 +39,8 @@ fn one_number_serves_both_protocols() {
     assert_eq!(cluster.allocated().1, 2);
 }
 
-/// Report P05.
 #[test]
-fn a_number_is_freed_with_its_last_user() {
+fn update_keeps_a_shared_node_port_while_one_protocol_uses_it() {
     let mut cluster = single();
     let both = json!([
         {"name": "t", "port": 53, "nodePort": 30053},
@@ -47,23 +48,23 @@ fn a_number_is_freed_with_its_last_user() {
     ]);
     cluster.create("d2", node_port(both)).unwrap();
     let d3 = node_port(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
-    let refused = |holds| {
+    let rejection = |holds| {
         format!(
             "spec.ports[0].nodePort: Invalid value: 30053: \
              provided port is already allocated: Service default/d2 holds it for {holds}"
         )
     };
-    assert_eq!(cluster.create("d3", d3.clone()).unwrap_err().to_string(), refused("TCP and UDP"));
+    assert_eq!(cluster.create("d3", d3.clone()).unwrap_err().to_string(), rejection("TCP and UDP"));
     let tcp = json!([{"name": "t", "port": 53, "nodePort": 30053}]);
     let plan = cluster.change("d2", json!({"ports": tcp})).unwrap();
     assert_eq!((plan.take_ports.len(), plan.release_ports.len()), (1, 0), "the number stays, for TCP");
-    assert_eq!(cluster.create("d3", d3.clone()).unwrap_err().to_string(), refused("TCP"));
+    assert_eq!(cluster.create("d3", d3.clone()).unwrap_err().to_string(), rejection("TCP"));
     assert_eq!(cluster.delete("d2").release_ports, [30053]);
     cluster.create("d3", d3).unwrap();
 }
 
 #[test]
-fn services_share_a_number_per_protocol_when_set() {
+fn create_shares_a_node_port_between_services_in_per_protocol_mode() {
     let ports = PortLedger::new("30000-32767".parse().unwrap(), PortSharing::PerProtocol);
     let mut cluster = Cluster::with(&["10.96.0.0/24"], ports);
     let tcp = json!({"name": "t", "port": 53, "nodePort": 30053});
@@ -87,7 +88,7 @@ fn services_share_a_number_per_protocol_when_set() {
 #[case(json!([{"name": "a", "port": 80, "nodePort": 30080}, {"name": "b", "port": 81, "protocol": "UDP", "nodePort": 30080}]), 1)]
 #[case(json!([{"name": "a", "port": 80}, {"name": "b", "port": 81, "nodePort": 30090}]), 1)]
 #[case(json!([{"name": "a", "port": 80, "nodePort": 30090}]), 0)]
-fn a_number_that_is_taken(#[case] ports: Value, #[case] index: usize) {
+fn create_rejects_an_allocated_or_repeated_node_port(#[case] ports: Value, #[case] index: usize) {
     let mut cluster = single();
     cluster.create("owner", node_port(json!([{"port": 80, "nodePort": 30090}]))).unwrap();
     let number = ports[index]["nodePort"].clone();
@@ -98,18 +99,17 @@ fn a_number_that_is_taken(#[case] ports: Value, #[case] index: usize) {
     assert_eq!(cluster.allocated(), (1, 1));
 }
 
-/// Twice the same port is for validation to refuse.
+/// Validation rejects the duplicate afterwards.
 #[test]
-fn the_same_port_twice_takes_one_number() {
+fn create_allocates_one_node_port_for_a_duplicate_port() {
     let mut cluster = single();
     let twice =
         json!([{"name": "a", "port": 80, "nodePort": 30080}, {"name": "b", "port": 80, "nodePort": 30080}]);
     assert_eq!(cluster.create("a", node_port(twice)).unwrap().take_ports.len(), 1);
 }
 
-/// An automatic number never is one that a later port names.
 #[test]
-fn automatic_numbers_leave_named_ones_alone() {
+fn create_never_chooses_a_node_port_that_a_later_port_requests() {
     for seed in 0..40 {
         let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30004");
         cluster.rng = StdRng::seed_from_u64(seed);
@@ -126,7 +126,7 @@ fn automatic_numbers_leave_named_ones_alone() {
 }
 
 #[test]
-fn a_full_range_is_not_the_users_mistake() {
+fn create_in_a_full_range_is_an_internal_error() {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
     let full = |taken: &str| {
         let text = format!("failed to allocate a nodePort: range is full: {taken}");
@@ -154,9 +154,20 @@ fn a_full_range_is_not_the_users_mistake() {
     assert_eq!(cluster.node_ports("without"), [0]);
 }
 
-/// In a full range an update lives on what it gives up itself.
+#[rstest]
+#[case::all_static("30000-30009", ", and the rest are in a StaticOnly range")]
+#[case::one_dynamic("30001-30009", ", the Service needs 1, and the rest are in a StaticOnly range")]
+fn create_explains_that_static_ports_are_not_chosen(#[case] static_only: &str, #[case] reason: &str) {
+    let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30009");
+    cluster.ledger.ports.set_range("static", static_only.parse().unwrap(), Role::StaticOnly, None);
+    let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
+    let error = cluster.create("a", node_port(two)).unwrap_err().to_string();
+    assert!(error.contains("range is full: 0 of the 10 node ports"), "{error}");
+    assert!(error.ends_with(&format!("{reason}, whose ports are allocated only on request")), "{error}");
+}
+
 #[test]
-fn an_update_may_use_what_it_gives_up() {
+fn update_in_a_full_range_reuses_the_node_ports_that_it_releases() {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
     let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
     cluster.create("s", node_port(two.clone())).unwrap();
@@ -173,7 +184,7 @@ fn an_update_may_use_what_it_gives_up() {
 }
 
 #[test]
-fn ports_are_added_swapped_and_removed() {
+fn update_adds_swaps_and_removes_node_ports() {
     let mut cluster = single();
     let a = |n: i32| json!({"name": "a", "port": 80, "nodePort": n});
     let b = |n: i32| json!({"name": "b", "port": 81, "nodePort": n});
@@ -183,7 +194,7 @@ fn ports_are_added_swapped_and_removed() {
     assert!(cluster.change("s", json!({"ports": [a(30081), b(30080)]})).unwrap().is_empty());
     let plan = cluster.change("s", json!({"ports": [b(30080), a(0)]})).unwrap();
     assert_eq!((plan.release_ports, plan.take_ports.len()), (vec![30081], 1));
-    assert_ne!(cluster.node_ports("s")[1], 30081, "what is given back is free only afterwards");
+    assert_ne!(cluster.node_ports("s")[1], 30081, "a released port is free only after the commit");
     let plan = cluster.change("s", json!({"ports": [b(30080)]})).unwrap();
     assert_eq!(plan.release_ports.len(), 1);
     cluster.create("t", node_port(json!([a(30081)]))).unwrap();
@@ -193,7 +204,7 @@ fn ports_are_added_swapped_and_removed() {
 }
 
 #[test]
-fn an_update_that_names_a_pair_twice() {
+fn update_rejects_a_duplicate_node_port() {
     let mut cluster = single();
     cluster.create("a", node_port(json!([{"port": 80, "nodePort": 30080}]))).unwrap();
     let twice = json!([{"port": 80, "nodePort": 30080}, {"port": 81, "nodePort": 30080}]);
@@ -206,17 +217,17 @@ fn an_update_that_names_a_pair_twice() {
 #[rstest]
 #[case(json!({"type": "ClusterIP"}))]
 #[case(json!({"type": "ExternalName", "externalName": "x.y"}))]
-fn a_type_without_node_ports_gives_them_back(#[case] change: Value) {
+fn update_to_a_type_without_node_ports_releases_them(#[case] change: Value) {
     let mut cluster = single();
     cluster.create("a", local(json!([{"port": 80, "nodePort": 30080}]), 30011)).unwrap();
-    // Whether the old numbers are still in the object or wiped already.
+    // The old node ports are released even if they are still in the object.
     assert_eq!(cluster.change("a", change).unwrap().release_ports, [30011, 30080]);
     assert_eq!(cluster.allocated().1, 0);
 }
 
-/// Upstream takes the numbers of an ExternalName Service for its own on the way to NodePort.
+/// Upstream wrongly assumes that the node ports in the spec of an ExternalName are allocated to it.
 #[test]
-fn numbers_of_an_external_name_are_not_held() {
+fn update_from_external_name_checks_its_node_ports() {
     let mut cluster = single();
     let named =
         json!({"type": "ExternalName", "externalName": "x.y", "ports": [{"port": 80, "nodePort": 30080}]});
@@ -229,7 +240,7 @@ fn numbers_of_an_external_name_are_not_held() {
 }
 
 #[test]
-fn switching_automatic_node_ports() {
+fn update_follows_allocate_load_balancer_node_ports() {
     let mut cluster = single();
     cluster.create("a", json!({"type": "LoadBalancer", "ports": [{"port": 80}]})).unwrap();
     let number = cluster.node_ports("a")[0];
@@ -242,7 +253,7 @@ fn switching_automatic_node_ports() {
 }
 
 #[test]
-fn health_check_ports_come_and_go() {
+fn update_of_the_traffic_policy_releases_and_allocates_the_health_check_port() {
     let mut cluster = single();
     cluster.create("a", local(json!([{"port": 80}]), 0)).unwrap();
     let health = cluster.health_port("a");
@@ -261,14 +272,14 @@ fn health_check_ports_come_and_go() {
     assert_eq!(cluster.allocated(), (0, 0));
 }
 
-/// Better than upstream's 500: it is the user's mistake.
+/// Upstream responds with 500, although this is the user's mistake.
 #[rstest]
 #[case(80, "provided port is not in the valid range. The range of valid ports is 30000-32767")]
 #[case(70_000, "provided port is not in the valid range. The range of valid ports is 30000-32767")]
 #[case(-5, "provided port is not in the valid range. The range of valid ports is 30000-32767")]
 #[case(30080, "provided port is already allocated")]
 #[case(30090, "provided port is already allocated")]
-fn a_health_check_port_that_can_not_be(#[case] health: i32, #[case] why: &str) {
+fn create_rejects_an_unavailable_health_check_port(#[case] health: i32, #[case] why: &str) {
     let mut cluster = single();
     cluster.create("owner", node_port(json!([{"port": 80, "nodePort": 30090}]))).unwrap();
     let error = cluster.create("a", local(json!([{"port": 80, "nodePort": 30080}]), health)).unwrap_err();
@@ -282,7 +293,7 @@ fn a_health_check_port_that_can_not_be(#[case] health: i32, #[case] why: &str) {
 #[case(29_999)]
 #[case(32_768)]
 #[case(65_535)]
-fn a_node_port_out_of_range(#[case] number: i32) {
+fn create_rejects_a_node_port_out_of_range(#[case] number: i32) {
     let error = single().create("a", node_port(json!([{"port": 80, "nodePort": number}]))).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -294,7 +305,7 @@ fn a_node_port_out_of_range(#[case] number: i32) {
 }
 
 #[test]
-fn a_dry_update_does_not_count_on_from_the_health_check_port_it_keeps() {
+fn dry_run_of_an_update_ignores_the_kept_health_check_port_for_placeholders() {
     let mut cluster = single();
     cluster.create("a", local(json!([{"name": "x", "port": 80, "nodePort": 30001}]), 30002)).unwrap();
     let old = cluster.services["a"].clone();

@@ -1,0 +1,207 @@
+//! Checks or chooses single node ports, and remembers those that one plan has claimed so far.
+//!
+//! The ledger does not contain a plan's ports until the plan is committed, so it cannot keep two ports of one Service apart.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
+use service_api::errors::invalid;
+use service_api::service::ports;
+
+use super::{Mode, Source};
+use crate::error::PlanError;
+use crate::port::{PortError, PortLedger, PortSharing, Protocols};
+use crate::service_key::ServiceKey;
+
+/// The placeholders of a dry run start after this port.
+const BEFORE_PLACEHOLDERS: i32 = 32768;
+
+/// The node ports that the plan of one Service has requested or chosen so far.
+pub(super) struct PortClaims<'a, S> {
+    ledger: &'a PortLedger,
+    source: &'a mut S,
+    mode: Mode,
+    /// The Service, if it is already stored.
+    owner: Option<&'a ServiceKey>,
+    /// Each claimed node port, with the protocols that use it.
+    claimed: BTreeMap<i32, Protocols>,
+    /// The node ports in the spec and those chosen so far, in ascending order. A choice skips them, so that it cannot take
+    /// a node port that a later port requests.
+    in_use: Vec<u16>,
+    /// The health check node port that an update keeps.
+    kept_health_check: Option<i32>,
+    /// The other node ports that the Service had before the update.
+    previous: BTreeSet<u16>,
+}
+
+impl<'a, S: Source> PortClaims<'a, S> {
+    /// Starts the plan of `spec`, with nothing claimed. `owner` is `None` for a create.
+    pub(super) fn new(
+        ledger: &'a PortLedger,
+        owner: Option<&'a ServiceKey>,
+        spec: &ServiceSpec,
+        source: &'a mut S,
+        mode: Mode,
+    ) -> Self {
+        let numbers = ports(spec).iter().filter_map(|port| port.node_port).chain(spec.health_check_node_port);
+        let mut in_use: Vec<u16> = numbers.filter_map(|number| u16::try_from(number).ok()).collect();
+        in_use.sort_unstable();
+        in_use.dedup();
+        Self {
+            ledger,
+            source,
+            mode,
+            owner,
+            claimed: BTreeMap::new(),
+            in_use,
+            kept_health_check: None,
+            previous: BTreeSet::new(),
+        }
+    }
+
+    /// Whether each protocol of a node port is allocated separately, so that Services can share a number.
+    pub(super) fn is_per_protocol(&self) -> bool {
+        self.ledger.sharing() == PortSharing::PerProtocol
+    }
+
+    /// Records the node ports that the Service had before an update. If the range is full, one that the update releases is
+    /// chosen again.
+    pub(super) fn set_previous(&mut self, numbers: impl Iterator<Item = i32>) {
+        self.previous =
+            numbers.filter_map(|number| u16::try_from(number).ok()).filter(|port| *port != 0).collect();
+    }
+
+    /// Claims a node port without a check.
+    pub(super) fn claim(&mut self, number: i32, protocols: Protocols) {
+        let claimed = self.claimed.entry(number).or_default();
+        *claimed = claimed.and(protocols);
+    }
+
+    /// Claims the health check node port that the Service already has, so that none of its ports can request it.
+    pub(super) fn keep_health_check(&mut self, number: i32) {
+        self.kept_health_check = Some(number);
+        self.claim(number, Protocols::TCP);
+    }
+
+    /// Checks and claims a node port that the Service requests in `field`.
+    pub(super) fn request(
+        &mut self,
+        field: &str,
+        number: i32,
+        protocols: Protocols,
+    ) -> Result<(), PlanError> {
+        self.check_request(number, protocols).map_err(|error| self.rejection(field, number, &error))?;
+        self.claim(number, protocols);
+        Ok(())
+    }
+
+    /// Whether a node port that the Service has for other protocols can also serve `protocols`.
+    pub(super) fn can_share(&self, number: i32, protocols: Protocols) -> bool {
+        if self.is_per_protocol() {
+            return self.check_request(number, protocols).is_ok();
+        }
+        self.claimed.get(&number).is_none_or(|claimed| !claimed.overlap(protocols))
+    }
+
+    /// Checks that a node port is in a range, is free, is not withheld by a pool, and is not yet claimed by this plan.
+    fn check_request(&self, number: i32, protocols: Protocols) -> Result<(), PortError> {
+        if self.source.checks_requests() {
+            // As in upstream, a dry run does not check the range.
+            if self.mode != Mode::DryRun {
+                self.ledger.check_range(number)?;
+            }
+            if let Ok(port) = u16::try_from(number) {
+                self.ledger.check_holders(port, protocols, self.owner)?;
+                self.source.admit_port(port)?;
+            }
+        }
+        match self.claimed.get(&number) {
+            Some(claimed) if !self.is_per_protocol() || claimed.overlap(protocols) => {
+                Err(PortError::Allocated)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Chooses and claims a node port for `target`, or for the health check if that is `None`. Returns `None` if a
+    /// controller chooses it later.
+    pub(super) fn choose(
+        &mut self,
+        target: Option<&ServicePort>,
+        protocols: Protocols,
+    ) -> Result<Option<i32>, PlanError> {
+        let number = match self.mode {
+            Mode::Allocate => self.free_port(target).map_err(|error| self.exhaustion(target, &error))?.into(),
+            Mode::DryRun => self.next_placeholder(),
+            Mode::RequestsOnly => return Ok(None),
+        };
+        self.claim(number, protocols);
+        Ok(Some(number))
+    }
+
+    fn free_port(&mut self, target: Option<&ServicePort>) -> Result<u16, PortError> {
+        let port = match self.source.choose_port_for(target, self.ledger, &self.in_use) {
+            Err(PortError::Full) => self.released_port().ok_or(PortError::Full)?,
+            chosen => chosen?,
+        };
+        if let Err(position) = self.in_use.binary_search(&port) {
+            self.in_use.insert(position, port);
+        }
+        Ok(port)
+    }
+
+    /// A node port that this update would release, and that no other Service shares.
+    fn released_port(&self) -> Option<u16> {
+        let is_unshared =
+            |port: u16| self.ledger.holders(port).iter().all(|holder| Some(&holder.owner) == self.owner);
+        self.previous
+            .iter()
+            .copied()
+            .find(|port| self.in_use.binary_search(port).is_err() && is_unshared(*port))
+    }
+
+    /// Upstream's placeholder: the port after the highest one that the request has added so far.
+    fn next_placeholder(&self) -> i32 {
+        let highest = self.claimed.keys().rev().find(|number| Some(**number) != self.kept_health_check);
+        highest.copied().unwrap_or(BEFORE_PLACEHOLDERS) + 1
+    }
+
+    /// The validation error for a requested node port.
+    fn rejection(&self, field: &str, number: i32, error: &PortError) -> PlanError {
+        let detail = match u16::try_from(number).ok().and_then(|port| self.ledger.excluded_by(port)) {
+            Some((name, range)) => {
+                format!(
+                    "provided port is not in the valid range: {range} is excluded by NodePortRange {name}"
+                )
+            }
+            None => error.to_string(),
+        };
+        PlanError::Invalid(vec![invalid(field, number, detail)].into())
+    }
+
+    /// The error for a failed choice, with the usage of the ranges. The part before the cause is upstream's text.
+    fn exhaustion(&self, target: Option<&ServicePort>, error: &PortError) -> PlanError {
+        let wanted = if target.is_some() { "nodePort" } else { "HealthCheck NodePort 0" };
+        let cause = self.source.failure().unwrap_or_else(|| match error {
+            PortError::Full => {
+                format!("{error}{}{}", self.ledger.describe_exhaustion(), self.describe_free_ports())
+            }
+            _ => error.to_string(),
+        });
+        PlanError::Internal(format!("failed to allocate a {wanted}: {cause}"))
+    }
+
+    /// Explains why none of the unallocated ports could be chosen: this plan uses them, or their range is `StaticOnly`.
+    fn describe_free_ports(&self) -> String {
+        let is_free = |port: u16| self.ledger.check_range(port.into()).is_ok() && !self.ledger.contains(port);
+        let planned = self.in_use.iter().filter(|port| is_free(**port)).count() as u64;
+        let static_only = self.ledger.available().saturating_sub(planned);
+        let on_request = "in a StaticOnly range, whose ports are allocated only on request";
+        match (planned, static_only) {
+            (0, 0) => String::new(),
+            (_, 0) => ", and the Service requests the rest".to_owned(),
+            (0, _) => format!(", and the rest are {on_request}"),
+            _ => format!(", the Service needs {planned}, and the rest are {on_request}"),
+        }
+    }
+}
