@@ -212,7 +212,7 @@ async fn each_allocation_can_be_found_in_the_log() {
     let lines_about = async |object: &str| logged(&lab, object).await;
     has(
         &lines_about(web["spec"]["clusterIP"].as_str().unwrap()).await,
-        &["default/web", "cluster IP", "Pool"],
+        &["default/web", "clusterIP", "Pool"],
     );
     has(
         &lines_about(&local["spec"]["healthCheckNodePort"].to_string()).await,
@@ -220,7 +220,7 @@ async fn each_allocation_can_be_found_in_the_log() {
     );
     let port = lines_about("30080").await;
     has(&port, &["default/web", "Requested"]);
-    assert_eq!(port.matches("allocated node port").count(), 1, "{port}");
+    assert_eq!(port.matches("allocated nodePort").count(), 1, "{port}");
     let assigned = async || lines_about("192.0.2.10").await.contains("default/web").then_some(());
     eventually("a line about the load balancer address", assigned).await;
     lab.stop().await.unwrap();
@@ -256,7 +256,7 @@ async fn each_release_and_rejection_is_logged_once_at_the_default_level() {
     has(&lab.server.process.output(), &["range is full: 10.96.0.0/29"]);
     for (name, expected) in [("a", [1, 1, 0]), ("b", [1, 1, 1]), ("c", [0, 0, 1]), ("s6", [0, 0, 1])] {
         let lines = logged(&lab, &format!("svc/{name}")).await;
-        let messages = ["released cluster IP", "released node port", "rejected a Service"];
+        let messages = ["released clusterIP", "released nodePort", "rejected a Service"];
         assert_eq!(messages.map(|message| lines.matches(message).count()), expected, "{name}: {lines}");
     }
     lab.stop().await.unwrap();

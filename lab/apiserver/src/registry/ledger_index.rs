@@ -1,9 +1,8 @@
-//! What the store derives from its objects: who holds which address and port, and who owns what.
+//! The indexes of the store: the allocated cluster IPs and node ports, and the owners of objects.
 //!
-//! The ledger follows the stored objects and nothing else: an address is taken while an IPAddress of that name exists,
-//! whoever made it, or a stored Service has it; a port is taken while a stored Service names it or a NodePort of that name
-//! exists; a range gives values while its ServiceCIDR or NodePortRange says so. It therefore can not disagree with the
-//! store, and is right as soon as the store is loaded.
+//! An address is allocated while a stored Service has it or an IPAddress of that name exists, and the same holds for a port and
+//! its NodePort. The ranges are those of the stored ServiceCIDRs and NodePortRanges. The index is derived only from stored
+//! objects, so it cannot disagree with the store, and is complete as soon as the store is loaded.
 
 use std::net::IpAddr;
 
@@ -25,6 +24,9 @@ use crate::store::{Index, ObjectChange, ResourceId};
 
 /// The condition of the default ServiceCIDR that is false while a server was started with other ranges.
 pub(crate) const CONSISTENT: &str = "Consistent";
+
+/// The annotation of the IPAddress and NodePort objects that the allocation controller creates and deletes.
+const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 
 /// Everything the lab keeps derived from its objects.
 pub struct LabIndex {
@@ -68,13 +70,13 @@ pub struct ServiceIndex {
     pub(crate) attempts: Attempts,
 }
 
-/// Who gives Services their addresses and ports.
+/// Which component allocates the cluster IPs and node ports of Services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Allocation {
     /// This server, in the transaction that stores the Service.
     #[default]
     Transaction,
-    /// A controller, after the Service is stored; this server only refuses what is taken already.
+    /// A controller, after the Service is stored; this server only checks the requested values.
     Reconcile,
 }
 
@@ -133,14 +135,20 @@ impl ServiceIndex {
         }
     }
 
+    /// Whether an IPAddress or NodePort object makes its value unavailable to requests.
+    ///
+    /// Those of the allocation controller do not; only the Services count. The controller creates such an object before it
+    /// writes the value to the Service, and that write must pass. It deletes the object after the Service has released the
+    /// value, and another Service may request the value in between.
+    fn blocks_requests(&self, object: &Value) -> bool {
+        self.allocation == Allocation::Transaction || object["metadata"]["annotations"][SERVICE_UID].is_null()
+    }
+
     fn follow_address(&mut self, change: &ObjectChange<'_>) {
-        match (change.old, change.new) {
-            (None, Some(new)) => {
-                let name = new.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
-                self.live.set_address(name, now());
-            }
-            (Some(old), None) => self.live.remove_address(&old.name, || None, now()),
-            _ => {}
+        if let Some(new) = change.new.filter(|new| self.blocks_requests(new)) {
+            self.live.set_address(new["metadata"]["name"].as_str().unwrap_or_default(), now());
+        } else if let Some(old) = change.old {
+            self.live.remove_address(&old.name, || None, now());
         }
     }
 
@@ -193,10 +201,12 @@ impl ServiceIndex {
     }
 
     fn follow_port(&mut self, change: &ObjectChange<'_>) {
-        match (read::<crds::NodePort>(change), change.old) {
-            (Some(port), _) => self.live.set_port(&port, now()),
-            (None, Some(old)) if change.new.is_none() => self.live.remove_port(&old.name, now()),
-            (None, _) => {}
+        if change.new.is_some_and(|new| self.blocks_requests(new)) {
+            if let Some(port) = read::<crds::NodePort>(change) {
+                self.live.set_port(&port, now());
+            }
+        } else if let Some(old) = change.old {
+            self.live.remove_port(&old.name, now());
         }
     }
 

@@ -190,6 +190,12 @@ pub trait Strategy: Send + Sync {
         false
     }
 
+    /// The field manager of a controller that fills in what kube-apiserver would fill in itself. No manager owns such fields, so
+    /// its updates are not recorded in `managedFields`.
+    fn untracked_manager(&self) -> Option<&'static str> {
+        None
+    }
+
     /// May a PUT or apply patch create the object?
     fn create_on_update(&self) -> bool {
         false

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use service_allocators::{Claim, Finding, Holding, Limits, ServiceKey, audit};
+use service_allocators::{AddressRecord, Claim, Finding, Limits, ServiceKey, audit};
 use service_api::address::Family;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -139,7 +139,7 @@ pub fn apply(
         for finding in &findings {
             repair(tx, registry, finding, now)?;
             if let Some(service) = finding.service() {
-                tell(tx, registry, service, (finding.reason(), &finding.told_repairing()), now)?;
+                tell(tx, registry, service, (finding.reason(), &finding.repair_message()), now)?;
             }
         }
         Ok(findings)
@@ -157,19 +157,19 @@ impl Objects {
     fn look(&self, limits: &Limits) -> Vec<Finding> {
         let claim = |stored: &Arc<Stored>| Some(Claim::of(&serde_json::from_slice(&stored.body).ok()?));
         let claims: Vec<Claim> = self.services.iter().filter_map(claim).collect();
-        let holdings: Vec<Holding> =
+        let holdings: Vec<AddressRecord> =
             self.addresses.iter().filter_map(|stored| holding(&stored.name, &parse(stored))).collect();
         audit(&claims, &holdings, limits)
     }
 }
 
 /// What an IPAddress object of that name says; `None` when the name is no address.
-fn holding(name: &str, object: &Value) -> Option<Holding> {
+fn holding(name: &str, object: &Value) -> Option<AddressRecord> {
     let parent = |field: &str| {
         object.pointer(&format!("/spec/parentRef/{field}")).and_then(Value::as_str).unwrap_or_default()
     };
     let of_a_service = ipaddress::is_of_a_service(object);
-    Some(Holding {
+    Some(AddressRecord {
         address: name.parse().ok()?,
         parent: of_a_service.then(|| ServiceKey::new(parent("namespace"), parent("name"))),
         managed: ipaddress::is_managed(object),

@@ -74,6 +74,20 @@ pub fn track_update(
     put_managed(new, managed);
 }
 
+/// Removes the entries of `manager`, so that it no longer owns any field. Returns whether it had any.
+pub fn remove_manager(object: &mut Value, manager: &str) -> bool {
+    let Some(entries) = object.pointer_mut("/metadata/managedFields").and_then(Value::as_array_mut) else {
+        return false;
+    };
+    let count = entries.len();
+    entries.retain(|entry| entry["manager"] != manager);
+    let removed = entries.len() < count;
+    if entries.is_empty() {
+        take_managed(object);
+    }
+    removed
+}
+
 /// A copy of an object without its managers, which may be the larger part of it.
 pub(crate) fn clone_unmanaged(object: &Value) -> Value {
     let Value::Object(object) = object else { return object.clone() };

@@ -1,100 +1,52 @@
-//! Services whose values come after they are stored: `--allocation=reconcile`.
+//! Validates Services with `--allocation=reconcile`, where a controller allocates their values after they are stored.
 //!
-//! Owns what a server that allocates nothing still decides in the transaction: the families of a Service, and that nobody
-//! names a value that another has. It takes nothing and writes no IPAddress or NodePort.
+//! The usual validation expects a Service to have all of its values. These functions apply it to a pending Service, so that
+//! a request gets the same response whether or not the controller has already run.
 
-use std::net::IpAddr;
+use k8s_openapi::api::core::v1::Service;
+use service_api::errors::{ErrorKind, FieldError, FieldErrors};
+use service_api::service::{self, cluster_ips, families, is_headless, needs_cluster_ip, spec_of};
 
-use k8s_openapi::api::core::v1::Service as ServiceObject;
-use service_allocators::{Claim, PlanError, PortSharing, Protocols, ServiceKey};
-use service_api::crds::nodeport::PortParent;
-use service_api::errors::{FieldErrors, invalid};
-use service_api::{crds, service};
+/// The fields that allocation fills in.
+const ALLOCATED_FIELDS: [&str; 3] = ["spec.clusterIP", "spec.clusterIPs", "spec.healthCheckNodePort"];
 
-use super::{ipaddress, nodeport};
-use crate::registry::Tx;
-use crate::registry::strategy::Context;
-use crate::store::Stored;
-
-const TAKEN: &str = "provided IP is already allocated";
-const TAKEN_PORT: &str = "provided port is already allocated";
-
-/// Settles the families of a Service.
-///
-/// # Errors
-/// When they cannot be had, or when it names values that another has.
-pub(super) fn settle(
-    old: Option<&ServiceObject>,
-    new: &mut ServiceObject,
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> Result<(), PlanError> {
-    tx.index().services.live.ledger.settle_families(old, new)?;
-    let faults = taken(old, new, tx, ctx);
-    if faults.is_empty() { Ok(()) } else { Err(PlanError::Invalid(faults)) }
+/// The errors of a new Service.
+pub(super) fn validate_create(new: &Service) -> FieldErrors {
+    ignore_missing_values(service::validate_create(new))
 }
 
-/// The old version of a Service as if it had had the health check node port that it gets now: what stays the same for good
-/// is given once.
-pub(super) fn given_since(old: &ServiceObject, new: &ServiceObject) -> ServiceObject {
-    let mut old = old.clone();
-    if let (Some(old), Some(new)) = (&mut old.spec, &new.spec)
-        && old.health_check_node_port.is_none_or(|port| port == 0)
-    {
+/// The errors of an update.
+pub(super) fn validate_update(new: &Service, old: &Service) -> FieldErrors {
+    ignore_missing_values(service::validate_update(new, &as_if_allocated(old, new)))
+}
+
+/// Drops the errors that only say that a value has not been allocated, which is not the user's mistake.
+pub(super) fn ignore_missing_values(errors: FieldErrors) -> FieldErrors {
+    let is_missing_value = |error: &FieldError| {
+        error.kind == ErrorKind::Required && ALLOCATED_FIELDS.contains(&error.field.as_str())
+    };
+    if !errors.listed().iter().any(is_missing_value) {
+        return errors;
+    }
+    errors.listed().iter().filter(|error| !is_missing_value(error)).cloned().collect::<Vec<_>>().into()
+}
+
+/// Adjusts `old`, which may be pending, so that the rules for immutable fields treat `new` as they would after allocation.
+fn as_if_allocated(old: &Service, new: &Service) -> Service {
+    let mut adjusted = old.clone();
+    let (old, new) = (adjusted.spec.get_or_insert_default(), spec_of(new));
+    // The health check node port is immutable, but it must be set once.
+    if old.health_check_node_port.is_none_or(|port| port == 0) {
         old.health_check_node_port = new.health_check_node_port;
     }
-    old
-}
-
-/// A fault for each value that the Service comes to name and another has.
-fn taken(old: Option<&ServiceObject>, new: &ServiceObject, tx: &Tx<'_>, ctx: &Context<'_>) -> FieldErrors {
-    let before = old.map(Claim::of);
-    let after = Claim::of(new);
-    let had = |address: &IpAddr| before.as_ref().is_some_and(|claim| claim.addresses.contains(address));
-    let mut faults = FieldErrors::new();
-    for address in after.addresses.iter().filter(|address| !had(address)) {
-        if address_of_another(*address, &after.service, tx, ctx) {
-            let detail = format!("failed to allocate IP {address}: {TAKEN}");
-            let ips = service::cluster_ips(service::spec_of(new));
-            faults.push(invalid("spec.clusterIPs", ips, detail));
+    if needs_cluster_ip(old) && cluster_ips(old).is_empty() {
+        if is_headless(new) {
+            // A pending Service is not headless. Any value other than `None` makes this a change of its cluster IP.
+            old.cluster_ips = Some(vec![String::new()]);
+        } else if families(new).len() == 1 {
+            // Validation takes a downgrade to single-stack that leaves no address for a removal of the primary family.
+            old.ip_families.iter_mut().for_each(|families| families.truncate(1));
         }
     }
-    for (port, protocols) in
-        after.ports.iter().filter(|port| before.as_ref().is_none_or(|claim| !claim.ports.contains(port)))
-    {
-        if port_of_another(*port, *protocols, &after.service, tx, ctx) {
-            faults.push(invalid("spec.ports.nodePort", i32::from(*port), TAKEN_PORT));
-        }
-    }
-    faults
-}
-
-fn address_of_another(address: IpAddr, own: &ServiceKey, tx: &Tx<'_>, ctx: &Context<'_>) -> bool {
-    let services = &tx.index().services;
-    let id = ctx.registry.id(ipaddress::GROUP, ipaddress::RESOURCE);
-    let entry = id.and_then(|id| tx.get(id, "", &address.to_string())).and_then(|stored| stored.parse().ok());
-    services.services_with(address).iter().any(|service| service != own)
-        || entry.is_some_and(|entry| !ipaddress::belongs_to(&entry, own.namespace(), own.name()))
-}
-
-fn port_of_another(
-    port: u16,
-    protocols: Protocols,
-    own: &ServiceKey,
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> bool {
-    let ledger = &tx.index().services.live.ledger.ports;
-    let shares = ledger.sharing() == PortSharing::PerProtocol;
-    let held = ledger.holders(port).iter();
-    let by_service = held
-        .into_iter()
-        .any(|holder| holder.owner != *own && (!shares || holder.protocols.overlap(protocols)));
-    let id = ctx.registry.id(crds::GROUP, nodeport::RESOURCE);
-    let parent = PortParent::service(own.namespace(), own.name());
-    let is_foreign =
-        |stored: &Stored| stored.parse().is_ok_and(|object| !nodeport::belongs_to(&object, &parent));
-    let by_object =
-        id.and_then(|id| tx.get(id, "", &port.to_string())).is_some_and(|stored| is_foreign(stored));
-    by_service || by_object
+    adjusted
 }

@@ -1,19 +1,17 @@
-//! Service: its rules are `service_api`'s, its addresses and ports the allocators'; here they meet in one transaction.
+//! Creates, updates and deletes Services. `service_api` defaults and validates them, and `service_allocators` plans their values.
 //!
-//! A plan is made on the ledger while the transaction holds the writer's lock, and the IPAddress and NodePort objects it needs are
-//! staged beside the Service: both become true together or not at all. The ledger follows on commit.
+//! The plan is made while the transaction holds the write lock, and its IPAddress and NodePort objects are staged with the Service,
+//! so either all are stored or none. With `--allocation=reconcile`, the same planner only checks the requested values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Service as ServiceObject;
 use serde_json::Value;
-use service_allocators::pools::{
-    self, Chooser, Kind, Policy, UnusedCause, Violation, is_system_service, values_of,
-};
-use service_allocators::{Plan, PlanError, PlanOptions, PortSharing, ServiceKey};
+use service_allocators::pools::{self, Chooser, Policy, UnusedCause, values_of};
+use service_allocators::{Plan, PlanError, PlanOptions, PortSharing};
 use service_api::address::Family;
-use service_api::errors::{ErrorKind, FieldError, FieldErrors, invalid};
+use service_api::errors::FieldErrors;
 use service_api::{crds, service, status};
 
 use super::fields::text;
@@ -52,7 +50,7 @@ impl Strategy for Service {
         ctx: &Context<'_>,
     ) -> Result<Findings, ApiError> {
         let exists = exists(obj, tx, ctx);
-        let deferred = tx.index().services.allocation == Allocation::Reconcile;
+        let is_deferred = tx.index().services.allocation == Allocation::Reconcile;
         let mut warnings = Vec::new();
         let mut allocations = Vec::new();
         let allocate = |new: &mut ServiceObject| -> Result<(), ApiError> {
@@ -66,7 +64,7 @@ impl Strategy for Service {
             }
             if !exists {
                 allocations = to_log(new, None, &requested, tx, ctx);
-                warnings.extend(pool_warnings(new, None, tx, ctx));
+                warnings.extend(pool_warnings(new, None, &requested, tx, ctx));
                 warnings.extend(
                     tx.index()
                         .services
@@ -78,7 +76,9 @@ impl Strategy for Service {
             Ok(())
         };
         let mut findings = typed::allocate_create(obj, allocate, |new| {
-            Findings::new(still(deferred, service::validate_create(new)), || service::warnings(new, None))
+            let faults =
+                if is_deferred { deferred::validate_create(new) } else { service::validate_create(new) };
+            Findings::new(faults, || service::warnings(new, None))
         })?;
         if findings.faults.is_empty()
             && !matches!(text(obj, "/spec/clusterIP"), "" | "None")
@@ -111,7 +111,7 @@ impl Strategy for Service {
                 Findings::new(service::validate_status_update(new, old), || service::status_warnings(new))
             });
         }
-        let deferred = tx.index().services.allocation == Allocation::Reconcile;
+        let is_deferred = tx.index().services.allocation == Allocation::Reconcile;
         let mut warnings = Vec::new();
         let mut allocations = Vec::new();
         let mut released = Released::new();
@@ -126,12 +126,12 @@ impl Strategy for Service {
                     }
                 })?;
                 allocations = to_log(new, Some(old), &requested, tx, ctx);
-                warnings.extend(pool_warnings(new, Some(old), tx, ctx));
+                warnings.extend(pool_warnings(new, Some(old), &requested, tx, ctx));
                 Ok(())
             },
             |new, old| {
-                let faults = if deferred {
-                    still(true, service::validate_update(new, &deferred::given_since(old, new)))
+                let faults = if is_deferred {
+                    deferred::validate_update(new, old)
                 } else {
                     service::validate_update(new, old)
                 };
@@ -155,6 +155,10 @@ impl Strategy for Service {
         Some("services/specs")
     }
 
+    fn untracked_manager(&self) -> Option<&'static str> {
+        Some("service-allocation-controller")
+    }
+
     fn create_on_update(&self) -> bool {
         true
     }
@@ -163,7 +167,7 @@ impl Strategy for Service {
         if tx.index().services.allocation == Allocation::Transaction {
             let before: ServiceObject = read(old)?;
             let plan = tx.index().services.live.ledger.plan_delete(&before);
-            let mut released = stage(&plan, tx, ctx)?;
+            let mut released = stage_addresses(&plan, tx, ctx)?;
             released.extend(stage_ports(Some(&before), None, tx, ctx)?);
             if !ctx.dry_run {
                 service_log::log_releases(old, &released);
@@ -177,7 +181,7 @@ impl Strategy for Service {
     }
 }
 
-/// Gives a new Service its addresses and ports.
+/// Allocates the cluster IPs and node ports of a new Service. `exists` is whether its name is already in use.
 fn allocate(
     new: &mut ServiceObject,
     exists: bool,
@@ -186,13 +190,13 @@ fn allocate(
 ) -> Result<(), ApiError> {
     service::prepare_create(new);
     if tx.index().services.allocation == Allocation::Reconcile && !exists {
-        check_deferred(None, new, tx, ctx)
-            .map_err(|error| refusal(name(new), error, || service::validate_create(new)))?;
+        check_requests(None, new, tx, ctx)
+            .map_err(|error| rejection(name(new), error, || service::validate_create(new)))?;
         drop_internal_policy(new);
         return Ok(());
     }
-    // A duplicate costs nothing: it is planned for the sake of its faults only. A dry run is planned as the request
-    // itself: its transaction is thrown away.
+    // A duplicate name gets placeholders, which are enough to validate it. A client's dry run gets a real plan, and its
+    // transaction is discarded.
     let options = PlanOptions { dry_run: exists };
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
@@ -206,10 +210,10 @@ fn allocate(
         if exists {
             status::already_exists("", "services", name(new)).into()
         } else {
-            refusal(name(new), error, || service::validate_create(new))
+            rejection(name(new), error, || service::validate_create(new))
         }
     })?;
-    stage(&plan, tx, ctx)?;
+    stage_addresses(&plan, tx, ctx)?;
     if !exists {
         stage_ports(None, Some(new), tx, ctx)?;
     }
@@ -217,7 +221,7 @@ fn allocate(
     Ok(())
 }
 
-/// Gives a Service the addresses and ports that an update asks for, and frees what it no longer needs.
+/// Allocates the values that an update adds, and releases those that the Service no longer needs.
 fn reallocate(
     new: &mut ServiceObject,
     old: &ServiceObject,
@@ -226,8 +230,8 @@ fn reallocate(
 ) -> Result<Released, ApiError> {
     service::prepare_update(new, old);
     if tx.index().services.allocation == Allocation::Reconcile {
-        check_deferred(Some(old), new, tx, ctx)
-            .map_err(|error| refusal(name(old), error, || service::validate_update(new, old)))?;
+        check_requests(Some(old), new, tx, ctx)
+            .map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
         drop_internal_policy(new);
         return Ok(Released::new());
     }
@@ -238,15 +242,15 @@ fn reallocate(
         Watched::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old)));
     let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
     count(services, &asked, &planned, source.lacked(), begun, ctx);
-    let plan = planned.map_err(|error| refusal(name(old), error, || service::validate_update(new, old)))?;
-    let mut released = stage(&plan, tx, ctx)?;
+    let plan = planned.map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
+    let mut released = stage_addresses(&plan, tx, ctx)?;
     released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
     drop_internal_policy(new);
     Ok(released)
 }
 
-/// Counts what a plan gives or is refused, as upstream when it allocates, whatever becomes of the request; a dry run allocates
-/// nothing.
+/// Updates the metrics of allocations and their errors. As in upstream, they count even if the request fails later, but not
+/// for a dry run.
 fn count(
     services: &ServiceIndex,
     asked: &Asked,
@@ -275,7 +279,7 @@ fn to_log(
     if ctx.dry_run || services.allocation == Allocation::Reconcile {
         return Vec::new();
     }
-    service_log::allocations(&services.live.pools, new, old, requested, &namespace_labels(new, tx, ctx))
+    service_log::allocations(&services.live, new, old, requested, &namespace_labels(new, tx, ctx))
 }
 
 /// The warning for a LoadBalancer Service that is going to stay pending. One with a class has its own controller.
@@ -299,8 +303,7 @@ fn exists(obj: &Value, tx: &Tx<'_>, ctx: &Context<'_>) -> bool {
     id.is_some_and(|id| tx.get(id, text(obj, "/metadata/namespace"), text(obj, "/metadata/name")).is_some())
 }
 
-/// A Service of type ExternalName is never shown with an `internalTrafficPolicy`; a malformed one is left for
-/// validation to refuse.
+/// Removes the `internalTrafficPolicy` of an ExternalName. An invalid one stays, so that validation rejects it.
 fn drop_internal_policy(service: &mut ServiceObject) {
     let Some(spec) = &mut service.spec else { return };
     let valid = matches!(spec.internal_traffic_policy.as_deref(), Some("Cluster" | "Local"));
@@ -309,7 +312,7 @@ fn drop_internal_policy(service: &mut ServiceObject) {
     }
 }
 
-/// The labels of a Service's namespace, where there are pools that may look at them.
+/// The labels of a Service's namespace, if there are pools that could select by them.
 fn namespace_labels(service: &ServiceObject, tx: &Tx<'_>, ctx: &Context<'_>) -> BTreeMap<String, String> {
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
     let id = ctx.registry.id("", "namespaces").filter(|_| !tx.index().services.live.pools.is_empty());
@@ -318,10 +321,11 @@ fn namespace_labels(service: &ServiceObject, tx: &Tx<'_>, ctx: &Context<'_>) -> 
     labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// The warnings about the rules that a create or update breaks, and the reservations that it does not use.
+/// The warnings about the rules that a create or update breaks, and the reservations that it does not use or uses by position.
 fn pool_warnings(
     new: &ServiceObject,
     old: Option<&ServiceObject>,
+    requested: &[pools::Value],
     tx: &Tx<'_>,
     ctx: &Context<'_>,
 ) -> Vec<String> {
@@ -333,42 +337,26 @@ fn pool_warnings(
         unused.retain(|reservation| reservation.cause != UnusedCause::OtherValue);
     }
     let unused = unused.into_iter().map(|reservation| reservation.message);
-    violations(new, old, tx, ctx).iter().map(ToString::to_string).chain(unused).collect()
+    let mut violations = policy.violations(new, Some(&namespace_labels(new, tx, ctx)));
+    violations.retain(|violation| old.is_none_or(|old| !values_of(old).contains(&violation.value)));
+    let ambiguous = policy.ambiguous_reservations(new, old, requested);
+    violations.iter().map(ToString::to_string).chain(unused).chain(ambiguous).collect()
 }
 
-/// The violations among the values that a create or update adds.
-fn violations(
-    new: &ServiceObject,
-    old: Option<&ServiceObject>,
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> Vec<Violation> {
-    let live = &tx.index().services.live;
-    let policy = Policy { pools: &live.pools, ledger: &live.ledger, now: now() };
-    let mut found = policy.violations(new, Some(&namespace_labels(new, tx, ctx)));
-    found.retain(|violation| old.is_none_or(|old| !values_of(old).contains(&violation.value)));
-    found
-}
-
-/// Checks the families and requested values of a Service whose other values a controller allocates later.
-fn check_deferred(
+/// Checks the requested values, and fills in the IP families, of a Service whose other values a controller allocates later.
+fn check_requests(
     old: Option<&ServiceObject>,
     new: &mut ServiceObject,
     tx: &Tx<'_>,
     ctx: &Context<'_>,
 ) -> Result<(), PlanError> {
-    deferred::settle(old, new, tx, ctx)?;
-    let key = ServiceKey::new(new.metadata.namespace.clone().unwrap_or_default(), name(new));
-    let found = violations(new, old, tx, ctx).into_iter().find(|violation| !violation.is_fallback());
-    let Some(violation) = found.filter(|_| !is_system_service(&key)) else { return Ok(()) };
-    let field = if violation.value.kind() == Kind::Port { "spec.ports.nodePort" } else { "spec.clusterIPs" };
-    Err(PlanError::Invalid(
-        vec![invalid(field, violation.value.to_string().as_str(), violation.to_string())].into(),
-    ))
+    let (live, mut rng) = (&tx.index().services.live, rand::rng());
+    let mut source = Chooser::new(&live.pools, new, &namespace_labels(new, tx, ctx), now(), &mut rng);
+    live.ledger.check_requests(old, new, &mut source)
 }
 
-/// Stages the NodePorts of a Service that was `old` and becomes `new`: what it has no more goes, what is new or held for
-/// something else is written. What is somebody else's stays.
+/// Stages the creates, updates and deletes of NodePort objects for a Service that changes from `old` to `new`. An object
+/// with another parent is left alone.
 fn stage_ports(
     old: Option<&ServiceObject>,
     new: Option<&ServiceObject>,
@@ -413,13 +401,13 @@ fn stage_ports(
     Ok(released)
 }
 
-/// Makes the NodePorts that a stored Service does not have yet: a server that had no such kind left none.
+/// Creates the missing NodePort objects of a stored Service. A release without that kind stored none.
 pub(crate) fn adopt_ports(service: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     stage_ports(None, Some(&read(service)?), tx, ctx).map(drop)
 }
 
-/// Stages what a plan does to IPAddress objects.
-fn stage(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<Released, ApiError> {
+/// Stages the creates and deletes of a plan's IPAddress objects.
+fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<Released, ApiError> {
     let Some(id) = ctx.registry.id(ipaddress::GROUP, ipaddress::RESOURCE) else { return Ok(Released::new()) };
     let (namespace, name) = (plan.service.namespace(), plan.service.name());
     let mut released = Released::new();
@@ -440,7 +428,7 @@ fn stage(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<Released, Ap
     Ok(released)
 }
 
-/// Endpoints of the Service's name go with it, whoever made them; slices are left to their owner references.
+/// Deletes the Endpoints of the Service's name, whichever client created them. The garbage collector deletes its slices.
 fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let (namespace, name) = (text(old, "/metadata/namespace"), text(old, "/metadata/name"));
     let Some(id) = ctx.registry.id("", "endpoints") else { return Ok(()) };
@@ -450,35 +438,18 @@ fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(
     Ok(())
 }
 
-/// What the server fills in: that it is missing is no fault of the user's.
-const FILLED_IN: [&str; 3] = ["spec.clusterIP", "spec.clusterIPs", "spec.healthCheckNodePort"];
-
-/// The faults of a Service; where its values are `deferred`, that they are missing is none.
-fn still(deferred: bool, faults: FieldErrors) -> FieldErrors {
-    let missing = |fault: &FieldError| {
-        fault.kind == ErrorKind::Required
-            && (FILLED_IN.contains(&fault.field.as_str()) || fault.field.starts_with("spec.clusterIPs["))
-    };
-    if !deferred || !faults.listed().iter().any(missing) {
-        return faults;
-    }
-    faults.listed().iter().filter(|fault| !missing(fault)).cloned().collect::<Vec<_>>().into()
-}
-
-/// What is wrong with the Service itself (`own`) is told before what the server lacks: the user can mend that.
-fn refusal(name: &str, error: PlanError, own: impl FnOnce() -> FieldErrors) -> ApiError {
+/// The response to a failed plan. A Service's validation errors are reported instead of a full range, because the user can
+/// correct them.
+fn rejection(name: &str, error: PlanError, validate: impl FnOnce() -> FieldErrors) -> ApiError {
     match error {
         PlanError::Invalid(faults) => status::invalid("", "Service", name, faults).into(),
         PlanError::Internal(text) => {
-            let faults = own();
-            let filled_in = |fault: &FieldError| {
-                fault.kind == ErrorKind::Required && FILLED_IN.contains(&fault.field.as_str())
-            };
-            if faults.listed().iter().all(filled_in) {
-                return ApiError::internal(&text);
+            let faults = deferred::ignore_missing_values(validate());
+            if faults.is_empty() {
+                ApiError::internal(&text)
+            } else {
+                status::invalid("", "Service", name, faults).into()
             }
-            let faults: Vec<_> = faults.listed().iter().filter(|fault| !filled_in(fault)).cloned().collect();
-            status::invalid("", "Service", name, faults).into()
         }
     }
 }

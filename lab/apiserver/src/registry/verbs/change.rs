@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 use service_api::{errors, status};
 
-use crate::managed_fields::{UpdateContext, settle_times, track_update};
+use crate::managed_fields::{UpdateContext, remove_manager, settle_times, track_update};
 use crate::registry::error::ApiError;
 use crate::registry::object::{self, carry_meta, is_deleting, meta, meta_list, meta_number, parse_version};
 use crate::registry::options::WriteOptions;
@@ -139,7 +139,11 @@ impl UpdateRequest<'_> {
     ) -> Result<Prepared, ApiError> {
         let Some(stored) = stored else { return self.prepare_new(rules, compute) };
         let mut old = object::parse(&stored.body);
-        let repaired = self.info.strategy.on_read(&mut old);
+        let mut repaired = self.info.strategy.on_read(&mut old);
+        // Earlier releases recorded this manager, and an apply must not conflict with it.
+        if let Some(manager) = self.info.strategy.untracked_manager() {
+            repaired |= remove_manager(&mut old, manager);
+        }
         if let Some(uid) = rules.uid.filter(|uid| *uid != meta(&old, "uid")) {
             return Err(self.other_uid(uid, meta(&old, "uid")));
         }
@@ -298,10 +302,15 @@ impl UpdateRequest<'_> {
         Ok(computed)
     }
 
-    /// Notes who set what. Fields that this part of the object may not set are nobody's: what the kind takes back is
-    /// taken back before ownership is settled.
+    /// Updates `managedFields`. Fields that this subresource cannot set get no owner, so the kind resets them first.
     fn track(&self, old: Option<&Value>, computed: &mut Computed) {
         if computed.tracked {
+            return;
+        }
+        if let Some(old) = old
+            && self.info.strategy.untracked_manager() == Some(self.options.manager.as_str())
+        {
+            carry_meta(&mut computed.object, old, "managedFields");
             return;
         }
         let context = UpdateContext {

@@ -1,0 +1,267 @@
+//! Sends one seeded sequence of requests to a lab in each allocation mode, and compares the rejections, the settled Services
+//! and their IPAddress and NodePort objects. `MODE_SEEDS` selects the seeds, as a count or a range.
+//!
+//! The controller is held back for a few requests at a time, so that they meet pending Services and unreleased values.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use http::StatusCode;
+use kube::Client;
+use kube::client::Body;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use regex::{Captures, Regex};
+use serde_json::{Value, json};
+use service_allocators::PortSharing;
+use service_allocators::pools::{self, values_of};
+use service_controllers::allocation::{self, Settings};
+use service_lab_apiserver::registry::Allocation;
+use service_tests::seeds::seeds_in;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
+
+use super::requests::{Request, Verb, define_rules};
+use super::{CRDS, DUAL_STACK, Lab, NETWORKING, SERVICES};
+
+const REQUESTS_PER_SEED: usize = 150;
+
+/// An address or a node port of the labs' ranges.
+static VALUE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\b(10\.96\.0\.\d+|fd00::[0-9a-f]+|30[01]\d\d)\b").unwrap());
+
+/// Where a value was chosen from, or `None` if it is outside the upper bands and so must have been requested.
+fn origin(value: &str) -> Option<&'static str> {
+    match pools::Value::parse(value)? {
+        pools::Value::Address(IpAddr::V4(address)) => match address.octets()[3] {
+            128..=191 => Some("<pool IPv4>"),
+            17..=254 => Some("<IPv4>"),
+            _ => None,
+        },
+        pools::Value::Address(IpAddr::V6(address)) => (address.segments()[7] > 16).then_some("<IPv6>"),
+        pools::Value::Port(30150..) => Some("<pool port>"),
+        pools::Value::Port(30016..) => Some("<port>"),
+        pools::Value::Port(_) => None,
+    }
+}
+
+/// The JSON text with each randomly chosen value replaced by its origin.
+fn masked(json: &Value) -> String {
+    let replace = |found: &Captures<'_>| origin(&found[0]).unwrap_or(&found[0]).to_owned();
+    VALUE.replace_all(&json.to_string(), replace).into_owned()
+}
+
+/// The cluster IPs and node ports of a Service.
+fn values(service: &Value) -> Vec<String> {
+    values_of(&serde_json::from_value(service.clone()).unwrap()).iter().map(ToString::to_string).collect()
+}
+
+/// The Services of a lab, and one line for each Service, field manager, IPAddress and NodePort.
+async fn state(lab: &Lab) -> (BTreeMap<String, Value>, Vec<String>) {
+    let name = |object: &Value| object["metadata"]["name"].as_str().unwrap().to_owned();
+    let services: BTreeMap<_, _> =
+        lab.list(SERVICES).await.into_iter().map(|service| (name(&service), service)).collect();
+    let mut lines = Vec::new();
+    for (name, service) in &services {
+        lines.push(masked(&json!([name, service["spec"]])));
+        for entry in service["metadata"]["managedFields"].as_array().into_iter().flatten() {
+            lines.push(json!([name, entry["manager"], entry["fieldsV1"]]).to_string());
+        }
+    }
+    for path in [format!("{NETWORKING}/ipaddresses"), format!("{CRDS}/nodeports")] {
+        for record in lab.list(&path).await {
+            let (name, spec) = (name(&record), &record["spec"]);
+            let value = name.split('-').next().unwrap().to_owned();
+            let parent = spec["parentRef"]["name"].as_str().unwrap();
+            let is_in_use = services.get(parent).is_some_and(|service| values(service).contains(&value));
+            lines.push(masked(&json!([
+                name,
+                parent,
+                is_in_use,
+                spec["protocols"],
+                spec["purpose"],
+                spec["portNames"]
+            ])));
+        }
+    }
+    lines.sort();
+    (services, lines)
+}
+
+/// The two labs of one seed.
+struct Labs {
+    transaction: Lab,
+    reconcile: Lab,
+    controller: JoinHandle<()>,
+    /// The controller's requests wait while this is false.
+    may_run: watch::Sender<bool>,
+    /// The Services of the lab `transaction`.
+    stored: BTreeMap<String, Value>,
+    /// The Services that are waiting for a value in the lab `reconcile`.
+    pending: BTreeSet<&'static str>,
+    /// The Services that have released an address since the controller last ran.
+    releasing: BTreeSet<&'static str>,
+    /// The requests so far, for the message of a failure.
+    history: Vec<String>,
+}
+
+/// How many requests had each outcome.
+#[derive(Debug, Default)]
+struct Tally {
+    accepted: usize,
+    accepted_while_pending: usize,
+    same_rejection: usize,
+    /// Rejections whose message could not be compared.
+    same_code: usize,
+}
+
+impl Labs {
+    async fn start(seed: u64) -> Self {
+        let sharing = if seed % 4 == 1 { PortSharing::PerProtocol } else { PortSharing::WithinService };
+        let cidrs = if seed % 4 == 2 { &DUAL_STACK[..1] } else { &DUAL_STACK };
+        let transaction = Lab::new(Allocation::Transaction, cidrs, sharing);
+        let reconcile = Lab::new(Allocation::Reconcile, cidrs, sharing);
+        define_rules(&transaction).await;
+        define_rules(&reconcile).await;
+
+        let (may_run, gate) = watch::channel(true);
+        let router = reconcile.server.trusting();
+        let gated = tower::service_fn(move |request: http::Request<Body>| {
+            let (mut gate, router) = (gate.clone(), router.clone());
+            async move {
+                let _ = gate.wait_for(|may_run| *may_run).await;
+                router.oneshot(request).await
+            }
+        });
+        let settings = Settings { sharing, ..crate::settings() };
+        let controller = allocation::start(Client::new(gated, "default"), settings, CancellationToken::new());
+        Self {
+            transaction,
+            reconcile,
+            controller: tokio::spawn(controller),
+            may_run,
+            stored: BTreeMap::new(),
+            pending: BTreeSet::new(),
+            releasing: BTreeSet::new(),
+            history: vec![format!("seed {seed}")],
+        }
+    }
+
+    /// Lets the controller run until both labs are in the same state.
+    async fn settle(&mut self) {
+        self.history.push("the controller runs".to_owned());
+        let (stored, expected) = state(&self.transaction).await;
+        self.may_run.send_replace(true);
+        // The clock is paused, so these waits take no real time.
+        let mut actual = Vec::new();
+        for exponent in 0..16 {
+            tokio::time::sleep(Duration::from_millis(10 << exponent)).await;
+            actual = state(&self.reconcile).await.1;
+            if actual == expected {
+                break;
+            }
+        }
+        let missing: Vec<_> = expected.iter().filter(|line| !actual.contains(line)).collect();
+        let extra: Vec<_> = actual.iter().filter(|line| !expected.contains(line)).collect();
+        assert!(
+            actual == expected,
+            "{}\ntransaction: {missing:#?}\nreconcile: {extra:#?}",
+            self.history.join("\n")
+        );
+        self.may_run.send_replace(false);
+        self.stored = stored;
+        self.pending.clear();
+        self.releasing.clear();
+    }
+
+    /// Whether the result of an update is documented to depend on whether the controller has run.
+    fn depends_on_timing(&self, request: &Request) -> bool {
+        let sets = |field: &str| request.spec.get(field).is_some();
+        // A pending Service can still request an immutable value, and has no node ports to keep when it stops getting them.
+        let needs_values =
+            ["clusterIP", "clusterIPs", "healthCheckNodePort", "allocateLoadBalancerNodePorts"];
+        let meets_pending = self.pending.contains(request.name) && needs_values.into_iter().any(sets);
+        // A Service that needs an address again gets the one that the controller has not released yet.
+        let meets_release = self.releasing.contains(request.name);
+        !matches!(request.verb, Verb::Create | Verb::Delete) && (meets_pending || meets_release)
+    }
+
+    /// Sends a request to both labs, and compares the responses.
+    async fn send(&mut self, request: &Request, tally: &mut Tally) {
+        let (code, expected) = self.transaction.send(request).await;
+        let (actual_code, actual) = self.reconcile.send(request).await;
+        let Request { verb, name, spec, dry_run } = request;
+        self.history.push(format!("{verb:?} {name} {spec}, dry run: {dry_run} -> {code}"));
+        let report = || format!("{}\ntransaction: {expected}\nreconcile: {actual}", self.history.join("\n"));
+        assert!(code == actual_code, "{}", report());
+
+        let was_pending = self.pending.contains(name);
+        if code.is_success() {
+            tally.accepted += 1;
+            tally.accepted_while_pending += usize::from(was_pending && *verb != Verb::Delete);
+            if !dry_run {
+                self.record(request, expected, &actual);
+            }
+        } else if masked(&expected) == masked(&actual) {
+            tally.same_rejection += 1;
+        } else {
+            // An error can quote only the values that the Service has.
+            let quotes_missing_value = was_pending || self.quotes_new_choice(name, &expected);
+            assert!(code == StatusCode::UNPROCESSABLE_ENTITY && quotes_missing_value, "{}", report());
+            tally.same_code += 1;
+        }
+    }
+
+    /// Whether a rejection quotes a value that the transaction chose for this very request.
+    fn quotes_new_choice(&self, name: &str, status: &Value) -> bool {
+        let stored = self.stored.get(name).map(values).unwrap_or_default();
+        let quoted = VALUE.find_iter(status["message"].as_str().unwrap());
+        quoted
+            .map(|found| found.as_str().to_owned())
+            .any(|value| origin(&value).is_some() && !stored.contains(&value))
+    }
+
+    /// Records an accepted write, given the responses of both labs.
+    fn record(&mut self, request: &Request, allocated: Value, deferred: &Value) {
+        let name = request.name;
+        self.pending.remove(name);
+        if request.verb == Verb::Delete {
+            self.stored.remove(name);
+            self.releasing.remove(name);
+            return;
+        }
+        if masked(&allocated["spec"]) != masked(&deferred["spec"]) {
+            self.pending.insert(name);
+        }
+        let addresses = |service: &Value| service["spec"]["clusterIPs"].as_array().map_or(0, Vec::len);
+        if self.stored.get(name).is_some_and(|old| addresses(old) > addresses(&allocated)) {
+            self.releasing.insert(name);
+        }
+        self.stored.insert(name.to_owned(), allocated);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn random_requests_have_the_same_result_in_both_modes() {
+    let mut tally = Tally::default();
+    for seed in seeds_in("MODE_SEEDS", 3) {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut labs = Labs::start(seed).await;
+        labs.settle().await;
+        for _ in 0..REQUESTS_PER_SEED {
+            let request = Request::random(&mut rng, |name| labs.stored.contains_key(name));
+            if rng.random_bool(0.1) || labs.depends_on_timing(&request) {
+                labs.settle().await;
+            }
+            labs.send(&request, &mut tally).await;
+        }
+        labs.settle().await;
+        labs.controller.abort();
+    }
+    println!("{tally:?}");
+    assert!(tally.accepted_while_pending > 0 && tally.same_rejection > 5 * tally.same_code, "{tally:?}");
+}
