@@ -42,16 +42,6 @@ impl AddressLedger {
         format!("; usable ranges: {}", list(space.ready_prefixes().map(|prefix| prefix.to_string())))
     }
 
-    #[allow(dead_code)] // OLD NAME
-    pub(crate) fn fullness(&self, family: Family) -> String {
-        self.describe_exhaustion(family)
-    }
-
-    #[allow(dead_code)] // OLD NAME
-    pub(crate) fn closed_around(&self, address: IpAddr) -> String {
-        self.describe_mismatch(address)
-    }
-
     /// For example, `10.96.0.0/30 (ServiceCIDR kubernetes) has 2 of 2 addresses allocated`.
     fn describe_usage(&self, range: &ServiceRange) -> String {
         let ServiceRange { name, prefix, state, .. } = range;

@@ -162,7 +162,6 @@ impl AddressLedger {
     /// that range has no lower band.
     ///
     /// Among overlapping ranges, this prefers a ready one, then one whose lower band has the address, and then the smallest.
-    #[allow(dead_code)] // OLD NAME (not yet called)
     pub(crate) fn range_of(&self, address: IpAddr) -> Option<(ServicePrefix, Option<Band>)> {
         self.space(Family::of(address)).range_of(address)
     }
@@ -171,15 +170,6 @@ impl AddressLedger {
     /// allocated offsets.
     pub(crate) fn segments(&self, family: Family, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
         self.space(family).segments().in_band(band)
-    }
-
-    #[allow(dead_code)] // OLD NAME
-    pub(crate) fn stretches(
-        &self,
-        family: Family,
-        upper: bool,
-    ) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
-        self.segments(family, if upper { Band::Upper } else { Band::Lower })
     }
 
     /// Allocates `address`, even outside the ranges. Returns whether it was free.

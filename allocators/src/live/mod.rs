@@ -121,7 +121,7 @@ impl AllocationTracker {
         for address in after.iter().filter(|address| !before.contains(address)) {
             self.address_references.add_service(*address, service);
             self.sync_address(*address, || None, now);
-            self.pools.take(Value::Address(*address));
+            self.pools.mark_allocated(Value::Address(*address));
         }
     }
 
@@ -162,7 +162,7 @@ impl AllocationTracker {
                 &plan.service,
                 Some(claim.protocols),
             );
-            self.pools.take(Value::Port(claim.port));
+            self.pools.mark_allocated(Value::Port(claim.port));
         }
     }
 

@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::pools::Kind;
+use crate::plan::Source;
+use crate::pools::{Kind, Share, SinglePoolChooser};
 use crate::{Family, PortSharing};
 
 fn tracker() -> AllocationTracker {
@@ -81,12 +82,12 @@ fn set_pool_restores_cool_downs_from_its_status() {
     let is_withheld = |tracker: &AllocationTracker, value: Value, key: &ServiceKey, now| {
         let mut rng = rand::rng();
         let id = tracker.pools.names().next().map(|(id, _)| id);
-        let (share, service) = (crate::pools::Share::WHOLE, key.clone());
-        let steered =
-            crate::pools::Steered { pools: &tracker.pools, pool: id, service, share, now, rng: &mut rng };
+        let (share, service) = (Share::WHOLE, key.clone());
+        let chooser =
+            SinglePoolChooser { pools: &tracker.pools, pool: id, service, share, now, rng: &mut rng };
         match value {
-            Value::Address(address) => crate::plan::Source::admit_address(&steered, address).is_err(),
-            Value::Port(port) => crate::plan::Source::admit_port(&steered, port).is_err(),
+            Value::Address(address) => Source::admit_address(&chooser, address).is_err(),
+            Value::Port(port) => Source::admit_port(&chooser, port).is_err(),
         }
     };
     assert!(is_withheld(&after, Value::Address(one), &api, 140));

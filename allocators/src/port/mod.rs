@@ -215,11 +215,6 @@ impl PortLedger {
         format!(": {allocated} of the {total} node ports {} are allocated", self.ranges())
     }
 
-    #[allow(dead_code)] // OLD NAME
-    pub(crate) fn fullness(&self) -> String {
-        self.describe_exhaustion()
-    }
-
     /// The Services that hold `port`.
     pub fn holders(&self, port: u16) -> &[Holder] {
         self.holders.get(&port).map_or(&[], |h| h.as_slice())
@@ -281,7 +276,6 @@ impl PortLedger {
     /// the range is `StaticOnly` or has no lower band.
     ///
     /// Among overlapping ranges, this is the smallest of those whose role and band apply to the port.
-    #[allow(dead_code)] // OLD NAME (not yet called)
     pub(crate) fn range_of(&self, port: u16) -> Option<(NodePortRange, Role, Option<Band>)> {
         self.space.range_of(port)
     }
@@ -290,11 +284,6 @@ impl PortLedger {
     /// its allocated offsets.
     pub(crate) fn segments(&self, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
         self.space.segments().in_band(band)
-    }
-
-    #[allow(dead_code)] // OLD NAME
-    pub(crate) fn stretches(&self, upper: bool) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
-        self.segments(if upper { Band::Upper } else { Band::Lower })
     }
 
     /// Makes `owner` hold `port` for exactly `protocols`, even if other Services hold it too.
