@@ -22,21 +22,21 @@ type Findings = Box<dyn Fn() -> BTreeMap<&'static str, usize> + Send + Sync>;
 
 /// The gauges. They have no series until the controllers run.
 #[derive(Clone, Default)]
-pub struct Gauges(Arc<OnceLock<Shown>>);
+pub struct Gauges(Arc<OnceLock<Sources>>);
 
 /// The sources of the gauges, and the history of usage.
-struct Shown {
+struct Sources {
     ledger: Ledger,
     findings: Findings,
     since: Instant,
-    /// Of addresses and of node ports, by range.
+    /// The trends of the address ranges and of the node port ranges.
     trends: Mutex<[Trends; 2]>,
 }
 
 type Trends = BTreeMap<String, Trend>;
 
 /// The usage of a range.
-struct Fill {
+struct RangeUsage {
     range: String,
     used: u64,
     free: u64,
@@ -49,36 +49,36 @@ impl fmt::Debug for Gauges {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Part {
+struct RangeStateLabels {
     range: String,
     state: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfRange {
+struct RangeLabels {
     range: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PoolPart {
+struct PoolLabels {
     pool: String,
     kind: &'static str,
     state: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByReason {
+struct FindingLabels {
     reason: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByRule {
+struct ViolationLabels {
     reason: &'static str,
     object: String,
 }
 
 impl Gauges {
-    /// Registers them.
+    /// Creates the gauges and registers them.
     pub fn register(registry: &mut Registry) -> Self {
         let gauges = Self::default();
         registry.register_collector(Box::new(gauges.clone()));
@@ -87,7 +87,7 @@ impl Gauges {
 
     pub(super) fn attach(&self, ledger: Ledger, findings: Findings) {
         let (since, trends) = (Instant::now(), Mutex::default());
-        let _ = self.0.set(Shown { ledger, findings, since, trends });
+        let _ = self.0.set(Sources { ledger, findings, since, trends });
     }
 }
 
@@ -98,96 +98,104 @@ fn set(gauge: &Gauge, count: u64) {
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Some(Shown { ledger, findings, since, trends }) = self.0.get() else { return Ok(()) };
+        let Some(Sources { ledger, findings, since, trends }) = self.0.get() else { return Ok(()) };
         let (mut addresses, mut ports) = (Vec::new(), Vec::new());
-        let pools: Family<PoolPart, Gauge> = Family::default();
-        let lacking: Gauge = Gauge::default();
-        let violations: Family<ByRule, Gauge> = Family::default();
-        ledger.with(|known| {
+        let pools: Family<PoolLabels, Gauge> = Family::default();
+        let pending: Gauge = Gauge::default();
+        let violations: Family<ViolationLabels, Gauge> = Family::default();
+        ledger.with(|cache| {
             let now = super::writes::now();
-            known.index_violations(now);
-            for (_, violation) in known.violations() {
+            cache.index_violations(now);
+            for (_, violation) in cache.violations() {
                 violations
-                    .get_or_create(&ByRule { reason: violation.reason(), object: violation.object.clone() })
+                    .get_or_create(&ViolationLabels {
+                        reason: violation.reason(),
+                        object: violation.object.clone(),
+                    })
                     .inc();
             }
-            for range in known.allocations().addresses.usage() {
+            for range in cache.allocations().addresses.usage() {
                 let (used, free) = (range.allocated, range.available);
-                addresses.push(Fill { range: range.prefix.to_string(), used, free });
+                addresses.push(RangeUsage { range: range.prefix.to_string(), used, free });
             }
-            for (name, _, _) in known.allocations().ports.named_ranges() {
-                let Some([lower, upper]) = known.allocations().ports.fill(name) else { continue };
+            for (name, _, _) in cache.allocations().ports.named_ranges() {
+                let Some([lower, upper]) = cache.allocations().ports.fill(name) else { continue };
                 let (used, free) = (lower.0 + upper.0, lower.1 + upper.1);
-                ports.push(Fill { range: name.to_owned(), used, free });
+                ports.push(RangeUsage { range: name.to_owned(), used, free });
             }
-            for (_, pool) in known.pool_state().names() {
-                for (kind, values) in known.pool_state().availability(pool, known.allocations(), now) {
+            for (_, pool) in cache.pool_state().names() {
+                for (kind, values) in cache.pool_state().availability(pool, cache.allocations(), now) {
                     for (state, count) in [
                         ("used", values.total_used()),
                         ("free", values.total_free()),
                         ("reserved", values.withheld.reserved),
                         ("cooling", values.withheld.cooling),
                     ] {
-                        let part = PoolPart { pool: pool.to_owned(), kind: kind.name(), state };
-                        set(&pools.get_or_create(&part), count);
+                        let labels = PoolLabels { pool: pool.to_owned(), kind: kind.name(), state };
+                        set(&pools.get_or_create(&labels), count);
                     }
                 }
             }
-            set(&lacking, known.lacking().len() as u64);
+            set(&pending, cache.pending_services().len() as u64);
         });
-        let found: Family<ByReason, Gauge> = Family::default();
+        let found: Family<FindingLabels, Gauge> = Family::default();
         for (reason, count) in findings() {
-            set(&found.get_or_create(&ByReason { reason }), count as u64);
+            set(&found.get_or_create(&FindingLabels { reason }), count as u64);
         }
         let mut trends = trends.lock();
         let [of_addresses, of_ports] = &mut *trends;
         let now = since.elapsed();
-        fills(
+        encode_usage(
             &mut encoder,
             ("service_ledger_addresses", "addresses of ServiceCIDRs"),
             &addresses,
             (of_addresses, now),
         )?;
-        fills(&mut encoder, ("service_ledger_node_ports", "node ports of ranges"), &ports, (of_ports, now))?;
-        show(&mut encoder, "service_pool_values", "Values of ServicePools by state", &pools)?;
-        show(&mut encoder, "service_ledger_findings", "Current audit findings, by reason", &found)?;
+        encode_usage(
+            &mut encoder,
+            ("service_ledger_node_ports", "node ports of ranges"),
+            &ports,
+            (of_ports, now),
+        )?;
+        encode_metric(&mut encoder, "service_pool_values", "Values of ServicePools by state", &pools)?;
+        encode_metric(&mut encoder, "service_ledger_findings", "Current audit findings, by reason", &found)?;
         let help = "Values of Services that violate a ServicePool or NodePortRange";
-        show(&mut encoder, "service_ledger_policy_violations", help, &violations)?;
+        encode_metric(&mut encoder, "service_ledger_policy_violations", help, &violations)?;
         let name = "service_ledger_services_without_values";
-        lacking.encode(encoder.encode_descriptor(
+        pending.encode(encoder.encode_descriptor(
             name,
             "Services waiting for a cluster IP or node port",
             None,
-            lacking.metric_type(),
+            pending.metric_type(),
         )?)
     }
 }
 
 /// Encodes the usage of each range, and the time until it is full.
-fn fills(
+fn encode_usage(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, what): (&str, &str),
-    fills: &[Fill],
+    (name, noun): (&str, &str),
+    ranges: &[RangeUsage],
     (trends, now): (&mut Trends, Duration),
 ) -> fmt::Result {
-    let counts: Family<Part, Gauge> = Family::default();
-    let forecasts: Family<OfRange, Gauge> = Family::default();
-    trends.retain(|range, _| fills.iter().any(|fill| fill.range == *range));
-    for Fill { range, used, free } in fills {
+    let counts: Family<RangeStateLabels, Gauge> = Family::default();
+    let forecasts: Family<RangeLabels, Gauge> = Family::default();
+    trends.retain(|range, _| ranges.iter().any(|usage| usage.range == *range));
+    for RangeUsage { range, used, free } in ranges {
         for (state, count) in [("used", *used), ("free", *free)] {
-            set(&counts.get_or_create(&Part { range: range.clone(), state }), count);
+            set(&counts.get_or_create(&RangeStateLabels { range: range.clone(), state }), count);
         }
         let trend = trends.entry(range.clone()).or_default();
         if let Some(full_in) = trend.full_in(now, *used, *free) {
-            set(&forecasts.get_or_create(&OfRange { range: range.clone() }), full_in.as_secs());
+            set(&forecasts.get_or_create(&RangeLabels { range: range.clone() }), full_in.as_secs());
         }
     }
-    show(encoder, name, &format!("The {what}, by state"), &counts)?;
-    let help = format!("Seconds until the {what} are exhausted, at the last day's rate");
-    show(encoder, &format!("{name}_full_in_seconds"), &help, &forecasts)
+    encode_metric(encoder, name, &format!("The {noun}, by state"), &counts)?;
+    let help = format!("Seconds until the {noun} are exhausted, at the last day's rate");
+    encode_metric(encoder, &format!("{name}_full_in_seconds"), &help, &forecasts)
 }
 
-fn show(
+fn encode_metric(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,

@@ -6,14 +6,16 @@
 //! | `audit` | The two audit controllers | Compare Services with the ledger, and report and repair differences |
 //! | `ranges` | The controllers of NodePortRanges and ServicePools | Maintain finalizers, conditions and usage |
 //!
-//! The ledger is current on every replica. Only the leader writes.
+//! Every replica keeps the ledger up to date, but only the leader writes. `desired` has the records that a Service should have,
+//! `writes` the requests, and `work` the queues.
 
 mod audit;
-mod draft;
+mod desired;
 mod gauges;
 mod ranges;
 mod run;
 mod service;
+mod summary;
 mod trend;
 mod work;
 mod writes;

@@ -26,7 +26,7 @@ use super::ranges::reconcile::RangeController;
 use super::service::controller::AllocationController;
 use super::work::Queues;
 use super::writes::Server;
-use crate::ledger::{Known, Ledger, Mode, Wanted, feed};
+use crate::ledger::{Ledger, LedgerCache, Mode, WatchOptions, watch_cluster};
 
 /// How many keys each controller reconciles at a time.
 const CONCURRENCY: usize = 32;
@@ -38,7 +38,7 @@ pub struct Settings {
     pub controllers: BTreeSet<Controller>,
     /// The node port range, unless a NodePortRange named `kubernetes` replaces it.
     pub node_ports: NodePortRange,
-    /// Who may share a node port.
+    /// Whether Services may share a node port for different protocols.
     pub sharing: PortSharing,
     /// Whether this process may write.
     pub leadership: Leadership,
@@ -107,14 +107,14 @@ impl LedgerControllers {
         })
         .muted();
         if settings.controllers.contains(&Controller::Allocation) {
-            ledger.with(|known| known.set_mode(Mode::Allocate));
+            ledger.with(|cache| cache.set_mode(Mode::Allocate));
         }
         let metrics = settings.metrics.watches().clone();
         let failures = Arc::clone(&settings.failures);
-        let (lists, watch) = feed(
+        let (lists, watch) = watch_cluster(
             runtime.api().client(),
             &ledger,
-            Wanted { pools: true },
+            WatchOptions { pools: true },
             metrics,
             failures,
             shutdown.clone(),
@@ -165,25 +165,19 @@ fn add_controllers(runtime: &mut Runtime, settings: &Settings, ledger: &Ledger, 
             policy: PolicyAudit::default(),
             repair: *repair,
             protect: *protect,
-            found: Mutex::default(),
+            findings: Mutex::default(),
         });
         runtime.add_controller(controller, Arc::clone(&audit));
         audit
     });
     if audits.iter().any(|audit| controllers.contains(&audit.controller)) {
-        ledger.with(Known::log_values);
+        ledger.with(LedgerCache::start_logging_values);
     }
     let reporting = audits
         .iter()
         .map(|audit| audit.controller)
         .filter(|audit| controllers.contains(audit) && *repair != Repair::Off);
-    let allocation = AllocationController {
-        server,
-        ledger: ledger.clone(),
-        queues: queues.clone(),
-        audits: reporting.collect(),
-        reported: Mutex::default(),
-    };
+    let allocation = AllocationController::new(server, ledger.clone(), queues.clone(), reporting.collect());
     runtime.add_controller(Controller::Allocation, allocation);
     for controller in [Controller::PortRanges, Controller::Pools] {
         let patcher = runtime.patcher();

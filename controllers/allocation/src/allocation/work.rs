@@ -1,17 +1,18 @@
-//! From changes of the ledger to the keys of its controllers.
+//! Maps changes of the ledger to the keys of its controllers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use foldhash::HashSet;
 use service_allocators::ServiceKey;
-use service_client::text::Text;
+use service_client::text::{Text, Uid};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, WorkItem, WorkQueue};
+use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
 
-use crate::ledger::{Changes, Known, Ledger};
+use crate::ledger::{Changes, Ledger, LedgerCache};
 
 /// How many Services are examined before the ledger's lock is released.
 const SERVICES_PER_LOCK: usize = 512;
@@ -23,12 +24,12 @@ const SERVICES_PER_LOCK: usize = 512;
 pub(crate) struct Queues(pub(super) BTreeMap<Controller, Arc<WorkQueue>>);
 
 impl Queues {
-    /// Enqueues what a change of the ledger affects.
+    /// Enqueues the keys that a change of the ledger affects.
     pub(crate) fn ledger_changed(&self, changes: &Changes) {
         let event = if changes.ranges { Event::RangesOrPools } else { Event::Fill };
         for (controller, queue) in &self.0 {
             if matches!(controller, Controller::PortRanges | Controller::Pools) {
-                if changes.ranges || changes.fill {
+                if changes.ranges || changes.usage_changed() {
                     // A new range needs its finalizer before an administrator can delete it.
                     let urgency = if changes.ranges { Urgency::Now } else { Urgency::Settle };
                     self.enqueue_everything(*controller, urgency, event);
@@ -63,17 +64,17 @@ impl Queues {
         controller: Controller,
         ledger: &Ledger,
         event: Event,
-        needs_work: impl Fn(&Known, &ServiceKey) -> bool,
+        needs_work: impl Fn(&LedgerCache, &ServiceKey) -> bool,
     ) {
-        let services: Vec<ServiceKey> = ledger.with(|known| {
-            let parents = known.entries().filter_map(|entry| entry.parent.as_ref());
+        let services: Vec<ServiceKey> = ledger.with(|cache| {
+            let parents = cache.records().filter_map(|record| record.parent.as_ref());
             let deleted: HashSet<&ServiceKey> =
-                parents.filter(|parent| known.service(parent).is_none()).collect();
-            known.services().map(|(service, _)| service).chain(deleted).cloned().collect()
+                parents.filter(|parent| cache.service(parent).is_none()).collect();
+            cache.services().map(|(service, _)| service).chain(deleted).cloned().collect()
         });
         for chunk in services.chunks(SERVICES_PER_LOCK) {
             let selected: Vec<&ServiceKey> =
-                ledger.with(|known| chunk.iter().filter(|service| needs_work(known, service)).collect());
+                ledger.with(|cache| chunk.iter().filter(|service| needs_work(cache, service)).collect());
             for service in selected {
                 self.enqueue(key(controller, service), Urgency::Now, event);
             }
@@ -85,7 +86,7 @@ fn key(controller: Controller, service: &ServiceKey) -> Key {
     Key::new(controller, &service.namespace().into(), &service.name().into())
 }
 
-/// What a reconcile is for.
+/// The subject of a reconcile.
 pub(crate) enum Subject {
     /// The object of this name; its namespace is empty for ranges and pools.
     One(ServiceKey),
@@ -101,5 +102,26 @@ impl Subject {
         } else {
             Self::One(ServiceKey::new(&**namespace, &**name))
         }
+    }
+}
+
+/// A warning Event about the Service of a key.
+pub(crate) fn service_warning(
+    controller: Controller,
+    key: &ServiceKey,
+    uid: Uid,
+    reason: &'static str,
+    message: String,
+) -> Note {
+    Note {
+        kind: "Service",
+        api_version: "v1",
+        namespace: key.namespace().into(),
+        name: key.name().into(),
+        uid,
+        warning: true,
+        reason,
+        message,
+        controller,
     }
 }

@@ -14,15 +14,15 @@ use service_allocators::pools::Seconds;
 use service_api::crds::NodePort;
 use service_controllers_runtime::reconcile::{Attempt, WriteTarget};
 
-use super::draft::Draft;
+use super::desired::DesiredRecord;
 use crate::api::{Answer, RequestError, Resource, Verb};
 use crate::client::request_error_of;
 use crate::keys;
-use crate::ledger::{Entry, EntryKind, IN_USE, Known, LAST_CLAIM, Ledger, MANAGED_BY, MANAGER, SERVICE_UID};
+use crate::ledger::{IN_USE, LAST_CLAIM, Ledger, MANAGED_BY, MANAGER, Record, RecordKind, SERVICE_UID};
 use crate::objects::Stored;
 use crate::text::Uid;
 
-/// The field manager of these writes.
+/// The field manager of these writes. The lab recognizes it, and records no owner for the allocated fields of a Service.
 const FIELD_MANAGER: &str = "service-allocation-controller";
 
 /// The API server, with the requests that the ledger's controllers send.
@@ -39,8 +39,8 @@ impl std::fmt::Debug for Server {
     }
 }
 
-#[allow(clippy::needless_pass_by_value)] // as `map_err` gives it
-fn failed(error: kube::Error) -> RequestError {
+#[allow(clippy::needless_pass_by_value)] // `map_err` passes it by value
+fn request_error(error: kube::Error) -> RequestError {
     request_error_of(&error)
 }
 
@@ -55,180 +55,193 @@ impl Server {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    /// Reads an entry; `None` when there is none of that name.
-    pub(crate) async fn entry(&self, kind: EntryKind, name: &str) -> Answer<Option<Entry>> {
+    /// Reads a record. Returns `None` if it does not exist.
+    pub(crate) async fn record(&self, kind: RecordKind, name: &str) -> Answer<Option<Record>> {
         match kind {
-            EntryKind::Address => self
+            RecordKind::Address => self
                 .addresses
                 .get_opt(name)
                 .await
-                .map(|found| found.map(|Stored(object)| Entry::of_address(&object))),
-            EntryKind::Port => self
+                .map(|found| found.map(|Stored(object)| Record::of_address(&object))),
+            RecordKind::Port => self
                 .ports
                 .get_opt(name)
                 .await
-                .map(|found| found.map(|Stored(object)| Entry::of_port(&object))),
+                .map(|found| found.map(|Stored(object)| Record::of_port(&object))),
         }
-        .map_err(failed)
+        .map_err(request_error)
     }
 
-    /// Reads a Service; `None` when there is none of that name.
+    /// Reads a Service. Returns `None` if it does not exist.
     pub(crate) async fn service(&self, key: &ServiceKey) -> Answer<Option<Service>> {
-        let found = self.services(key.namespace()).get_opt(key.name()).await.map_err(failed)?;
+        let found = self.services(key.namespace()).get_opt(key.name()).await.map_err(request_error)?;
         Ok(found.map(|Stored(service)| service))
     }
 
-    /// Reads an entry into the ledger. Also returns whether the ledger took it; otherwise its watch will deliver it.
-    pub(crate) async fn refresh_entry(
+    /// Reads a record into the cache. Also returns whether the cache was updated; otherwise the watch will update it.
+    pub(crate) async fn refresh_record(
         &self,
         ledger: &Ledger,
-        kind: EntryKind,
+        kind: RecordKind,
         name: &str,
-    ) -> Answer<(Option<Entry>, bool)> {
-        let mark = ledger.with(|known| known.mark_of_entry(kind, name));
-        let found = self.entry(kind, name).await?;
-        let is_current = ledger.with(|known| match &found {
-            Some(entry) => known.answer_entry(entry.clone(), now()),
-            None => known.entry_not_found(kind, name, &mark, now()),
+    ) -> Answer<(Option<Record>, bool)> {
+        let before = ledger.with(|cache| cache.record_version(kind, name));
+        let found = self.record(kind, name).await?;
+        let is_current = ledger.with(|cache| match &found {
+            Some(record) => cache.apply_record_response(record.clone(), now()),
+            None => cache.record_not_found(kind, name, &before, now()),
         });
         Ok((found, is_current))
     }
 
-    /// Reads a Service into the ledger. Returns whether the ledger took it; otherwise its watch will deliver it.
+    /// Reads a Service into the cache. Returns whether the cache was updated; otherwise the watch will update it.
     pub(crate) async fn refresh_service(&self, ledger: &Ledger, key: &ServiceKey) -> Answer<bool> {
-        let mark = ledger.with(|known| known.mark_of_service(key));
+        let before = ledger.with(|cache| cache.service_version(key));
         let found = self.service(key).await?;
-        Ok(ledger.with(|known| match found {
-            Some(service) => known.answer_service(&service, now()),
-            None => known.service_not_found(key, &mark, now()),
+        Ok(ledger.with(|cache| match found {
+            Some(service) => cache.apply_service_response(&service, now()),
+            None => cache.service_not_found(key, &before, now()),
         }))
     }
 
-    /// Creates an entry. It fails with [`RequestError::Exists`] if the value is taken.
-    pub(crate) async fn create(&self, attempt: &Attempt, draft: &Draft) -> Answer<Entry> {
+    /// Creates a record. It fails with [`RequestError::Exists`] if the value is already allocated.
+    pub(crate) async fn create(&self, attempt: &Attempt, desired: &DesiredRecord) -> Answer<Record> {
         let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         let request = async {
-            if let Some(spec) = &draft.port {
-                let object = NodePort { metadata: metadata(draft), spec: (**spec).clone() };
+            if let Some(spec) = &desired.port {
+                let object = NodePort { metadata: metadata(desired), spec: (**spec).clone() };
                 return self
                     .ports
                     .create(&params, &Stored(object))
                     .await
-                    .map(|Stored(stored)| Entry::of_port(&stored));
+                    .map(|Stored(stored)| Record::of_port(&stored));
             }
-            let object = IPAddress { metadata: metadata(draft), spec: address_spec(draft) };
+            let object = IPAddress { metadata: metadata(desired), spec: address_spec(desired) };
             self.addresses
                 .create(&params, &Stored(object))
                 .await
-                .map(|Stored(stored)| Entry::of_address(&stored))
+                .map(|Stored(stored)| Record::of_address(&stored))
         };
-        write_entry(attempt, WriteTarget::new(Verb::Create, resource(draft.kind), &draft.name, None), request)
-            .await
+        write_record(
+            attempt,
+            WriteTarget::new(Verb::Create, resource(desired.kind), &desired.name, None),
+            request,
+        )
+        .await
     }
 
-    /// Gives an existing entry to the Service of `draft`.
-    pub(crate) async fn claim(&self, attempt: &Attempt, entry: &Entry, draft: &Draft) -> Answer<Entry> {
+    /// Updates an existing record to match `desired`. The time in its annotation always gives it a new version.
+    pub(crate) async fn reclaim(
+        &self,
+        attempt: &Attempt,
+        record: &Record,
+        desired: &DesiredRecord,
+    ) -> Answer<Record> {
         let mut patch = json!({"metadata": {
-            "uid": entry.uid, "resourceVersion": entry.version.to_string(),
-            "annotations": {SERVICE_UID: draft.parent_uid, LAST_CLAIM: Timestamp::now().to_string()},
+            "uid": record.uid, "resourceVersion": record.version.to_string(),
+            "annotations": {SERVICE_UID: desired.parent_uid, LAST_CLAIM: Timestamp::now().to_string()},
         }});
         let request = async {
-            let Some(spec) = &draft.port else {
-                let stored = self.addresses.patch(&draft.name, &patch_params(), &Patch::Merge(&patch)).await;
-                return stored.map(|Stored(stored)| Entry::of_address(&stored));
+            let Some(spec) = &desired.port else {
+                let stored =
+                    self.addresses.patch(&desired.name, &patch_params(), &Patch::Merge(&patch)).await;
+                return stored.map(|Stored(stored)| Record::of_address(&stored));
             };
             patch["spec"] = json!(spec);
             // A merge patch keeps a field that it omits.
             patch["spec"]["portNames"] = json!(spec.port_names);
             patch["metadata"]["labels"] = json!({MANAGED_BY: MANAGER});
-            let stored = self.ports.patch(&draft.name, &patch_params(), &Patch::Merge(&patch)).await;
-            stored.map(|Stored(stored)| Entry::of_port(&stored))
+            let stored = self.ports.patch(&desired.name, &patch_params(), &Patch::Merge(&patch)).await;
+            stored.map(|Stored(stored)| Record::of_port(&stored))
         };
-        write_entry(attempt, target(Verb::Merge, entry), request).await
+        write_record(attempt, target(Verb::Merge, record), request).await
     }
 
     /// Adds the finalizer to an IPAddress, or removes it.
     pub(crate) async fn set_finalizer(
         &self,
         attempt: &Attempt,
-        entry: &Entry,
+        record: &Record,
         present: bool,
-    ) -> Answer<Entry> {
-        let mut patch = json!({"metadata": {"uid": entry.uid, "resourceVersion": entry.version.to_string()}});
+    ) -> Answer<Record> {
+        let mut patch =
+            json!({"metadata": {"uid": record.uid, "resourceVersion": record.version.to_string()}});
         let field = if present { "finalizers" } else { "$deleteFromPrimitiveList/finalizers" };
         patch["metadata"][field] = json!([IN_USE]);
         let request = async {
-            let stored = self.addresses.patch(&entry.name, &patch_params(), &Patch::Strategic(&patch)).await;
-            stored.map(|Stored(stored)| Entry::of_address(&stored))
+            let stored = self.addresses.patch(&record.name, &patch_params(), &Patch::Strategic(&patch)).await;
+            stored.map(|Stored(stored)| Record::of_address(&stored))
         };
-        write_entry(attempt, target(Verb::Merge, entry), request).await
+        write_record(attempt, target(Verb::Merge, record), request).await
     }
 
-    /// Deletes an entry. Returns whether it is gone: it stays if it has the finalizer, or if another client has claimed it.
-    pub(crate) async fn release(&self, attempt: &Attempt, entry: &Entry) -> Answer<bool> {
+    /// Deletes a record. Returns whether it is gone: it stays if it has the finalizer, or if another client has changed it.
+    pub(crate) async fn release(&self, attempt: &Attempt, record: &Record) -> Answer<bool> {
         let preconditions = Preconditions {
-            uid: Some(entry.uid.to_string()),
-            resource_version: Some(entry.version.to_string()),
+            uid: Some(record.uid.to_string()),
+            resource_version: Some(record.version.to_string()),
         };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         let request = async {
-            let deleted = match entry.kind {
-                EntryKind::Address => self.addresses.delete(&entry.name, &params).await.map(drop),
-                EntryKind::Port => self.ports.delete(&entry.name, &params).await.map(drop),
+            let deleted = match record.kind {
+                RecordKind::Address => self.addresses.delete(&record.name, &params).await.map(drop),
+                RecordKind::Port => self.ports.delete(&record.name, &params).await.map(drop),
             };
-            match deleted.map_err(failed) {
+            match deleted.map_err(request_error) {
                 Err(RequestError::NotFound(_)) => Ok(()),
                 deleted => deleted,
             }
         };
         let deleted =
-            unless_overtaken(attempt.write(target(Verb::Delete, entry), request, |(), _| {}).await)?;
-        Ok(deleted.is_some() && !entry.guarded)
+            ignore_conflict(attempt.write(target(Verb::Delete, record), request, |(), _| {}).await)?;
+        Ok(deleted.is_some() && !record.has_finalizer())
     }
 
-    /// Patches a Service that has the version and the UID of `basis`.
-    pub(crate) async fn patch(
+    /// Patches a Service, on the condition that it still has this UID and resource version.
+    pub(crate) async fn patch_service(
         &self,
         attempt: &Attempt,
         key: &ServiceKey,
-        basis: &(u64, Uid),
+        (uid, version): &(Uid, u64),
         patch: &Value,
     ) -> Answer<Service> {
         let mut patch = patch.clone();
-        patch["metadata"]["resourceVersion"] = json!(basis.0.to_string());
-        patch["metadata"]["uid"] = json!(basis.1);
+        patch["metadata"]["resourceVersion"] = json!(version.to_string());
+        patch["metadata"]["uid"] = json!(uid);
         let request = async {
             self.services(key.namespace())
                 .patch(key.name(), &patch_params(), &Patch::Merge(&patch))
                 .await
                 .map(|Stored(service)| service)
-                .map_err(failed)
+                .map_err(request_error)
         };
-        let target = WriteTarget::new(Verb::Merge, Resource::Services, key.name(), Some(basis.0));
-        attempt.write(target, request, |stored, written| written.after = version(&stored.metadata)).await
+        let target = WriteTarget::new(Verb::Merge, Resource::Services, key.name(), Some(*version));
+        attempt
+            .write(target, request, |stored, written| written.after = resource_version(&stored.metadata))
+            .await
     }
 }
 
-async fn write_entry(
+async fn write_record(
     attempt: &Attempt,
     target: WriteTarget<'_>,
-    request: impl Future<Output = Result<Entry, kube::Error>>,
-) -> Answer<Entry> {
+    request: impl Future<Output = Result<Record, kube::Error>>,
+) -> Answer<Record> {
     attempt
-        .write(target, async { request.await.map_err(failed) }, |stored, written| {
+        .write(target, async { request.await.map_err(request_error) }, |stored, written| {
             written.after = Some(stored.version);
         })
         .await
 }
 
-fn target(verb: Verb, entry: &Entry) -> WriteTarget<'_> {
-    WriteTarget::new(verb, resource(entry.kind), &entry.name, Some(entry.version))
+fn target(verb: Verb, record: &Record) -> WriteTarget<'_> {
+    WriteTarget::new(verb, resource(record.kind), &record.name, Some(record.version))
 }
 
-const fn resource(kind: EntryKind) -> Resource {
+const fn resource(kind: RecordKind) -> Resource {
     match kind {
-        EntryKind::Address => Resource::Addresses,
-        EntryKind::Port => Resource::NodePorts,
+        RecordKind::Address => Resource::Addresses,
+        RecordKind::Port => Resource::NodePorts,
     }
 }
 
@@ -237,48 +250,43 @@ fn patch_params() -> PatchParams {
 }
 
 /// The resource version of an object.
-fn version(metadata: &ObjectMeta) -> Option<u64> {
+fn resource_version(metadata: &ObjectMeta) -> Option<u64> {
     metadata.resource_version.as_deref()?.parse().ok()
 }
 
-/// Turns a write that another client overtook into `None`. The watch delivers that change and enqueues the key again.
-pub(crate) fn unless_overtaken<T>(response: Answer<T>) -> Answer<Option<T>> {
+/// Returns `None` if another client changed the object first. The watch delivers that change and enqueues the key again.
+pub(crate) fn ignore_conflict<T>(response: Answer<T>) -> Answer<Option<T>> {
     match response {
         Err(RequestError::Conflict(_) | RequestError::NotFound(_) | RequestError::Exists(_)) => Ok(None),
         response => response.map(Some),
     }
 }
 
-/// Removes an entry from the ledger, unless the ledger has a later version of it.
-pub(crate) fn forget(known: &mut Known, entry: &Entry) {
-    known.entry_not_found(entry.kind, &entry.name, &Some((entry.uid.clone(), entry.version)), now());
-}
-
-fn metadata(draft: &Draft) -> ObjectMeta {
-    let labels = match draft.kind {
-        EntryKind::Address => {
-            let is_v6 = draft.name.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
+fn metadata(desired: &DesiredRecord) -> ObjectMeta {
+    let labels = match desired.kind {
+        RecordKind::Address => {
+            let is_v6 = desired.name.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
             let family = if is_v6 { "IPv6" } else { "IPv4" };
             vec![(keys::IPADDRESS_MANAGED_BY, keys::IPADDRESS_MANAGER), (keys::IP_FAMILY, family)]
         }
-        EntryKind::Port => vec![(MANAGED_BY, MANAGER)],
+        RecordKind::Port => vec![(MANAGED_BY, MANAGER)],
     };
     let labels = labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
     ObjectMeta {
-        name: Some(draft.name.to_string()),
+        name: Some(desired.name.to_string()),
         labels: Some(labels.collect()),
-        annotations: Some([(SERVICE_UID.to_owned(), draft.parent_uid.to_string())].into()),
+        annotations: Some([(SERVICE_UID.to_owned(), desired.parent_uid.to_string())].into()),
         ..ObjectMeta::default()
     }
 }
 
-fn address_spec(draft: &Draft) -> IPAddressSpec {
+fn address_spec(desired: &DesiredRecord) -> IPAddressSpec {
     IPAddressSpec {
         parent_ref: ParentReference {
             group: Some(String::new()),
             resource: "services".to_owned(),
-            namespace: Some(draft.parent.namespace().to_owned()),
-            name: draft.parent.name().to_owned(),
+            namespace: Some(desired.parent.namespace().to_owned()),
+            name: desired.parent.name().to_owned(),
         },
     }
 }

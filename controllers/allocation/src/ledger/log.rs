@@ -1,26 +1,34 @@
 //! The log lines for the cluster IPs and node ports that Services get and release, which kube-apiserver does not log.
+//!
+//! The ledger only observes Services and cannot tell who chose a value, so it logs a new value as recorded, not as allocated.
 
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Pools, Value};
+use service_allocators::pools::{Pools, Value, fields_of};
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
 
-use super::services::Facts;
+use super::service::CachedService;
 
 /// Logs one line for each value that a Service gains or loses between `old` and `new`.
-pub(super) fn changed_values(pools: &Pools, key: &ServiceKey, old: Option<&Facts>, new: Option<&Facts>) {
+pub(super) fn changed_values(
+    pools: &Pools,
+    key: &ServiceKey,
+    old: Option<&CachedService>,
+    new: Option<&CachedService>,
+) {
     let trigger = Trigger::of(match (old, new) {
         (None, _) => Event::ServiceAdded,
         (_, None) => Event::ServiceDeleted,
         _ => Event::ServiceChanged,
     });
-    for (verb, with, without) in [("released", old, new), ("allocated", new, old)] {
-        let is_kept = |value| without.is_some_and(|facts| facts.values().any(|kept| kept == value));
-        for value in with.into_iter().flat_map(Facts::values).filter(|value| !is_kept(*value)) {
-            let (controller, noun, resource) = match value {
-                Value::Address(_) => (Controller::Addresses, "cluster IP", "ipaddresses"),
-                Value::Port(_) => (Controller::NodePorts, "node port", "nodeports"),
+    for (verb, with, without) in [("released", old, new), ("recorded", new, old)] {
+        let is_changed = |value| without.is_none_or(|service| !service.has_value(value));
+        let Some(service) = with.filter(|service| service.values().any(is_changed)) else { continue };
+        for field in fields_of(&service.to_service()).into_iter().filter(|field| is_changed(field.value)) {
+            let controller = match field.value {
+                Value::Address(_) => Controller::Addresses,
+                Value::Port(_) => Controller::NodePorts,
             };
             line_of!(
                 controller,
@@ -28,11 +36,19 @@ pub(super) fn changed_values(pools: &Pools, key: &ServiceKey, old: Option<&Facts
                 controller = controller.name(),
                 namespace = key.namespace(),
                 service = key.name(),
-                servicepool = pools.pool_of(value),
+                servicepool = pools.pool_of(field.value),
                 trigger = trigger.to_string(),
-                objects = format!("{resource}/{value}"),
-                "{verb} {noun} {value}"
+                objects = object_name(field.value),
+                "{verb} {field}"
             );
         }
+    }
+}
+
+/// The record of a value as the log field `objects` names it, by which `logs --object` finds the line.
+pub(crate) fn object_name(value: Value) -> String {
+    match value {
+        Value::Address(address) => format!("ipaddresses/{address}"),
+        Value::Port(port) => format!("nodeports/{port}"),
     }
 }

@@ -1,47 +1,50 @@
 //! The ledger: a cache of which Service holds which cluster IP and node port, for the controllers and the webhook.
 //!
 //! ```text
-//!   watches --> feed --> Known: allocations, entries by parent, Services, ranges, pools
-//!                          |
-//!                          +--> Changes, passed to the listener
+//!   watches --> LedgerCache: Services, records, ranges, pools, and the allocated values
+//!                   |
+//!                   +--> Changes, passed to the listener, which enqueues the affected keys
 //! ```
 //!
-//! An *entry* is an IPAddress or NodePort object, and a *value* is the address or port that it stands for.
+//! A *value* is a cluster IP or a node port, and its *record* is the IPAddress or NodePort object of that name.
 //!
 //! The ledger decides nothing and writes nothing. A controller applies the response to each of its writes, so that the next
 //! decision in this process sees the write even before the watch delivers it.
 
-mod entry;
-mod feed;
-mod known;
+mod aliases;
+mod cache;
 mod labels;
-mod lean;
 mod log;
 mod pool;
-mod services;
+mod record;
+mod service;
+mod trimmed;
+mod watches;
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use service_allocators::{NodePortRange, PortSharing};
 
-pub(crate) use entry::version_of;
-pub use entry::{Entry, EntryKind, IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, SERVICE_UID};
-pub use feed::{Fed, Wanted, feed};
-pub use known::{Changes, Happened, Known, Mark};
-pub(crate) use known::{Cursor, LONGEST_REQUEST, Mode, RELEASE_DELAY, SLOW_RELEASE, UNSETTLED};
-pub use lean::Lean;
-pub use services::Facts;
+pub use aliases::{Entry, EntryKind, Facts, Fed, Happened, Known, Lean, Mark, Wanted, feed};
+pub use cache::{CachedVersion, ChangeCause, Changes, LedgerCache};
+pub(crate) use cache::{Cursor, LONGEST_REQUEST, Mode, RELEASE_DELAY, SLOW_RELEASE, UNSETTLED};
+pub(crate) use log::object_name;
+pub(crate) use record::version_of;
+pub use record::{IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, Record, RecordKind, SERVICE_UID};
+pub use service::CachedService;
+pub use trimmed::Trimmed;
+pub use watches::{WatchOptions, WatchProgress, watch_cluster};
 
-/// Is notified of changes.
+/// The callback that is notified of changes.
 type Listener = Box<dyn Fn(Changes) + Send + Sync>;
 
-/// A shared handle to the cache, [`Known`], that notifies a listener of changes.
+/// A shared handle to the cache, [`LedgerCache`], that notifies a listener of changes.
 #[derive(Clone)]
 pub struct Ledger(Arc<Shared>);
 
 struct Shared {
-    known: Mutex<Known>,
+    cache: Mutex<LedgerCache>,
     listener: Listener,
 }
 
@@ -59,28 +62,28 @@ impl Ledger {
         sharing: PortSharing,
         listener: impl Fn(Changes) + Send + Sync + 'static,
     ) -> Self {
-        let known = Mutex::new(Known::new(node_ports, sharing));
-        Self(Arc::new(Shared { known, listener: Box::new(listener) }))
+        let cache = Mutex::new(LedgerCache::new(node_ports, sharing));
+        Self(Arc::new(Shared { cache, listener: Box::new(listener) }))
     }
 
     /// Stops notifying the listener. A controller that starts later reconciles everything that is cached by then.
     #[must_use]
     pub(crate) fn muted(self) -> Self {
-        self.0.known.lock().mute_changes(true);
+        self.0.cache.lock().mute_changes(true);
         self
     }
 
     /// Resumes notifying the listener.
     pub(crate) fn unmute(&self) {
-        self.0.known.lock().mute_changes(false);
+        self.0.cache.lock().mute_changes(false);
     }
 
     /// Reads or changes the cache under its lock, and then notifies the listener of any changes.
-    pub fn with<T>(&self, access: impl FnOnce(&mut Known) -> T) -> T {
+    pub fn with<T>(&self, access: impl FnOnce(&mut LedgerCache) -> T) -> T {
         let (outcome, changes) = {
-            let mut known = self.0.known.lock();
-            let outcome = access(&mut known);
-            (outcome, known.take_changes())
+            let mut cache = self.0.cache.lock();
+            let outcome = access(&mut cache);
+            (outcome, cache.take_changes())
         };
         if !changes.is_empty() {
             (self.0.listener)(changes);

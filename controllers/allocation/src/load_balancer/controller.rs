@@ -188,7 +188,7 @@ impl Reconciler<ObjectName> for Pools {
             (own, metallb, usage, said)
         };
         let events = self.new_events(name, &usage, &said[1]);
-        attempt.decided(|| format!("{}, {}", said[0].in_words(), said[1].message));
+        attempt.decided(|| format!("{}, {}", said[0].summary(), said[1].message));
         attempt.hold_back(POOL_INTERVAL);
         if let Some(object) = own {
             self.apply(attempt, &object, events, pool::own_status(&object, &usage, said, now)).await?;

@@ -1,7 +1,10 @@
 //! The ServiceCIDR controller: a range is not removed while addresses depend on it (KEP-1880).
 //!
-//! `controller` has the watches and the reconciler, `plan` decides, and `object` is a ServiceCIDR as it is read and written.
+//! `controller` has the reconciler, `cache` the watched objects, `plan` the decisions, and `object` a ServiceCIDR as it is read and
+//! written.
 
+mod aliases;
+mod cache;
 pub(crate) mod controller;
 pub(crate) mod object;
 pub mod plan;

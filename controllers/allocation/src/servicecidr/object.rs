@@ -5,12 +5,13 @@ use std::borrow::Cow;
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::ClusterResourceScope;
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
 use crate::cache::{Seconds, rfc3339};
 use crate::keys;
-use crate::objects::{IdentityWire, ObjectKind, stored};
+use crate::objects::{IdentityWire, ObjectKind, Watched, stored};
 use crate::text::Text;
 use crate::watch::stream::Followed;
 
@@ -18,7 +19,7 @@ use crate::watch::stream::Followed;
 pub(crate) const TERMINATING: &str = "Terminating";
 
 /// A ServiceCIDR. It decodes from any JSON, so that one bad object cannot fail a list.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ServiceCidr {
     /// Metadata.
     pub metadata: ObjectMeta,
@@ -60,6 +61,28 @@ impl<'de> Deserialize<'de> for ServiceCidr {
 impl Followed for ServiceCidr {
     fn decoding_error(&self) -> Option<(IdentityWire, &str)> {
         self.unreadable.as_deref().map(|error| (IdentityWire::from(&self.metadata), error))
+    }
+}
+
+/// The controller's cache skips an object whose metadata cannot be decoded, so for its watch that is an error.
+impl Watched for ServiceCidr {
+    const KIND: ObjectKind = ObjectKind::Cidrs;
+
+    fn version(&self) -> &str {
+        self.version()
+    }
+
+    fn identity(&self) -> IdentityWire {
+        IdentityWire::from(&self.metadata)
+    }
+
+    fn decode_inline<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut cidr = Self::deserialize(deserializer)?;
+        cidr.unreadable.take().map_or(Ok(cidr), |error| Err(D::Error::custom(error)))
+    }
+
+    fn decode_text(text: &str) -> Result<Self, serde_json::Error> {
+        Self::decode_inline(Value::from(text))
     }
 }
 
@@ -110,7 +133,7 @@ impl ServiceCidr {
         self.metadata.name.as_deref().unwrap_or_default().into()
     }
 
-    /// Its version.
+    /// Its resource version.
     #[must_use]
     pub fn version(&self) -> &str {
         self.metadata.resource_version.as_deref().unwrap_or_default()
@@ -148,7 +171,7 @@ impl ServiceCidr {
 
     /// Whether its Ready condition already has this state.
     #[must_use]
-    pub fn says(&self, wanted: &Ready) -> bool {
+    pub fn has_condition(&self, wanted: &Ready) -> bool {
         let conditions = self.conditions();
         let Some(ready) = conditions.iter().find(|c| c["type"] == "Ready") else { return false };
         ready["status"] == if wanted.usable { "True" } else { "False" }
@@ -158,13 +181,13 @@ impl ServiceCidr {
 
     /// The status patch that sets the Ready condition. Other conditions, and other fields of this one, are kept.
     #[must_use]
-    pub fn saying(&self, wanted: &Ready, now: jiff::Timestamp) -> Value {
+    pub fn condition_patch(&self, wanted: &Ready, now: jiff::Timestamp) -> Value {
         let mut conditions = self.conditions();
-        let place = conditions.iter().position(|c| c["type"] == "Ready").unwrap_or_else(|| {
+        let index = conditions.iter().position(|c| c["type"] == "Ready").unwrap_or_else(|| {
             conditions.push(json!({"type": "Ready"}));
             conditions.len() - 1
         });
-        let ready = &mut conditions[place];
+        let ready = &mut conditions[index];
         ready["status"] = if wanted.usable { "True" } else { "False" }.into();
         ready["reason"] = wanted.reason.into();
         ready["message"] = wanted.message.as_str().into();
@@ -182,7 +205,7 @@ mod tests {
     use crate::servicecidr::plan;
 
     #[test]
-    fn the_conditions_of_other_clients_are_kept() {
+    fn condition_patch_keeps_the_conditions_of_other_clients() {
         let mut cidr = ServiceCidr {
             status: json!({"conditions": [
                 {"type": "Ready", "status": "False", "reason": "Made", "message": "up", "observedGeneration": 3},
@@ -196,21 +219,24 @@ mod tests {
             "lastTransitionTime": "1970-01-01T00:00:00Z",
         });
         let seen = json!({"type": "Seen", "status": "True"});
-        assert_eq!(cidr.saying(&plan::usable(&[]), now)["status"]["conditions"], json!([ready, seen]));
+        assert_eq!(
+            cidr.condition_patch(&plan::usable(&[]), now)["status"]["conditions"],
+            json!([ready, seen])
+        );
         cidr.status["conditions"].as_array_mut().unwrap().remove(0);
-        let made = cidr.saying(&plan::usable(&[]), now)["status"]["conditions"].clone();
-        assert_eq!((&made[0], &made[1]["type"]), (&seen, &json!("Ready")));
+        let appended = cidr.condition_patch(&plan::usable(&[]), now)["status"]["conditions"].clone();
+        assert_eq!((&appended[0], &appended[1]["type"]), (&seen, &json!("Ready")));
     }
 
     #[test]
-    fn any_object_can_be_read() {
-        for odd in [
+    fn decoding_accepts_a_malformed_object() {
+        for malformed in [
             r#"{"metadata":{"name":"a","resourceVersion":"3","labels":7}}"#,
             r#"{"metadata":{"name":"a","resourceVersion":"3"},"spec":{"cidrs":[3,"x"]},"status":[]}"#,
         ] {
-            let cidr: ServiceCidr = serde_json::from_str(odd).unwrap();
+            let cidr: ServiceCidr = serde_json::from_str(malformed).unwrap();
             assert_eq!((&*cidr.name(), cidr.prefixes().len()), ("a", 0));
-            assert!(!cidr.says(&plan::usable(&[])));
+            assert!(!cidr.has_condition(&plan::usable(&[])));
         }
     }
 }

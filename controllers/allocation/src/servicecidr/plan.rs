@@ -14,7 +14,7 @@ use crate::index::addresses::Parent;
 /// The allocators of a real API server may take this long to notice that a range is being deleted.
 pub const GRACE: Duration = Duration::from_secs(10);
 /// Addresses are allocated only from IPv6 prefixes of at least this length (KEP-1880).
-const LONGEST_HOST_PART: u8 = 64;
+const MIN_IPV6_PREFIX_LENGTH: u8 = 64;
 /// How many of the Services that block a deletion are named.
 const NAMED: usize = 3;
 
@@ -24,14 +24,14 @@ pub const READY: &str = "Kubernetes Service CIDR is ready";
 pub const BLOCKED: &str =
     "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
 
-/// What delays the removal of a deleted ServiceCIDR.
+/// Whether a ServiceCIDR that is being deleted must keep its finalizer, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// Nothing.
+    /// The finalizer can be removed.
     Free,
-    /// Addresses that would be in no range.
+    /// Allocated addresses would be left outside all ranges.
     Addresses {
-        /// How many.
+        /// The number of those addresses.
         count: usize,
         /// Their Services, in the order of the addresses.
         parents: Vec<Parent>,
@@ -62,14 +62,14 @@ impl Range {
 /// The Ready condition of a range with these prefixes that is not being deleted.
 #[must_use]
 pub fn usable(prefixes: &[IpNet]) -> Ready {
-    let large = prefixes.iter().find(|p| p.addr().is_ipv6() && p.prefix_len() < LONGEST_HOST_PART);
+    let large = prefixes.iter().find(|p| p.addr().is_ipv6() && p.prefix_len() < MIN_IPV6_PREFIX_LENGTH);
     match large {
         None => Ready { usable: true, reason: "", message: READY.to_owned() },
         Some(prefix) => Ready {
             usable: false,
             reason: "PrefixTooLarge",
             message: format!(
-                "Cannot allocate from {prefix}: an IPv6 prefix must be /{LONGEST_HOST_PART} or longer; \
+                "Cannot allocate from {prefix}: an IPv6 prefix must be /{MIN_IPV6_PREFIX_LENGTH} or longer; \
                  create a smaller ServiceCIDR"
             ),
         },
@@ -98,8 +98,8 @@ pub fn holders(count: usize, parents: &[Parent]) -> String {
     format!("{count} {addresses} of {services} {}{more}", named.join(", "))
 }
 
-/// What delays the removal of `range`, which is being deleted. `ranges` are all ServiceCIDRs, and `now` is in seconds since
-/// 1970. Allocators have `grace` to notice the deletion.
+/// Decides whether `range`, which is being deleted, must keep its finalizer. `ranges` are all ServiceCIDRs, and `now` is in
+/// seconds since 1970. Allocators have `grace` to notice the deletion.
 #[must_use]
 pub fn hold(
     range: &Range,
@@ -108,7 +108,7 @@ pub fn hold(
     grace: Duration,
     now: f64,
 ) -> Hold {
-    // Whatever is allocated in the meantime lies in the other range as well, so there is nothing to wait for.
+    // Any address that is allocated in the meantime is in the other range as well, so there is nothing to wait for.
     if is_inside_live_ranges(range, ranges) {
         return Hold::Free;
     }
@@ -125,7 +125,7 @@ fn others<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = &'a
     ranges.iter().filter(|other| other.name != range.name)
 }
 
-/// Whether each prefix lies inside a ServiceCIDR that is not being deleted.
+/// Whether each prefix is inside a ServiceCIDR that is not being deleted.
 fn is_inside_live_ranges(range: &Range, ranges: &[Range]) -> bool {
     let live =
         || others(range, ranges).filter(|other| other.deleted.is_none()).flat_map(|other| &other.prefixes);
@@ -142,15 +142,15 @@ fn dependants(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Pare
 /// Whether an address needs a range that is being deleted. If all of its ranges are being deleted, it needs exactly one: the
 /// smallest, and among equals the first by name. Otherwise each would rely on the other, and both would be removed.
 fn depends_on(ip: IpAddr, range: &Range, ranges: &[Range]) -> bool {
-    let Some(own_size) = size_around(ip, range) else { return false };
-    others(range, ranges).all(|other| match size_around(ip, other) {
+    let Some(own_size) = host_bits_for(ip, range) else { return false };
+    others(range, ranges).all(|other| match host_bits_for(ip, other) {
         Some(size) => other.deleted.is_some() && (own_size, &range.name) < (size, &other.name),
         None => true,
     })
 }
 
 /// The number of host bits in the prefix from which `range` allocates `ip`, if it has one.
-fn size_around(ip: IpAddr, range: &Range) -> Option<u8> {
+fn host_bits_for(ip: IpAddr, range: &Range) -> Option<u8> {
     let prefix = range.prefixes.iter().find(|prefix| is_allocatable(prefix, ip))?;
     Some(prefix.max_prefix_len() - prefix.prefix_len())
 }
@@ -179,51 +179,63 @@ mod tests {
         }
     }
 
-    /// What holds the first of these ranges.
-    fn held(ranges: &[Range], addresses: &[&str], now: f64) -> Hold {
+    /// The decision for the first of these ranges.
+    fn hold_of_first(ranges: &[Range], addresses: &[&str], now: f64) -> Hold {
         let addresses = addresses.iter().map(|a| (a.parse().unwrap(), parent(a))).collect();
         hold(&ranges[0], ranges, &addresses, GRACE, now)
     }
 
-    /// The Service of an address bears its name.
+    /// A Service that is named after its address.
     fn parent(address: &str) -> Parent {
         Parent { namespace: "default".into(), name: address.into() }
     }
 
-    fn by(addresses: &[&str]) -> Hold {
+    fn blocked_by(addresses: &[&str]) -> Hold {
         Hold::Addresses { count: addresses.len(), parents: addresses.iter().map(|a| parent(a)).collect() }
     }
 
     #[test]
-    fn a_range_that_cannot_go_says_who_holds_it() {
+    fn blocked_names_the_first_services() {
         let parents: Vec<Parent> = ["a", "b", "c", "d", "e", "a"].map(parent).into();
         assert_eq!(holders(1, &parents[..1]), "1 address of Service default/a");
         assert_eq!(
             holders(6, &parents),
             "6 addresses of Services default/a, default/b, default/c and 2 more"
         );
-        let said = blocked(1, &parents[..1]);
-        assert!(said.message.starts_with(BLOCKED) && said.message.ends_with("default/a"), "{said:?}");
+        let condition = blocked(1, &parents[..1]);
+        assert!(
+            condition.message.starts_with(BLOCKED) && condition.message.ends_with("default/a"),
+            "{condition:?}"
+        );
     }
 
     #[test]
-    fn of_nested_ranges_that_are_deleted_only_the_smallest_stays() {
+    fn hold_keeps_only_the_smallest_of_nested_deleted_ranges() {
         for inner_deleted in [992, 1000, 1004, 1008] {
             let outer = range("a", "10.50.0.0/16", true);
             let inner = Range { deleted: Some(inner_deleted), ..range("b", "10.50.0.0/24", true) };
             let twin = range("c", "10.50.0.0/24", true);
             let address = ["10.50.0.9"];
-            assert_eq!(held(&[inner.clone(), outer.clone(), twin.clone()], &address, 2000.0), by(&address));
-            assert_eq!(held(&[twin.clone(), outer.clone(), inner.clone()], &address, 2000.0), Hold::Free);
+            assert_eq!(
+                hold_of_first(&[inner.clone(), outer.clone(), twin.clone()], &address, 2000.0),
+                blocked_by(&address)
+            );
+            assert_eq!(
+                hold_of_first(&[twin.clone(), outer.clone(), inner.clone()], &address, 2000.0),
+                Hold::Free
+            );
             let outer_first = [outer, inner, twin];
-            assert_eq!(held(&outer_first, &address, 1004.0), Hold::Notice(Duration::from_secs(6)));
-            assert_eq!(held(&outer_first, &address, 1010.0), Hold::Free);
-            assert_eq!(held(&outer_first, &["10.50.0.9", "10.50.1.9"], 1010.0), by(&["10.50.1.9"]));
+            assert_eq!(hold_of_first(&outer_first, &address, 1004.0), Hold::Notice(Duration::from_secs(6)));
+            assert_eq!(hold_of_first(&outer_first, &address, 1010.0), Hold::Free);
+            assert_eq!(
+                hold_of_first(&outer_first, &["10.50.0.9", "10.50.1.9"], 1010.0),
+                blocked_by(&["10.50.1.9"])
+            );
         }
     }
 
     #[test]
-    fn a_range_that_is_too_large_is_not_ready() {
+    fn usable_rejects_an_ipv6_prefix_that_is_too_large() {
         for (prefixes, ready) in [
             (&["10.0.0.0/8"][..], true),
             (&["fd00::/64"], true),
@@ -237,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn how_long_allocators_have_depends_on_the_server() {
+    fn hold_uses_the_given_grace_period() {
         let (gone, none) = ([range("a", "10.1.0.0/16", true)], BTreeMap::new());
         let two = Duration::from_secs(2);
         assert_eq!(hold(&gone[0], &gone, &none, two, 1000.5), Hold::Notice(Duration::from_millis(1500)));
@@ -245,42 +257,43 @@ mod tests {
     }
 
     #[test]
-    fn a_range_with_addresses_of_its_own_stays() {
+    fn hold_keeps_a_range_that_addresses_depend_on() {
         let small = range("small", "10.1.5.0/24", true);
-        let found = held(std::slice::from_ref(&small), &["10.1.5.9", "10.1.5.10", "10.1.6.1"], 2000.0);
-        assert_eq!(found, by(&["10.1.5.9", "10.1.5.10"]));
+        let found =
+            hold_of_first(std::slice::from_ref(&small), &["10.1.5.9", "10.1.5.10", "10.1.6.1"], 2000.0);
+        assert_eq!(found, blocked_by(&["10.1.5.9", "10.1.5.10"]));
         let covered = [small.clone(), range("large", "10.1.0.0/16", false)];
-        assert_eq!(held(&covered, &["10.1.5.9"], 1000.0), Hold::Free);
+        assert_eq!(hold_of_first(&covered, &["10.1.5.9"], 1000.0), Hold::Free);
         let both = [small.clone(), range("large", "10.1.0.0/16", true)];
-        assert_eq!(held(&both, &["10.1.5.9"], 1000.0), by(&["10.1.5.9"]));
-        assert_eq!(held(&[small], &["10.1.6.1"], 2000.0), Hold::Free);
+        assert_eq!(hold_of_first(&both, &["10.1.5.9"], 1000.0), blocked_by(&["10.1.5.9"]));
+        assert_eq!(hold_of_first(&[small], &["10.1.6.1"], 2000.0), Hold::Free);
     }
 
     #[test]
-    fn an_address_that_a_range_never_gives_is_not_its_own() {
+    fn hold_ignores_the_network_and_broadcast_addresses() {
         for (prefix, unused, used) in [
             ("172.20.8.0/22", ["172.20.8.0", "172.20.11.255"].as_slice(), "172.20.11.254"),
             ("fd12:34::/120", ["fd12:34::"].as_slice(), "fd12:34::ff"),
         ] {
             let gone = [range("a", prefix, true)];
-            assert_eq!(held(&gone, unused, 2000.0), Hold::Free, "{prefix}");
-            assert_eq!(held(&gone, &[unused, &[used]].concat(), 2000.0), by(&[used]));
+            assert_eq!(hold_of_first(&gone, unused, 2000.0), Hold::Free, "{prefix}");
+            assert_eq!(hold_of_first(&gone, &[unused, &[used]].concat(), 2000.0), blocked_by(&[used]));
         }
-        // What is the edge of a smaller range that stays is the larger one's alone.
+        // The first and last addresses of a smaller range depend on the larger one.
         let both = [range("a", "172.20.8.0/22", true), range("b", "172.20.9.0/24", false)];
         for (address, blocks) in
             [("172.20.9.0", true), ("172.20.9.1", false), ("172.20.9.254", false), ("172.20.9.255", true)]
         {
-            let found = held(&both, &[address], 2000.0);
-            assert_eq!(found, if blocks { by(&[address]) } else { Hold::Free }, "{address}");
+            let found = hold_of_first(&both, &[address], 2000.0);
+            assert_eq!(found, if blocks { blocked_by(&[address]) } else { Hold::Free }, "{address}");
         }
     }
 
     #[test]
-    fn an_unused_range_goes_after_the_grace_period() {
+    fn hold_frees_an_unused_range_after_the_grace_period() {
         let gone = [range("a", "fd00::/112", true)];
-        assert_eq!(held(&gone, &[], 1004.0), Hold::Notice(Duration::from_secs(6)));
-        assert_eq!(held(&gone, &[], 1010.0), Hold::Free);
-        assert_eq!(held(&gone, &["fd00::ffff"], 1010.0), by(&["fd00::ffff"]));
+        assert_eq!(hold_of_first(&gone, &[], 1004.0), Hold::Notice(Duration::from_secs(6)));
+        assert_eq!(hold_of_first(&gone, &[], 1010.0), Hold::Free);
+        assert_eq!(hold_of_first(&gone, &["fd00::ffff"], 1010.0), blocked_by(&["fd00::ffff"]));
     }
 }

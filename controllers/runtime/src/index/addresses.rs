@@ -1,4 +1,4 @@
-//! The addresses that are allocated for Services, as `IPAddress` objects say (KEP-1880).
+//! The addresses that are allocated to Services, according to the `IPAddress` objects (KEP-1880).
 
 use std::net::IpAddr;
 
@@ -17,24 +17,26 @@ pub struct Parent {
     pub name: Text,
 }
 
+/// The address of an `IPAddress` that a Service allocator created. Like upstream, the ServiceCIDR controller ignores all others.
+pub fn service_address(wire: &IpAddressWire) -> Option<IpAddr> {
+    let ip: IpAddr = wire.metadata.name.parse().ok()?;
+    let family = if ip.is_ipv6() { "IPv6" } else { "IPv4" };
+    let is_managed = label(&wire.metadata, keys::IPADDRESS_MANAGED_BY) == Some(keys::IPADDRESS_MANAGER);
+    (is_managed && label(&wire.metadata, keys::IP_FAMILY) == Some(family)).then_some(ip)
+}
+
 impl Index {
-    /// An `IPAddress` as it is now; only those of Services count. Gives the address if that came or went.
+    /// Adds or updates an `IPAddress`. Returns its address if that was added to or removed from the Services' addresses.
     pub fn apply_address(&mut self, wire: &IpAddressWire) -> Option<IpAddr> {
         let name = self.shared.texts.text(&wire.metadata.name);
         self.listings.addresses.see("", &name);
-        let ip: IpAddr = wire.metadata.name.parse().ok()?;
-        let family = if ip.is_ipv6() { "IPv6" } else { "IPv4" };
-        let counts = label(&wire.metadata, keys::IPADDRESS_MANAGED_BY) == Some(keys::IPADDRESS_MANAGER)
-            && label(&wire.metadata, keys::IP_FAMILY) == Some(family);
-        if !counts {
-            return self.addresses.remove(&ip).map(|_| ip);
-        }
+        let Some(ip) = service_address(wire) else { return self.delete_address(&name) };
         let parent = &wire.spec.parent_ref;
         let (namespace, name) = self.names(&parent.namespace, &parent.name);
         self.addresses.insert(ip, Parent { namespace, name }).is_none().then_some(ip)
     }
 
-    /// An `IPAddress` that is gone. Gives the address if it counted.
+    /// Removes an `IPAddress`. Returns its address if that was a Service's.
     pub fn delete_address(&mut self, name: &str) -> Option<IpAddr> {
         let ip: IpAddr = name.parse().ok()?;
         self.addresses.remove(&ip).map(|_| ip)

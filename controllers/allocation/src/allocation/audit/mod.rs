@@ -1,13 +1,17 @@
 //! The audit controllers: they compare Services with IPAddresses and ServiceCIDRs, and with NodePorts and their ranges.
 //!
-//! kube-apiserver creates an IPAddress before it stores the Service, and an update also deletes one before it is stored. So an
-//! entry that appears or disappears does not show how a request ended, and an audit reports and repairs only what lasts and what
-//! a fresh read confirms.
+//! kube-apiserver creates an IPAddress before it stores the Service, and an update also deletes one before it is stored. So a
+//! record that appears or disappears does not show how a request ended. An audit therefore reports and repairs only a finding that
+//! persists, and that a fresh read confirms.
 
-pub(crate) mod plan;
+mod addresses;
+mod messages;
+mod plan;
 pub(crate) mod policy;
+mod ports;
 pub(crate) mod reconcile;
-mod words;
+#[cfg(test)]
+mod tests;
 
-/// How long a finding or a violation has to last before it is reported.
-const SETTLE: std::time::Duration = std::time::Duration::from_secs(2);
+/// How long a finding or a violation has to persist before it is reported.
+const REPORT_DELAY: std::time::Duration = std::time::Duration::from_secs(2);

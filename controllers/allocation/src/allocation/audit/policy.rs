@@ -1,4 +1,4 @@
-//! Emits one Event for each lasting violation of a pool, a reservation or an excluded range.
+//! Emits one Event for each persistent violation of a pool, a reservation or an excluded range.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use service_allocators::pools::{Kind, Violation};
 use service_controllers_runtime::reconcile::Attempt;
 use tokio::time::Instant;
 
-use super::SETTLE;
+use super::REPORT_DELAY;
+use crate::allocation::work::service_warning;
 use crate::allocation::writes::now;
 use crate::controller::Controller;
-use crate::ledger::{Known, Ledger};
-use crate::report::note::Note;
+use crate::ledger::{Ledger, LedgerCache};
 
 /// Violations, each with the time at which its Event is due; `None` once it is emitted.
 type Schedule = Vec<(Violation, Option<Instant>)>;
@@ -23,8 +23,8 @@ type Schedule = Vec<(Violation, Option<Instant>)>;
 pub(crate) struct PolicyAudit(Mutex<HashMap<ServiceKey, Schedule>>);
 
 /// Each audit reports its own kind of value.
-fn violations(controller: Controller, known: &Known, key: &ServiceKey) -> Vec<Violation> {
-    let mut found = known.violations_of(key, now());
+fn violations(controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> Vec<Violation> {
+    let mut found = cache.violations_of(key, now());
     found.retain(|violation| (violation.value.kind() == Kind::Port) == (controller == Controller::NodePorts));
     found
 }
@@ -36,15 +36,15 @@ impl PolicyAudit {
     }
 
     /// Whether the Service has violations, or had some.
-    pub(crate) fn concerns(&self, controller: Controller, known: &Known, key: &ServiceKey) -> bool {
-        !violations(controller, known, key).is_empty() || self.0.lock().contains_key(key)
+    pub(crate) fn concerns(&self, controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> bool {
+        !violations(controller, cache, key).is_empty() || self.0.lock().contains_key(key)
     }
 
     /// Emits the Events that are due. Returns when to check again.
     pub(crate) fn reconcile(&self, attempt: &Attempt, ledger: &Ledger, key: &ServiceKey) -> Option<Duration> {
         let controller = attempt.key().controller;
-        let (found, uid) = ledger.with(|known| {
-            (violations(controller, known, key), known.service(key).map(|facts| facts.uid.clone()))
+        let (found, uid) = ledger.with(|cache| {
+            (violations(controller, cache, key), cache.service(key).map(|cached| cached.uid.clone()))
         });
         let before = self.0.lock().remove(key).unwrap_or_default();
         let uid = uid.filter(|_| !found.is_empty())?;
@@ -54,20 +54,10 @@ impl PolicyAudit {
             let mut due = before
                 .iter()
                 .find(|(seen, _)| *seen == violation)
-                .map_or(Some(now + SETTLE), |(_, due)| *due);
+                .map_or(Some(now + REPORT_DELAY), |(_, due)| *due);
             if due.take_if(|due| *due <= now).is_some() {
-                let note = Note {
-                    kind: "Service",
-                    api_version: "v1",
-                    namespace: key.namespace().into(),
-                    name: key.name().into(),
-                    uid: uid.clone(),
-                    warning: true,
-                    reason: violation.reason(),
-                    message: format!("{violation}; {}", violation.remedy()),
-                    controller,
-                };
-                attempt.emit(note);
+                let message = format!("{violation}; {}", violation.remedy());
+                attempt.emit(service_warning(controller, key, uid.clone(), violation.reason(), message));
             }
             schedule.push((violation, due));
         }

@@ -1,4 +1,4 @@
-//! The reconciler of an audit: wait until a finding lasts, confirm it with fresh reads, report it once, and repair it.
+//! The reconciler of an audit: wait until a finding persists, confirm it with fresh reads, report it once, and repair it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,16 @@ use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
-use super::SETTLE;
-use super::plan::{self, Verdict};
+use super::REPORT_DELAY;
+use super::addresses::audit_addresses;
+use super::messages;
+use super::plan::{self, AuditPlan};
 use super::policy::PolicyAudit;
-use super::words;
+use super::ports::audit_node_ports;
+use crate::allocation::summary::summarize;
 use crate::allocation::work::{Queues, Subject};
-use crate::allocation::writes::{Server, forget, now, unless_overtaken};
-use crate::ledger::{Entry, EntryKind, Known, Ledger};
+use crate::allocation::writes::{Server, ignore_conflict, now};
+use crate::ledger::{Ledger, LedgerCache, Record, RecordKind};
 
 /// What an audit does about its findings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,14 +49,14 @@ pub(crate) struct Audit {
     /// Whether IPAddresses in use get a finalizer.
     pub(crate) protect: bool,
     /// The findings of each Service, by their identity.
-    pub(crate) found: Mutex<HashMap<ServiceKey, BTreeMap<String, Found>>>,
+    pub(crate) findings: Mutex<HashMap<ServiceKey, BTreeMap<String, TrackedFinding>>>,
 }
 
 /// The state of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct TrackedFinding {
     reason: &'static str,
-    /// When it has lasted long enough to be reported and repaired.
+    /// When it has persisted long enough to be reported and repaired.
     due: Instant,
     reported: bool,
     /// Whether its Event is about to expire and has to be emitted again.
@@ -82,85 +85,90 @@ impl Reconciler for Audit {
 
     fn repeat_warnings(&self) {
         self.policy.forget();
-        self.found.lock().values_mut().flat_map(BTreeMap::values_mut).for_each(|found| found.repeat = true);
+        self.findings
+            .lock()
+            .values_mut()
+            .flat_map(BTreeMap::values_mut)
+            .for_each(|found| found.repeat = true);
         self.queues.enqueue_everything(self.controller, Urgency::Now, Event::Time);
     }
 }
 
 impl Audit {
-    /// How many findings there are now, by reason.
+    /// The number of reported findings, by reason.
     pub(crate) fn counts(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::new();
-        for found in self.found.lock().values().flat_map(BTreeMap::values).filter(|found| found.reported) {
+        for found in self.findings.lock().values().flat_map(BTreeMap::values).filter(|found| found.reported) {
             *counts.entry(found.reason).or_default() += 1;
         }
         counts
     }
 
-    fn plan(&self, known: &Known, key: &ServiceKey) -> Verdict {
+    fn plan(&self, cache: &LedgerCache, key: &ServiceKey) -> AuditPlan {
         match self.controller {
-            Controller::Addresses => plan::addresses(known, key, self.protect, now()),
-            _ => plan::node_ports(known, key),
+            Controller::Addresses => audit_addresses(cache, key, self.protect, now()),
+            _ => audit_node_ports(cache, key),
         }
     }
 
     /// Enqueues the Services that have findings or violations, or had some.
     fn enqueue_affected(&self, event: Event) {
-        let known_findings: HashSet<ServiceKey> = self.found.lock().keys().cloned().collect();
-        self.queues.enqueue_services(self.controller, &self.ledger, event, |known, service| {
-            let verdict = self.plan(known, service);
-            let has_work = !verdict.is_clean() || verdict.later.is_some() || known_findings.contains(service);
-            has_work || self.policy.concerns(self.controller, known, service)
+        let with_findings: HashSet<ServiceKey> = self.findings.lock().keys().cloned().collect();
+        self.queues.enqueue_services(self.controller, &self.ledger, event, |cache, service| {
+            let plan = self.plan(cache, service);
+            let has_work =
+                !plan.is_clean() || plan.recheck_after.is_some() || with_findings.contains(service);
+            has_work || self.policy.concerns(self.controller, cache, service)
         });
     }
 
     /// Audits one Service. Returns when to audit it again.
     async fn audit(&self, attempt: &Attempt, key: &ServiceKey) -> Answer<Option<Duration>> {
-        let verdict = self.ledger.with(|known| self.plan(known, key));
-        let later = verdict.later.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
-        if verdict.is_clean() {
-            self.found.lock().remove(key);
-            return Ok(later);
+        let plan = self.ledger.with(|cache| self.plan(cache, key));
+        let recheck_after = plan.recheck_after.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
+        if plan.is_clean() {
+            self.findings.lock().remove(key);
+            return Ok(recheck_after);
         }
         if self.repair == Repair::Safe {
-            attempt.decided(|| Verdict { guards: verdict.guards.clone(), ..Verdict::default() }.words());
-            self.set_finalizers(attempt, &verdict.guards, true).await?;
+            attempt.decided(|| summarize([("add the finalizer to", plan::names(&plan.add_finalizers))]));
+            self.set_finalizers(attempt, &plan.add_finalizers, true).await?;
         }
-        if !verdict.is_doubtful() {
-            self.found.lock().remove(key);
-            return Ok(later);
+        if !plan.needs_confirmation() {
+            self.findings.lock().remove(key);
+            return Ok(recheck_after);
         }
-        if let Some(wait) = self.track(key, &verdict.findings) {
+        if let Some(wait) = self.track(key, &plan.findings) {
             return Ok(Some(wait));
         }
-        if !self.confirm(key, &verdict).await? {
-            return Ok(Some(SETTLE));
+        if !self.confirm(key, &plan).await? {
+            return Ok(Some(REPORT_DELAY));
         }
-        let verdict = self.ledger.with(|known| self.plan(known, key));
-        if let Some(wait) = self.track(key, &verdict.findings) {
+        let plan = self.ledger.with(|cache| self.plan(cache, key));
+        if let Some(wait) = self.track(key, &plan.findings) {
             return Ok(Some(wait));
         }
-        self.report(attempt, key, &verdict.findings);
+        self.report(attempt, key, &plan.findings);
         if self.repair == Repair::Safe {
-            attempt.decided(|| verdict.words());
-            self.repair(attempt, &verdict).await?;
+            attempt.decided(|| plan.summary());
+            self.repair(attempt, &plan).await?;
         }
-        Ok(later)
+        Ok(recheck_after)
     }
 
-    /// Records the current findings of a Service. Returns how much longer the newest of them has to last, if at all.
+    /// Tracks the current findings of a Service. Returns how much longer the newest of them has to persist, if at all.
     fn track(&self, key: &ServiceKey, findings: &[Finding]) -> Option<Duration> {
         let now = Instant::now();
-        let mut current: BTreeMap<String, Found> = self.ledger.with(|known| {
-            let found = |finding| Found {
-                reason: words::reason(known, finding),
-                due: now + SETTLE,
+        let mut current: BTreeMap<String, TrackedFinding> = self.ledger.with(|cache| {
+            let found = |finding| TrackedFinding {
+                reason: messages::reason(cache, finding),
+                due: now + REPORT_DELAY,
                 reported: false,
                 repeat: false,
             };
-            findings.iter().map(|finding| (words::identity(finding), found(finding))).collect()
+            findings.iter().map(|finding| (messages::identity(finding), found(finding))).collect()
         });
-        let mut all = self.found.lock();
+        let mut all = self.findings.lock();
         for (identity, earlier) in all.remove(key).unwrap_or_default() {
             current.entry(identity).and_modify(|found| *found = earlier);
         }
@@ -169,16 +177,19 @@ impl Audit {
         (due > now).then(|| due - now)
     }
 
-    /// Reads the entries and then the Service, in the order in which an API server writes them. Returns whether the ledger
+    /// Reads the records and then the Service, in the order in which an API server writes them. Returns whether the cache
     /// is now current for all of them.
-    async fn confirm(&self, key: &ServiceKey, verdict: &Verdict) -> Answer<bool> {
-        let of_findings = verdict.findings.iter().filter_map(plan::entry_of);
-        let of_releases =
-            verdict.frees.iter().chain(&verdict.unguards).map(|entry| (entry.kind, entry.name.to_string()));
+    async fn confirm(&self, key: &ServiceKey, plan: &AuditPlan) -> Answer<bool> {
+        let of_findings = plan.findings.iter().filter_map(plan::record_of);
+        let of_releases = plan
+            .releases
+            .iter()
+            .chain(&plan.remove_finalizers)
+            .map(|record| (record.kind, record.name.to_string()));
         let mut is_current = true;
         for (kind, name) in of_findings.chain(of_releases) {
-            if kind == EntryKind::Address || self.ledger.with(|known| known.serves("nodeports")) {
-                is_current &= self.server.refresh_entry(&self.ledger, kind, &name).await?.1;
+            if kind == RecordKind::Address || self.ledger.with(|cache| cache.serves("nodeports")) {
+                is_current &= self.server.refresh_record(&self.ledger, kind, &name).await?.1;
             }
         }
         Ok(self.server.refresh_service(&self.ledger, key).await? && is_current)
@@ -187,9 +198,9 @@ impl Audit {
     /// Emits one Event for each finding that has not been reported.
     fn report(&self, attempt: &Attempt, key: &ServiceKey, findings: &[Finding]) {
         for finding in findings {
-            let event = self.ledger.with(|known| self.event(known, finding));
-            let mut all = self.found.lock();
-            let found = all.get_mut(key).and_then(|own| own.get_mut(&words::identity(finding)));
+            let event = self.ledger.with(|cache| self.event(cache, finding));
+            let mut all = self.findings.lock();
+            let found = all.get_mut(key).and_then(|own| own.get_mut(&messages::identity(finding)));
             let Some(found) = found else { continue };
             if (!found.reported || found.repeat) && self.repair != Repair::Off {
                 attempt.emit(event);
@@ -198,8 +209,8 @@ impl Audit {
         }
     }
 
-    fn event(&self, known: &Known, finding: &Finding) -> Note {
-        let (kind, api_version, namespace, name) = match (finding.service(), plan::entry_of(finding)) {
+    fn event(&self, cache: &LedgerCache, finding: &Finding) -> Note {
+        let (kind, api_version, namespace, name) = match (finding.service(), plan::record_of(finding)) {
             (Some(service), _) => ("Service", "v1", service.namespace().into(), service.name().into()),
             (None, Some((_, name))) => ("IPAddress", "networking.k8s.io/v1", "".into(), name.as_str().into()),
             (None, None) => ("Service", "v1", "".into(), "".into()),
@@ -209,55 +220,56 @@ impl Audit {
             api_version,
             namespace,
             name,
-            uid: Uid::from(uid_of(known, finding).as_str()),
+            uid: uid_of(cache, finding),
             warning: true,
-            reason: words::reason(known, finding),
-            message: words::message(known, finding, self.repair == Repair::Safe),
+            reason: messages::reason(cache, finding),
+            message: messages::message(cache, finding, self.repair == Repair::Safe),
             controller: self.controller,
         }
     }
 
-    /// Adds the finalizer to entries, or removes it.
-    async fn set_finalizers(&self, attempt: &Attempt, entries: &[Entry], present: bool) -> Answer<()> {
-        for entry in entries {
-            let stored = unless_overtaken(self.server.set_finalizer(attempt, entry, present).await)?;
-            // A deleted entry is gone once it has lost the finalizer.
-            self.record(stored.filter(|stored| !stored.going || stored.guarded));
+    /// Adds the finalizer to records, or removes it.
+    async fn set_finalizers(&self, attempt: &Attempt, records: &[Record], present: bool) -> Answer<()> {
+        for record in records {
+            let stored = ignore_conflict(self.server.set_finalizer(attempt, record, present).await)?;
+            // A deleted record is gone once it has lost the finalizer.
+            self.cache_response(stored.filter(|stored| !stored.is_being_deleted() || stored.has_finalizer()));
         }
         Ok(())
     }
 
-    async fn repair(&self, attempt: &Attempt, verdict: &Verdict) -> Answer<()> {
-        self.set_finalizers(attempt, &verdict.unguards, false).await?;
-        for draft in &verdict.creates {
-            self.record(unless_overtaken(self.server.create(attempt, draft).await)?);
+    async fn repair(&self, attempt: &Attempt, plan: &AuditPlan) -> Answer<()> {
+        self.set_finalizers(attempt, &plan.remove_finalizers, false).await?;
+        for desired in &plan.creates {
+            self.cache_response(ignore_conflict(self.server.create(attempt, desired).await)?);
         }
-        for (entry, draft) in &verdict.claims {
-            self.record(unless_overtaken(self.server.claim(attempt, entry, draft).await)?);
+        for (record, desired) in &plan.reclaims {
+            self.cache_response(ignore_conflict(self.server.reclaim(attempt, record, desired).await)?);
         }
-        for entry in &verdict.frees {
-            if self.server.release(attempt, entry).await? {
-                self.ledger.with(|known| {
-                    forget(known, entry);
-                    known.deleted_by_audit(entry);
+        for record in &plan.releases {
+            if self.server.release(attempt, record).await? {
+                self.ledger.with(|cache| {
+                    cache.forget_record(record, now());
+                    cache.deleted_by_audit(record);
                 });
             }
         }
         Ok(())
     }
 
-    fn record(&self, stored: Option<Entry>) {
+    fn cache_response(&self, stored: Option<Record>) {
         if let Some(stored) = stored {
-            self.ledger.with(|known| known.answer_entry(stored, now()));
+            self.ledger.with(|cache| cache.apply_record_response(stored, now()));
         }
     }
 }
 
 /// The UID of the object that gets the Event about a finding.
-fn uid_of(known: &Known, finding: &Finding) -> String {
-    let of_service = finding.service().and_then(|key| known.service(key)).map(|facts| facts.uid.to_string());
-    let entry = || {
-        plan::entry_of(finding).and_then(|(kind, name)| known.entry(kind, &name).map(|e| e.uid.to_string()))
+fn uid_of(cache: &LedgerCache, finding: &Finding) -> Uid {
+    let of_service = finding.service().and_then(|key| cache.service(key)).map(|service| &service.uid);
+    let of_record = || {
+        let (kind, name) = plan::record_of(finding)?;
+        Some(&cache.record(kind, &name)?.uid)
     };
-    of_service.or_else(entry).unwrap_or_default()
+    of_service.or_else(of_record).cloned().unwrap_or(Uid::Absent)
 }

@@ -1,4 +1,4 @@
-//! The controllers of NodePortRanges and ServicePools: finalizers, conditions, and how full they are.
+//! The controllers of NodePortRanges and ServicePools: finalizers, conditions, and usage.
 
 pub(crate) mod plan;
 pub(crate) mod pools;

@@ -11,7 +11,7 @@ use service_allocators::port::DEFAULT_RANGE;
 use service_api::crds::nodeportrange::FINALIZER;
 use service_api::crds::{BandFill, Fill, NodePortRange, NodePortRangeStatus, Role};
 
-use crate::ledger::Known;
+use crate::ledger::LedgerCache;
 
 /// How many Services a condition names.
 const NAMED: usize = 3;
@@ -32,16 +32,16 @@ pub(crate) struct RangeDecision {
 pub(crate) struct Write {
     /// A merge patch.
     pub(crate) patch: Value,
-    /// The change in words, such as `Ready is true (InUse), 3 of 2768 ports used`.
+    /// The change for the log, such as `Ready is true (InUse), 3 of 2768 ports used`.
     pub(crate) summary: String,
 }
 
 /// Decides for one range.
-pub(crate) fn decide(known: &Known, range: &NodePortRange, now: Timestamp) -> RangeDecision {
+pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp) -> RangeDecision {
     let is_deleted = range.metadata.deletion_timestamp.is_some();
     // Inside kube-apiserver's range every port stays valid without this object. A finalizer would only block an uninstall.
-    let protects = known.allocations().ports.limit().is_none() && !is_within_flag(known, range);
-    let blockers = if is_deleted && protects { blockers(known, range) } else { Vec::new() };
+    let needs_finalizer = cache.allocations().ports.limit().is_none() && !is_within_flag(cache, range);
+    let blockers = if is_deleted && needs_finalizer { blockers(cache, range) } else { Vec::new() };
     if is_deleted && blockers.is_empty() {
         return RangeDecision {
             finalizers: set_finalizer(&range.metadata, false),
@@ -49,15 +49,15 @@ pub(crate) fn decide(known: &Known, range: &NodePortRange, now: Timestamp) -> Ra
         };
     }
     let before = range.status.clone().unwrap_or_default();
-    let ready = if is_deleted { blocked(&blockers) } else { usable(known, range) };
-    let ports = if is_deleted { before.ports } else { fill(known, range) };
+    let ready = if is_deleted { terminating_condition(&blockers) } else { ready_condition(cache, range) };
+    let ports = if is_deleted { before.ports } else { band_usage(cache, range) };
     let event = event_for(range, &before, &ready, ports);
-    let summary = status_in_words(&ready, ports);
-    let status = NodePortRangeStatus { conditions: conditions(known, range, &before, ready, now), ports };
+    let summary = status_summary(&ready, ports);
+    let status = NodePortRangeStatus { conditions: conditions(cache, range, &before, ready, now), ports };
     let differs = range.status.as_ref() != Some(&status);
     RangeDecision {
         // The API server accepts no new finalizer on an object that is being deleted.
-        finalizers: set_finalizer(&range.metadata, protects).filter(|_| !is_deleted),
+        finalizers: set_finalizer(&range.metadata, needs_finalizer).filter(|_| !is_deleted),
         status: differs.then(|| Write { patch: json!({"status": status}), summary }),
         event,
     }
@@ -70,9 +70,8 @@ fn event_for(
     ready: &WantedCondition,
     ports: Option<BandFill>,
 ) -> Option<(&'static str, String)> {
-    if ready.reason == TERMINATING
-        && !before.conditions.iter().any(|condition| condition.reason == TERMINATING)
-    {
+    let was_terminating = before.conditions.iter().any(|condition| condition.reason == TERMINATING);
+    if range.metadata.deletion_timestamp.is_some() && !was_terminating {
         let message = format!(
             "The NodePortRange will be deleted when no allocated port depends on it: {}",
             ready.message
@@ -86,7 +85,7 @@ fn event_for(
 
 /// Every range has `Ready`, and an excluded one also has `Compliant`.
 fn conditions(
-    known: &Known,
+    cache: &LedgerCache,
     range: &NodePortRange,
     before: &NodePortRangeStatus,
     ready: WantedCondition,
@@ -98,7 +97,7 @@ fn conditions(
         conditions.retain(|condition| condition.type_ != COMPLIANT);
         return conditions;
     }
-    let own: Vec<_> = known
+    let own: Vec<_> = cache
         .violations()
         .filter(|(_, found)| found.pool().is_none() && Some(&found.object) == range.metadata.name.as_ref())
         .collect();
@@ -106,8 +105,8 @@ fn conditions(
 }
 
 /// Whether this is the default range, and `--service-node-port-range`, which applies without it, has all its ports.
-fn is_within_flag(known: &Known, range: &NodePortRange) -> bool {
-    range.metadata.name.as_deref() == Some(DEFAULT_RANGE) && is_within(range, known.flag_ports())
+fn is_within_flag(cache: &LedgerCache, range: &NodePortRange) -> bool {
+    range.metadata.name.as_deref() == Some(DEFAULT_RANGE) && is_within(range, cache.flag_ports())
 }
 
 fn is_within(range: &NodePortRange, ports: service_allocators::NodePortRange) -> bool {
@@ -140,13 +139,13 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCond
     }
 }
 
-fn status_in_words(wanted: &WantedCondition, ports: Option<BandFill>) -> String {
+fn status_summary(wanted: &WantedCondition, ports: Option<BandFill>) -> String {
     let used = ports.map_or_else(String::new, |BandFill { lower, upper }| {
         let used = lower.used.saturating_add(upper.used);
         let all = used.saturating_add(lower.free).saturating_add(upper.free);
         format!(", {used} of {all} ports used")
     });
-    format!("{}{used}", wanted.in_words())
+    format!("{}{used}", wanted.summary())
 }
 
 /// The write that adds or removes our finalizer, unless it is already as wanted.
@@ -171,8 +170,8 @@ pub(crate) struct WantedCondition {
 }
 
 impl WantedCondition {
-    /// The condition in words, such as `Ready is true (InUse)`.
-    pub(crate) fn in_words(&self) -> String {
+    /// The condition for the log, such as `Ready is true (InUse)`.
+    pub(crate) fn summary(&self) -> String {
         format!("{} is {} ({})", self.kind, self.holds, self.reason)
     }
 }
@@ -211,8 +210,8 @@ fn span(range: &NodePortRange) -> std::ops::RangeInclusive<i32> {
     range.spec.first_port..=range.spec.last_port
 }
 
-/// Where ranges overlap, the stronger role applies.
-fn strength(role: Role) -> u8 {
+/// Where ranges overlap, the role with the higher precedence applies.
+fn precedence(role: Role) -> u8 {
     match role {
         Role::Dynamic => 0,
         Role::StaticOnly => 1,
@@ -220,17 +219,18 @@ fn strength(role: Role) -> u8 {
     }
 }
 
-fn usable(known: &Known, range: &NodePortRange) -> WantedCondition {
+/// The Ready condition of a range that is not being deleted.
+fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedCondition {
     let name = range.metadata.name.as_deref().unwrap_or_default();
-    let overlaps = known.port_ranges().iter().filter(|(other, object)| {
+    let overlaps = cache.port_ranges().iter().filter(|(other, object)| {
         *other != name
             && span(object).start() <= span(range).end()
             && span(range).start() <= span(object).end()
     });
-    let counts_more = |other: Role| strength(other) > strength(range.spec.role);
+    let takes_precedence = |other: Role| precedence(other) > precedence(range.spec.role);
     let overlaps: Vec<String> = overlaps
         .map(|(other, object)| match object.spec.role {
-            role if counts_more(role) => format!("{other} ({role}), which takes precedence"),
+            role if takes_precedence(role) => format!("{other} ({role}), which takes precedence"),
             _ => other.clone(),
         })
         .collect();
@@ -246,7 +246,7 @@ fn usable(known: &Known, range: &NodePortRange) -> WantedCondition {
         let message = "lastPort must not be less than firstPort".to_owned();
         return WantedCondition { kind: "Ready", holds: false, reason: "NoPorts".to_owned(), message };
     }
-    if let Some(limit) = known.allocations().ports.limit()
+    if let Some(limit) = cache.allocations().ports.limit()
         && range.spec.role != Role::Excluded
         && !is_within(range, limit)
     {
@@ -265,27 +265,29 @@ fn usable(known: &Known, range: &NodePortRange) -> WantedCondition {
 }
 
 /// The allocated ports of a range that no other range contains, each with its Service.
-fn blockers(known: &Known, range: &NodePortRange) -> Vec<(u16, String)> {
+fn blockers(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, String)> {
     if range.spec.role == Role::Excluded {
         return Vec::new();
     }
     let name = range.metadata.name.as_deref().unwrap_or_default();
-    let elsewhere = |port: u16| {
+    let is_in_another_range = |port: u16| {
         // Without the default range, the flag applies.
-        (name == DEFAULT_RANGE && known.flag_ports().contains(port))
-            || known.port_ranges().iter().any(|(other, object)| {
+        (name == DEFAULT_RANGE && cache.flag_ports().contains(port))
+            || cache.port_ranges().iter().any(|(other, object)| {
                 other != name
                     && object.metadata.deletion_timestamp.is_none()
                     && object.spec.role != Role::Excluded
                     && span(object).contains(&i32::from(port))
             })
     };
-    let held = known.allocations().ports.held();
-    let inside = held.filter(|(port, _)| span(range).contains(&i32::from(*port)) && !elsewhere(*port));
+    let held = cache.allocations().ports.held();
+    let inside =
+        held.filter(|(port, _)| span(range).contains(&i32::from(*port)) && !is_in_another_range(*port));
     inside.filter_map(|(port, holders)| Some((port, holders.first()?.owner.to_string()))).collect()
 }
 
-fn blocked(blockers: &[(u16, String)]) -> WantedCondition {
+/// The Ready condition of a range whose deletion is blocked by these ports.
+fn terminating_condition(blockers: &[(u16, String)]) -> WantedCondition {
     let owners: BTreeSet<&str> = blockers.iter().map(|(_, owner)| owner.as_str()).collect();
     let named: Vec<&str> = owners.iter().copied().take(NAMED).collect();
     let more = match owners.len().saturating_sub(NAMED) {
@@ -316,7 +318,8 @@ fn full_message(range: &NodePortRange, ports: Option<BandFill>) -> String {
     )
 }
 
-fn fill(known: &Known, range: &NodePortRange) -> Option<BandFill> {
-    let [lower, upper] = known.allocations().ports.fill(range.metadata.name.as_deref()?)?;
+/// The used and free ports in each band of a range.
+fn band_usage(cache: &LedgerCache, range: &NodePortRange) -> Option<BandFill> {
+    let [lower, upper] = cache.allocations().ports.fill(range.metadata.name.as_deref()?)?;
     Some(BandFill { lower: Fill::of(lower.0, lower.1), upper: Fill::of(upper.0, upper.1) })
 }

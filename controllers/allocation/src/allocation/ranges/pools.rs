@@ -11,34 +11,35 @@ use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
 
 use super::plan::{RangeDecision, WantedCondition, Write, compliance, with_condition};
-use crate::ledger::Known;
+use crate::ledger::LedgerCache;
 use crate::report::words::few;
 
 /// How many of the largest users are named.
 const USERS: usize = 5;
-/// The condition that says how full a pool is.
+/// The condition that reports how full a pool is.
 const FILLING: &str = "Filling";
 
 type Usage = BTreeMap<Kind, Availability>;
 
 /// When the status of a pool next changes without any event, because a violation, a reservation or a cool-down ends.
-pub(crate) fn next_change(known: &Known, name: &str, now: Seconds) -> Option<Seconds> {
-    let usage = known.pool_state().availability(name, known.allocations(), now);
+pub(crate) fn next_change(cache: &LedgerCache, name: &str, now: Seconds) -> Option<Seconds> {
+    let usage = cache.pool_state().availability(name, cache.allocations(), now);
     let releases = usage.into_values().filter_map(|values| values.withheld.first_available);
-    known.violations().filter_map(|(_, violation)| violation.until).chain(releases).min()
+    cache.violations().filter_map(|(_, violation)| violation.until).chain(releases).min()
 }
 
 /// Decides for one pool.
-pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> RangeDecision {
+pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) -> RangeDecision {
     let name = pool.metadata.name.as_deref().unwrap_or_default();
-    let usage = known.pool_state().availability(name, known.allocations(), now.as_second());
+    let usage = cache.pool_state().availability(name, cache.allocations(), now.as_second());
     let before = pool.status.clone().unwrap_or_default();
-    let ready = ready(known, name, &usage);
-    let users = |kind| known.largest_users(name, kind, USERS).map(user).collect::<Vec<User>>();
+    let ready = ready(cache, name, &usage);
+    let users = |kind| cache.largest_users(name, kind, USERS).map(user).collect::<Vec<User>>();
     let filling = filling(&usage, level_in(&before.conditions));
     let generation = pool.metadata.generation;
-    let is_news = filling.level > level_in(&before.conditions);
-    let event = is_news.then(|| (filling.level.reason(), fill_message(&filling.text, &users(filling.kind))));
+    let has_risen = filling.level > level_in(&before.conditions);
+    let event =
+        has_risen.then(|| (filling.level.reason(), fill_message(&filling.text, &users(filling.kind))));
     let filling_condition = WantedCondition {
         kind: FILLING,
         holds: filling.level != Level::Normal,
@@ -50,65 +51,66 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
     } else {
         format!(", {}", filling_condition.message)
     };
-    let in_words = format!("{}{used}", ready.in_words());
+    let summary = format!("{}{used}", ready.summary());
     let conditions = with_condition(&before.conditions, ready, generation, now);
     let conditions = with_condition(&conditions, filling_condition, generation, now);
     let fill = |kind| usage.get(&kind).map(band_fill);
     let mut status = ServicePoolStatus {
         observed_generation: generation,
-        conditions: with_condition(&conditions, compliant(known, name), generation, now),
+        conditions: with_condition(&conditions, compliant(cache, name), generation, now),
         v4: fill(Kind::V4),
         v6: fill(Kind::V6),
         node_ports: fill(Kind::Port),
         largest_users: users(None),
         cooling_down: Vec::new(),
     };
-    let cooling = known.pool_state().cooling_down(name, now.as_second(), MAX_COOLING);
-    // An expired entry alone needs no write, because its end follows from the recorded time.
+    let cooling = cache.pool_state().cooling_down(name, now.as_second(), MAX_COOLING);
+    // An expired record alone needs no write, because its end follows from the recorded time.
     let is_new = cooling.iter().any(|value| !before.cooling_down.contains(value));
     status.cooling_down.clone_from(if is_new { &cooling } else { &before.cooling_down });
     let differs = pool.status.as_ref() != Some(&status);
     status.cooling_down = cooling;
     let status = differs.then(|| {
-        let ports = known.pool_state().cooling_ports(name, now.as_second(), MAX_COOLING);
-        Write { patch: replacing(&status, &ports), summary: in_words }
+        let ports = cache.pool_state().cooling_ports(name, now.as_second(), MAX_COOLING);
+        Write { patch: status_patch(&status, &ports), summary }
     });
     RangeDecision { finalizers: None, status, event }
 }
 
 /// A pool is ready if it has usable values of every kind that it lists.
-fn ready(known: &Known, name: &str, usage: &Usage) -> WantedCondition {
-    let faults = known.pool_state().faults().iter().filter(|fault| fault.pool == name);
+fn ready(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCondition {
+    let faults = cache.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
     let empty = usage.iter().find(|(_, values)| values.total_size() == 0);
+    let is_ready = faults.is_empty() && empty.is_none();
     let (reason, message) = match empty {
         _ if !faults.is_empty() => ("Faulty", faults.join("; ")),
-        Some((Kind::V4 | Kind::V6, _)) if !known.knows_addresses() => ("AddressesUnsupported",
+        Some((Kind::V4 | Kind::V6, _)) if !cache.knows_addresses() => ("AddressesUnsupported",
             "spec.addresses is ignored: it needs the ServiceCIDR API of Kubernetes 1.33 or later; node ports are unaffected".to_owned()),
-        Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside(known, name))),
-        None => ("InUse", format!("the pool is in use{}", outside(known, name))),
+        Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside(cache, name))),
+        None => ("InUse", format!("the pool is in use{}", outside(cache, name))),
     };
-    WantedCondition { kind: "Ready", holds: reason == "InUse", reason: reason.to_owned(), message }
+    WantedCondition { kind: "Ready", holds: is_ready, reason: reason.to_owned(), message }
 }
 
-/// Whether every stored Service keeps to the pool's rules.
-fn compliant(known: &Known, name: &str) -> WantedCondition {
+/// Whether every stored Service follows the pool's rules.
+fn compliant(cache: &LedgerCache, name: &str) -> WantedCondition {
     let mut found: Vec<_> =
-        known.violations().filter(|(_, violation)| violation.pool() == Some(name)).collect();
+        cache.violations().filter(|(_, violation)| violation.pool() == Some(name)).collect();
     found.sort_by_key(|(_, violation)| violation.is_fallback());
     compliance(&found)
 }
 
-/// The end of the Ready message, which names the parts of a pool that lie in no range.
-fn outside(known: &Known, name: &str) -> String {
-    let all = known.pool_state().outside(known.allocations());
+/// The end of the Ready message, which names the parts of a pool that are outside all ranges.
+fn outside(cache: &LedgerCache, name: &str) -> String {
+    let all = cache.pool_state().outside(cache.allocations());
     let own: Vec<String> =
         all.into_iter().filter(|fault| fault.pool == name).map(|fault| fault.text).collect();
     if own.is_empty() { String::new() } else { format!("; {}", few(own.into_iter())) }
 }
 
 /// The merge patch that replaces a status, and so removes the fields that the new one omits.
-fn replacing(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::Value {
+fn status_patch(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::Value {
     let mut patch = json!({"status": status});
     for field in ["ipv4", "ipv6", "nodePorts", "largestUsers", "coolingDown"] {
         patch["status"][field].is_null().then(|| patch["status"][field] = serde_json::Value::Null);
@@ -177,7 +179,7 @@ mod tests {
 
     /// When a pool's ports run out, the Event names the users of ports, not those with the most values of any kind.
     #[test]
-    fn the_event_names_the_users_of_the_kind_that_is_full() {
+    fn decide_names_the_users_of_the_full_kind_in_the_event() {
         let ledger = Ledger::new("30000-30099".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
         let pool = json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.16/28"],
             "nodePorts": [{"firstPort": 30000, "lastPort": 30004}]}});
@@ -192,16 +194,16 @@ mod tests {
                 "spec": {"type": kind, "clusterIP": ip, "clusterIPs": [ip], "ports": [{"port": 80, "nodePort": port}]}});
             serde_json::from_value(object).unwrap()
         };
-        let event = ledger.with(|known| {
+        let event = ledger.with(|cache| {
             let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/24"]}});
-            known.set_cidr(&serde_json::from_value(cidr).unwrap());
-            known.set_pool(pool.clone());
+            cache.set_cidr(&serde_json::from_value(cidr).unwrap());
+            cache.set_pool(pool.clone());
             for number in 0..12 {
                 let namespace = if number < 8 { "addresses" } else { "ports" };
-                known.set_service(&service(namespace, number), 0);
+                cache.set_service(&service(namespace, number), 0);
             }
-            known.count_users();
-            let decision = decide(known, &pool, Timestamp::UNIX_EPOCH);
+            cache.count_users();
+            let decision = decide(cache, &pool, Timestamp::UNIX_EPOCH);
             let status = decision.status.unwrap().patch;
             let largest = &status["status"]["largestUsers"];
             assert_eq!(largest[0], json!({"namespace": "addresses", "values": 8}), "{status}");

@@ -48,9 +48,9 @@ impl Reconciler for RangeController {
 
 impl RangeController {
     fn enqueue_each(&self, event: Event) {
-        let names: Vec<String> = self.ledger.with(|known| match self.controller {
-            Controller::Pools => known.pools().keys().cloned().collect(),
-            _ => known.port_ranges().keys().cloned().collect(),
+        let names: Vec<String> = self.ledger.with(|cache| match self.controller {
+            Controller::Pools => cache.pools().keys().cloned().collect(),
+            _ => cache.port_ranges().keys().cloned().collect(),
         });
         for name in names {
             self.queues.enqueue(
@@ -64,12 +64,12 @@ impl RangeController {
     /// Returns when the status next changes without any event.
     async fn reconcile_pool(&self, attempt: &Attempt, name: &str) -> Outcome {
         let now = Timestamp::now();
-        let planned = self.ledger.with(|known| {
-            known.count_users();
-            known.index_violations(now.as_second());
-            let pool = known.pools().get(name)?;
-            let expiry = pools::next_change(known, name, now.as_second());
-            Some((pools::decide(known, pool, now), pool.clone(), expiry))
+        let planned = self.ledger.with(|cache| {
+            cache.count_users();
+            cache.index_violations(now.as_second());
+            let pool = cache.pools().get(name)?;
+            let expiry = pools::next_change(cache, name, now.as_second());
+            Some((pools::decide(cache, pool, now), pool.clone(), expiry))
         });
         let Some((decision, pool, expiry)) = planned else { return Ok(None) };
         self.apply(attempt, Resource::Pools, &pool, decision).await?;
@@ -78,10 +78,10 @@ impl RangeController {
 
     async fn reconcile_range(&self, attempt: &Attempt, name: &str) -> Outcome {
         let now = Timestamp::now();
-        let planned = self.ledger.with(|known| {
-            known.index_violations(now.as_second());
-            let range = known.port_ranges().get(name)?;
-            Some((plan::decide(known, range, now), range.clone()))
+        let planned = self.ledger.with(|cache| {
+            cache.index_violations(now.as_second());
+            let range = cache.port_ranges().get(name)?;
+            Some((plan::decide(cache, range, now), range.clone()))
         });
         if let Some((decision, range)) = planned {
             self.apply(attempt, Resource::NodePortRanges, &range, decision).await?;

@@ -1,148 +1,203 @@
-//! Sends the writes of an allocation: create or claim the entries, patch the Service, and release what it no longer has.
+//! Sends the writes of a plan: create and reclaim the records, patch the Service, and release the unused records.
 //!
-//! The ledger records each response before the next decision.
+//! Each response is applied to the cache, so the next plan sees it even before the watch delivers it.
+
+use std::time::Duration;
 
 use futures::future::join_all;
 use service_allocators::ServiceKey;
 use service_client::api::{Answer, RequestError};
-use service_client::text::Uid;
 use service_controllers_runtime::reconcile::Attempt;
 
-use super::plan::Decision;
-use crate::allocation::draft::Draft;
-use crate::allocation::writes::{Server, forget, now};
-use crate::ledger::{Entry, Ledger};
+use super::log::StoredWrites;
+use super::plan::Plan;
+use crate::allocation::desired::DesiredRecord;
+use crate::allocation::writes::{Server, now};
+use crate::ledger::{Ledger, Record};
 
+/// Reclaiming changes a record, and that event would repeat a failed reconcile immediately, which would reclaim it again.
+const PAUSE_AFTER_RECLAIM: Duration = Duration::from_secs(1);
+
+/// How far a plan was applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Applied {
+    Completely,
+    /// Another client wrote first. The cache has been corrected, and the Service needs a new plan.
+    UntilConflict,
+}
+
+/// Sends the writes for one Service.
 #[derive(Clone, Copy)]
-pub(super) struct Apply<'a> {
+pub(super) struct Writer<'a> {
     pub(super) server: &'a Server,
     pub(super) ledger: &'a Ledger,
     pub(super) key: &'a ServiceKey,
     pub(super) attempt: &'a Attempt,
 }
 
-impl Apply<'_> {
-    /// Returns false if the ledger was outdated. It has been corrected, and the Service needs a new plan.
-    pub(super) async fn decision(self, decision: &Decision) -> Answer<bool> {
-        let assigned = self.assign(decision).await;
-        if assigned == Ok(false) {
-            return assigned;
+impl Writer<'_> {
+    /// Sends the writes of a plan, and logs those that were stored.
+    pub(super) async fn apply(self, plan: &Plan) -> Answer<Applied> {
+        if !plan.has_writes() {
+            return Ok(Applied::Completely);
         }
-        // Other Services may be waiting for the values of a deleted predecessor, so those are released even after a failure.
-        let current = decision.basis.as_ref().map(|(_, uid)| uid);
-        for entry in &decision.frees {
-            if assigned.is_ok() || entry.parent_uid.as_ref() != current {
-                self.release(entry, current).await?;
-            }
+        let mut stored = StoredWrites::default();
+        let result = self.allocate_and_release(plan, &mut stored).await;
+        stored.log(self.attempt, self.ledger, self.key, plan);
+        if result.is_err() && !plan.reclaims.is_empty() {
+            self.attempt.hold_back(PAUSE_AFTER_RECLAIM);
         }
-        assigned
+        result
     }
 
-    /// Gives the Service its values. Returns false if the ledger was outdated.
-    async fn assign(self, decision: &Decision) -> Answer<bool> {
-        // The entries are independent of each other.
-        for created in join_all(decision.creates.iter().map(|draft| self.create(draft))).await {
-            if !created? {
-                return Ok(false);
+    async fn allocate_and_release<'p>(
+        self,
+        plan: &'p Plan,
+        stored: &mut StoredWrites<'p>,
+    ) -> Answer<Applied> {
+        let allocated = self.allocate(plan, stored).await;
+        if allocated == Ok(Applied::UntilConflict) {
+            return allocated;
+        }
+        let uid = plan.service_version.as_ref().map(|(uid, _)| uid);
+        for record in &plan.releases {
+            // The Service's own records may be deleted only after its patch. Those of a deleted Service are released even after a
+            // failure, because other Services may be waiting for their values.
+            let may_release = if record.parent_uid.as_ref() == uid {
+                allocated.is_ok()
+            } else {
+                self.confirm_parent_is_deleted(record).await?
+            };
+            if may_release && self.release(record).await? {
+                stored.released.push(record);
             }
         }
-        for (entry, draft) in &decision.claims {
-            if !self.claim(entry, draft).await? {
-                return Ok(false);
-            }
-        }
-        if let (Some(patch), Some(basis)) = (&decision.patch, &decision.basis) {
-            match self.server.patch(self.attempt, self.key, basis, patch).await {
-                Ok(service) => _ = self.ledger.with(|known| known.answer_service(&service, now())),
-                Err(
-                    error @ (RequestError::Conflict(_)
-                    | RequestError::NotFound(_)
-                    | RequestError::Rejected { code: 422, .. }),
-                ) => {
-                    self.server.refresh_service(self.ledger, self.key).await?;
-                    // A new plan for the same version would fail in the same way: admission rejects the patch, or the
-                    // server was restored to a version older than the cache.
-                    let (version, uid) = basis;
-                    let cached = self.ledger.with(|known| known.mark_of_service(self.key));
-                    return if cached == Some((uid.clone(), *version)) { Err(error) } else { Ok(false) };
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(true)
+        allocated
     }
 
-    /// Creates an entry. Returns whether it now belongs to this Service.
-    async fn create(self, draft: &Draft) -> Answer<bool> {
-        match self.server.create(self.attempt, draft).await {
-            Ok(entry) => {
-                self.ledger.with(|known| known.answer_entry(entry, now()));
-                Ok(true)
+    /// Stores the records first, and patches the Service only if all of them belong to it.
+    async fn allocate<'p>(self, plan: &'p Plan, stored: &mut StoredWrites<'p>) -> Answer<Applied> {
+        // The records are independent of each other, so they are created concurrently.
+        let results = join_all(plan.creates.iter().map(|desired| self.create(desired))).await;
+        let created =
+            plan.creates.iter().zip(&results).filter(|(_, result)| **result == Ok(Applied::Completely));
+        stored.created.extend(created.map(|(desired, _)| desired));
+        if let Some(failure) = results.into_iter().find(|result| *result != Ok(Applied::Completely)) {
+            return failure;
+        }
+        for (record, desired) in &plan.reclaims {
+            if self.reclaim(record, desired).await? == Applied::UntilConflict {
+                return Ok(Applied::UntilConflict);
+            }
+            stored.reclaimed.push(desired);
+        }
+        let applied = self.patch_service(plan).await?;
+        stored.patched = plan.patch.is_some() && applied == Applied::Completely;
+        Ok(applied)
+    }
+
+    /// Creates a record. If its name is taken or the response is lost, reads the record to learn who holds the value.
+    async fn create(self, desired: &DesiredRecord) -> Answer<Applied> {
+        match self.server.create(self.attempt, desired).await {
+            Ok(record) => {
+                self.ledger.with(|cache| cache.apply_record_response(record, now()));
+                Ok(Applied::Completely)
             }
             Err(
                 error @ (RequestError::Exists(_) | RequestError::Unreachable(_) | RequestError::Unknown(_)),
             ) => {
-                let (found, _) = self.server.refresh_entry(self.ledger, draft.kind, &draft.name).await?;
-                let is_ours = found.is_some_and(|entry| {
-                    entry.parent.as_ref() == Some(&draft.parent)
-                        && entry.parent_uid.as_ref() == Some(&draft.parent_uid)
-                });
-                if is_ours || matches!(error, RequestError::Exists(_)) { Ok(is_ours) } else { Err(error) }
+                let (found, _) = self.server.refresh_record(self.ledger, desired.kind, &desired.name).await?;
+                match error {
+                    _ if found.is_some_and(|record| desired.has_parent_of(&record)) => {
+                        Ok(Applied::Completely)
+                    }
+                    RequestError::Exists(_) => Ok(Applied::UntilConflict),
+                    error => Err(error),
+                }
             }
             Err(error) => {
                 if !error.is_uncertain() {
-                    self.ledger.with(|known| forget(known, &draft.expected(now())));
+                    self.ledger.with(|cache| cache.forget_record(&desired.assumed(now()), now()));
                 }
                 Err(error)
             }
         }
     }
 
-    /// Claims an existing entry. Returns whether that succeeded.
-    async fn claim(self, entry: &Entry, draft: &Draft) -> Answer<bool> {
-        // Version 0 marks a create that got no response.
-        if entry.version != 0 {
-            match self.server.claim(self.attempt, entry, draft).await {
-                Ok(claimed) => {
-                    self.ledger.with(|known| known.answer_entry(claimed, now()));
-                    return Ok(true);
+    /// Reclaims a record. One that has changed, or whose create got no response, is read again instead.
+    async fn reclaim(self, record: &Record, desired: &DesiredRecord) -> Answer<Applied> {
+        if !record.is_assumed() {
+            match self.server.reclaim(self.attempt, record, desired).await {
+                Ok(reclaimed) => {
+                    self.ledger.with(|cache| cache.apply_record_response(reclaimed, now()));
+                    return Ok(Applied::Completely);
                 }
                 Err(RequestError::Conflict(_) | RequestError::NotFound(_)) => {}
                 Err(error) => return Err(error),
             }
         }
-        self.server.refresh_entry(self.ledger, draft.kind, &draft.name).await.map(|_| false)
+        self.server.refresh_record(self.ledger, desired.kind, &desired.name).await?;
+        Ok(Applied::UntilConflict)
     }
 
-    /// Releases an entry whose value its Service does not have. A Service other than `current` must be confirmed as deleted.
-    async fn release(self, entry: &Entry, current: Option<&Uid>) -> Answer<()> {
-        let owner = entry.parent_uid.as_ref();
-        if owner != current {
-            let service = self.server.service(self.key).await?;
-            let uid = service.as_ref().and_then(|service| service.metadata.uid.as_deref()).map(Uid::from);
-            if uid.as_ref() == owner {
-                // The Service is newer than the ledger.
-                if let Some(service) = service {
-                    self.ledger.with(|known| known.answer_service(&service, now()));
-                }
-                return Ok(());
+    async fn patch_service(self, plan: &Plan) -> Answer<Applied> {
+        let (Some(patch), Some(version)) = (&plan.patch, &plan.service_version) else {
+            return Ok(Applied::Completely);
+        };
+        match self.server.patch_service(self.attempt, self.key, version, patch).await {
+            Ok(service) => {
+                self.ledger.with(|cache| cache.apply_service_response(&service, now()));
+                Ok(Applied::Completely)
             }
+            Err(
+                error @ (RequestError::Conflict(_)
+                | RequestError::NotFound(_)
+                | RequestError::Rejected { code: 422, .. }),
+            ) => {
+                self.server.refresh_service(self.ledger, self.key).await?;
+                // Otherwise a new plan would fail in the same way: admission rejects the patch, or the server was restored to a
+                // version older than the cache.
+                if self.is_outdated(plan) { Ok(Applied::UntilConflict) } else { Err(error) }
+            }
+            Err(error) => Err(error),
         }
-        let stored = if entry.version == 0 {
-            self.server
-                .entry(entry.kind, &entry.name)
-                .await?
-                .filter(|found| found.parent_uid.as_ref() == owner)
+    }
+
+    /// Whether the Service has changed since the plan, or another Service has requested one of the chosen values.
+    fn is_outdated(self, plan: &Plan) -> bool {
+        self.ledger.with(|cache| {
+            cache.service_version(self.key) != plan.service_version
+                || plan.chosen.iter().any(|chosen| cache.is_held_by_another(chosen.subject.value, self.key))
+        })
+    }
+
+    /// Reads the Service of a record, because it may be missing from the cache only because it is new.
+    async fn confirm_parent_is_deleted(self, record: &Record) -> Answer<bool> {
+        let service = self.server.service(self.key).await?;
+        let parent =
+            service.filter(|service| service.metadata.uid.as_deref().map(Into::into) == record.parent_uid);
+        if let Some(parent) = &parent {
+            self.ledger.with(|cache| cache.apply_service_response(parent, now()));
+        }
+        Ok(parent.is_none())
+    }
+
+    /// Deletes a record. Returns whether that made its value free.
+    async fn release(self, record: &Record) -> Answer<bool> {
+        // The preconditions of a delete need the UID and the version, which an assumed record does not have.
+        let stored = if record.is_assumed() {
+            let found = self.server.record(record.kind, &record.name).await?;
+            found.filter(|found| found.parent_uid == record.parent_uid)
         } else {
-            Some(entry.clone())
+            Some(record.clone())
         };
-        let is_gone = match &stored {
+        let is_released = match &stored {
             Some(stored) => self.server.release(self.attempt, stored).await?,
-            None => true,
+            None => false,
         };
-        if is_gone {
-            self.ledger.with(|known| forget(known, entry));
+        if is_released || stored.is_none() {
+            self.ledger.with(|cache| cache.forget_record(record, now()));
         }
-        Ok(())
+        Ok(is_released)
     }
 }

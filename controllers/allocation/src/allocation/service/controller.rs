@@ -8,59 +8,46 @@ use parking_lot::Mutex;
 use service_allocators::ServiceKey;
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
-use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
 
-use super::apply::Apply;
-use super::plan::{self, Decision, Problem};
-use crate::allocation::work::{Queues, Subject};
+use super::apply::{Applied, Writer};
+use super::plan::{self, Plan};
+use super::problem::Reason;
+use crate::allocation::work::{Queues, Subject, service_warning};
 use crate::allocation::writes::{Server, now};
 use crate::ledger::Ledger;
+use crate::text::Uid;
 
-/// How often one reconcile plans again because another client was faster.
-const ROUNDS: usize = 16;
+/// How many plans one reconcile tries before it yields to other Services.
+const MAX_PLANS: usize = 16;
 /// A Service that cannot get its values is retried after this time, or sooner if a value is released.
-const RETRY: Duration = Duration::from_secs(10);
-/// A claim changes its entry, and that event would repeat a failed reconcile immediately, with another claim.
-const PAUSE_AFTER_CLAIM: Duration = Duration::from_secs(1);
+const RETRY_AFTER_PROBLEM: Duration = Duration::from_secs(10);
+/// The deletion of an awaited record enqueues the Service. This timer covers a record whose create fails, which causes no event.
+const RETRY_WHILE_WAITING: Duration = Duration::from_secs(1);
 
 pub(crate) struct AllocationController {
-    pub(crate) server: Server,
-    pub(crate) ledger: Ledger,
-    pub(crate) queues: Queues,
-    /// The audits of this process that emit Events. They confirm a problem first, so they report those that they know.
-    pub(crate) audits: BTreeSet<Controller>,
-    /// The reasons of the Events that each Service has got for its current problems.
-    pub(crate) reported: Mutex<HashMap<ServiceKey, BTreeSet<&'static str>>>,
+    server: Server,
+    ledger: Ledger,
+    queues: Queues,
+    /// The audits of this process that emit Events. They confirm a problem first, so the problems that they cover are left to them.
+    audits: BTreeSet<Controller>,
+    /// The current problems of each Service that have been reported, and the UID of that Service.
+    reported: Mutex<HashMap<ServiceKey, (Uid, BTreeSet<Reason>)>>,
 }
 
 impl Reconciler for AllocationController {
     fn enqueue_all(&self) {
-        self.enqueue_unfinished(Event::Start);
+        self.enqueue_unsettled(Event::Start);
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
-        let service = match Subject::of(attempt) {
-            Subject::One(service) => service,
+        match Subject::of(attempt) {
+            Subject::One(key) => self.reconcile_service(attempt, &key).await,
             Subject::Everything(event) => {
-                self.enqueue_unfinished(event);
-                return Ok(None);
-            }
-        };
-        let apply = Apply { server: &self.server, ledger: &self.ledger, key: &service, attempt };
-        for _ in 0..ROUNDS {
-            let decision = self.plan(&service);
-            attempt.decided(|| decision.words());
-            let pause_after_claim = |_: &_| {
-                if !decision.claims.is_empty() {
-                    attempt.hold_back(PAUSE_AFTER_CLAIM);
-                }
-            };
-            if decision.is_idle() || apply.decision(&decision).await.inspect_err(pause_after_claim)? {
-                return Ok(self.report(attempt, service, decision.problems.iter()));
+                self.enqueue_unsettled(event);
+                Ok(None)
             }
         }
-        Err(Error::Postponed)
     }
 
     fn repeat_warnings(&self) {
@@ -69,62 +56,69 @@ impl Reconciler for AllocationController {
 }
 
 impl AllocationController {
-    fn enqueue_unfinished(&self, event: Event) {
-        self.queues.enqueue_services(Controller::Allocation, &self.ledger, event, |known, service| {
-            !plan::decide(known, service, now(), &mut rand::rng()).is_done()
-        });
+    pub(crate) fn new(server: Server, ledger: Ledger, queues: Queues, audits: BTreeSet<Controller>) -> Self {
+        Self { server, ledger, queues, audits, reported: Mutex::default() }
     }
 
-    /// Plans a Service, and reserves the chosen values against the other reconciles of this process.
-    fn plan(&self, service: &ServiceKey) -> Decision {
-        self.ledger.with(|known| {
-            let decision = plan::decide(known, service, now(), &mut rand::rng());
-            for draft in &decision.creates {
-                known.set_entry(draft.expected(now()), now());
+    /// Plans and applies the writes for a Service. A write that loses a race corrects the cache, and the next plan starts from that.
+    async fn reconcile_service(&self, attempt: &Attempt, key: &ServiceKey) -> Outcome {
+        let writer = Writer { server: &self.server, ledger: &self.ledger, key, attempt };
+        for _ in 0..MAX_PLANS {
+            let plan = self.plan(key);
+            if writer.apply(&plan).await? == Applied::Completely {
+                self.report_problems(attempt, key, &plan);
+                return Ok(retry_after(&plan));
             }
-            decision
+        }
+        Err(Error::Postponed)
+    }
+
+    /// Plans a Service, and assumes its new records in the cache. Both happen under one lock, so concurrent reconciles of this
+    /// process never choose the same value.
+    fn plan(&self, key: &ServiceKey) -> Plan {
+        let now = now();
+        self.ledger.with(|cache| {
+            let plan = plan::decide(cache, key, now, &mut rand::rng());
+            for desired in &plan.creates {
+                cache.set_record(desired.assumed(now), now);
+            }
+            plan
         })
     }
 
-    /// Emits an Event for each new problem. Returns when to retry, if there are problems.
-    fn report<'a>(
-        &self,
-        attempt: &Attempt,
-        service: ServiceKey,
-        problems: impl Iterator<Item = &'a Problem> + Clone,
-    ) -> Option<Duration> {
-        let before = self.reported.lock().remove(&service).unwrap_or_default();
-        let reasons: BTreeSet<&str> = problems.clone().map(|problem| problem.reason).collect();
-        if reasons.is_empty() {
-            return None;
+    /// Emits an Event for each problem that the Service did not have after its last reconcile.
+    fn report_problems(&self, attempt: &Attempt, key: &ServiceKey, plan: &Plan) {
+        let previous = self.reported.lock().remove(key);
+        let Some((uid, _)) = plan.service_version.as_ref().filter(|_| !plan.problems.is_empty()) else {
+            return;
+        };
+        let reported =
+            previous.filter(|(owner, _)| owner == uid).map(|(_, reasons)| reasons).unwrap_or_default();
+        for problem in &plan.problems {
+            let is_audited = problem.reason.audit().is_some_and(|audit| self.audits.contains(&audit));
+            if !is_audited && !reported.contains(&problem.reason) {
+                let (reason, message) = (problem.reason.as_str(), problem.message.clone());
+                attempt.emit(service_warning(Controller::Allocation, key, uid.clone(), reason, message));
+            }
         }
-        let uid = self.ledger.with(|known| known.service(&service).map(|facts| facts.uid.clone()))?;
-        for problem in
-            problems.filter(|problem| !before.contains(problem.reason) && !self.is_audited(problem.reason))
-        {
-            attempt.emit(Note {
-                kind: "Service",
-                api_version: "v1",
-                namespace: service.namespace().into(),
-                name: service.name().into(),
-                uid: uid.clone(),
-                warning: true,
-                reason: problem.reason,
-                message: problem.message.clone(),
-                controller: Controller::Allocation,
-            });
-        }
-        self.reported.lock().insert(service, reasons);
-        Some(RETRY)
+        let reasons = plan.problems.iter().map(|problem| problem.reason).collect();
+        self.reported.lock().insert(key.clone(), (uid.clone(), reasons));
     }
 
-    fn is_audited(&self, reason: &str) -> bool {
-        match reason {
-            "ClusterIPOutOfRange" | "ClusterIPAlreadyAllocated" => {
-                self.audits.contains(&Controller::Addresses)
-            }
-            "PortAlreadyAllocated" => self.audits.contains(&Controller::NodePorts),
-            _ => false,
-        }
+    /// Enqueues the Services that need a write, have a problem or wait for a record.
+    fn enqueue_unsettled(&self, event: Event) {
+        self.queues.enqueue_services(Controller::Allocation, &self.ledger, event, |cache, key| {
+            let plan = plan::decide(cache, key, now(), &mut rand::rng());
+            plan.has_writes() || retry_after(&plan).is_some()
+        });
+    }
+}
+
+/// When to reconcile the Service again if no event arrives.
+fn retry_after(plan: &Plan) -> Option<Duration> {
+    if plan.awaits_release {
+        Some(RETRY_WHILE_WAITING)
+    } else {
+        (!plan.problems.is_empty()).then_some(RETRY_AFTER_PROBLEM)
     }
 }

@@ -7,7 +7,7 @@ use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{ClusterFamilies, Family, NodePortRange};
 use service_api::crds::{self, Role, ServicePool};
 
-use super::{Known, Mode};
+use super::{LedgerCache, Mode};
 
 /// The ServiceCIDR that defines the IP families of the cluster, as upstream.
 const DEFAULT_CIDR: &str = "kubernetes";
@@ -27,7 +27,7 @@ impl Ranges {
     }
 }
 
-impl Known {
+impl LedgerCache {
     /// ServiceCIDRs by name.
     pub fn cidrs(&self) -> &BTreeMap<String, ServiceCIDR> {
         &self.ranges.cidrs
@@ -67,10 +67,10 @@ impl Known {
     /// Adds or updates a NodePortRange. The one named [`DEFAULT_RANGE`] replaces the range of the flag.
     pub(crate) fn set_port_range(&mut self, range: &crds::NodePortRange) {
         let name = range.metadata.name.clone().unwrap_or_default();
-        let same = |known: &crds::NodePortRange| {
-            known.spec == range.spec && known.metadata.deletion_timestamp == range.metadata.deletion_timestamp
+        let is_unchanged = |old: &crds::NodePortRange| {
+            old.spec == range.spec && old.metadata.deletion_timestamp == range.metadata.deletion_timestamp
         };
-        let only_status = self.ranges.ports.get(&name).is_some_and(same);
+        let only_status = self.ranges.ports.get(&name).is_some_and(is_unchanged);
         if !only_status && !self.live.set_port_range(range) {
             tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
@@ -100,7 +100,7 @@ impl Known {
             tracing::warn!(servicepool = fault.pool, "{}", fault.text);
         }
         let name = pool.metadata.name.clone().unwrap_or_default();
-        let same_spec = |known: &ServicePool| known.spec == pool.spec;
+        let same_spec = |old: &ServicePool| old.spec == pool.spec;
         let only_status = self.ranges.pools.get(&name).is_some_and(same_spec);
         if !only_status {
             self.users.invalidate();
@@ -154,6 +154,6 @@ impl Known {
         self.limit_ports();
         self.violations.index = None;
         self.changes.ranges();
-        self.wake_waiting();
+        self.enqueue_pending();
     }
 }

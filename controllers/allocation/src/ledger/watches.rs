@@ -1,7 +1,7 @@
 //! The watches that fill the ledger, one for each kind.
 //!
 //! A completed list replaces the cached objects, whatever their versions; only writes that are newer than the list survive it.
-//! An object that cannot be decoded stays as it was cached. Everything else works without a kind that the server lacks.
+//! An object that cannot be decoded stays as it was cached. Everything else works without a kind that the server does not serve.
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
@@ -17,10 +17,10 @@ use service_api::crds::{NodePort, NodePortRange};
 use tokio_util::sync::CancellationToken;
 
 use super::Ledger;
-use super::entry::{EntryKind, version_in};
-use super::known::Known;
-use super::lean::Lean;
+use super::cache::LedgerCache;
 use super::pool::WatchedPool;
+use super::record::{RecordKind, version_in};
+use super::trimmed::Trimmed;
 use crate::api::WatchError;
 use crate::objects::{IdentityWire, Lenient, ObjectKind, Read, Watched};
 use crate::report::log::FailureLog;
@@ -34,18 +34,18 @@ use crate::watch::stream::WatchEvent;
 /// The namespace and name of an object. The namespace of a cluster-scoped object is empty.
 type Name = (String, String);
 
-/// Starts one watch.
+/// A function that starts one watch.
 type Start = Box<dyn FnOnce(&mut WatchSet) + Send>;
 
 /// How the objects of a kind are cached.
 struct Handlers<K> {
     /// The cached objects and their resource versions. The version is 0 for kinds that only the watch writes.
-    cached: fn(&Known) -> HashMap<Name, u64>,
-    set: fn(&mut Known, K),
+    cached: fn(&LedgerCache) -> HashMap<Name, u64>,
+    set: fn(&mut LedgerCache, K),
     /// Removes an object that did not exist at this resource version.
-    remove: fn(&mut Known, &Name, Option<u64>),
-    /// Lets any version replace the cached objects.
-    begin_list: fn(&mut Known),
+    remove: fn(&mut LedgerCache, &Name, Option<u64>),
+    /// Marks the cached objects as stale, so that any version replaces them.
+    begin_list: fn(&mut LedgerCache),
 }
 
 /// A list in progress.
@@ -60,16 +60,16 @@ struct List {
     restored: bool,
 }
 
-/// The progress of the watches that [`feed`] starts.
+/// The progress of the watches that [`watch_cluster`] starts.
 #[derive(Debug)]
-pub struct Fed {
+pub struct WatchProgress {
     /// Cancelled when every kind has been listed once, or is known not to be served.
     pub complete: CancellationToken,
 }
 
 /// Which kinds are watched in addition to Services, IPAddresses, NodePorts and the ranges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wanted {
+pub struct WatchOptions {
     /// ServicePools, and the namespaces that they select.
     pub pools: bool,
 }
@@ -78,16 +78,16 @@ pub struct Wanted {
 /// propagates their panics.
 ///
 /// Lists, failures and objects that cannot be decoded are counted in `metrics`, and failures are logged through `failures`.
-pub fn feed(
+pub fn watch_cluster(
     client: &Client,
     ledger: &Ledger,
-    wanted: Wanted,
+    options: WatchOptions,
     metrics: WatchMetrics,
     failures: Arc<FailureLog>,
     shutdown: CancellationToken,
-) -> (Fed, impl Future<Output = ()> + use<>) {
+) -> (WatchProgress, impl Future<Output = ()> + use<>) {
     let complete = CancellationToken::new();
-    let source = Arc::new(Source {
+    let shared = Arc::new(SharedState {
         ledger: ledger.clone(),
         complete: complete.clone(),
         failures,
@@ -95,16 +95,16 @@ pub fn feed(
         outage: Arc::default(),
     });
     let mut all = vec![
-        source.follow(services()),
-        source.follow(addresses()),
-        source.follow(cidrs()),
-        source.follow(ports()),
-        source.follow(port_ranges()),
+        shared.follow(services()),
+        shared.follow(addresses()),
+        shared.follow(cidrs()),
+        shared.follow(ports()),
+        shared.follow(port_ranges()),
     ];
-    if wanted.pools {
-        all.extend([source.follow(namespaces()), source.follow(pools())]);
+    if options.pools {
+        all.extend([shared.follow(namespaces()), shared.follow(pools())]);
     }
-    let mut watches = WatchSet::new(client.clone(), Arc::clone(&source.outage), shutdown.clone());
+    let mut watches = WatchSet::new(client.clone(), Arc::clone(&shared.outage), shutdown.clone());
     let work = async move {
         for start in all {
             start(&mut watches);
@@ -113,7 +113,7 @@ pub fn feed(
             std::panic::resume_unwind(error.into_panic());
         }
     };
-    (Fed { complete }, work)
+    (WatchProgress { complete }, work)
 }
 
 fn now() -> i64 {
@@ -124,86 +124,86 @@ fn cluster_scoped<'a>(names: impl Iterator<Item = &'a str>) -> HashMap<Name, u64
     names.map(|name| ((String::new(), name.to_owned()), 0)).collect()
 }
 
-fn entries(known: &Known, kind: EntryKind) -> HashMap<Name, u64> {
-    let of_kind = known.entries().filter(|entry| entry.kind == kind);
-    of_kind.map(|entry| ((String::new(), entry.name.to_string()), entry.version)).collect()
+fn records(cache: &LedgerCache, kind: RecordKind) -> HashMap<Name, u64> {
+    let of_kind = cache.records().filter(|record| record.kind == kind);
+    of_kind.map(|record| ((String::new(), record.name.to_string()), record.version)).collect()
 }
 
-fn services() -> Handlers<Lean<Service>> {
+fn services() -> Handlers<Trimmed<Service>> {
     Handlers {
-        cached: |known| {
+        cached: |cache| {
             let name = |key: &ServiceKey| (key.namespace().to_owned(), key.name().to_owned());
-            known.services().map(|(key, facts)| (name(key), facts.version)).collect()
+            cache.services().map(|(key, cached)| (name(key), cached.version)).collect()
         },
-        set: |known, Lean(service)| known.set_service(&service, now()),
-        remove: |known, (namespace, name), version| {
-            known.service_gone(&ServiceKey::new(namespace.as_str(), name.as_str()), version, now());
+        set: |cache, Trimmed(service)| cache.set_service(&service, now()),
+        remove: |cache, (namespace, name), version| {
+            cache.service_deleted(&ServiceKey::new(namespace.as_str(), name.as_str()), version, now());
         },
-        begin_list: Known::relist_services,
+        begin_list: LedgerCache::begin_service_list,
     }
 }
 
 fn namespaces() -> Handlers<Namespace> {
     Handlers {
-        cached: |known| cluster_scoped(known.namespaces()),
-        set: |known, namespace| {
-            known.set_namespace(namespace.name_any(), namespace.metadata.labels.unwrap_or_default());
+        cached: |cache| cluster_scoped(cache.namespaces()),
+        set: |cache, namespace| {
+            cache.set_namespace(namespace.name_any(), namespace.metadata.labels.unwrap_or_default());
         },
-        remove: |known, (_, name), _| known.remove_namespace(name),
+        remove: |cache, (_, name), _| cache.remove_namespace(name),
         begin_list: |_| {},
     }
 }
 
-fn addresses() -> Handlers<Lean<IPAddress>> {
+fn addresses() -> Handlers<Trimmed<IPAddress>> {
     Handlers {
-        cached: |known| entries(known, EntryKind::Address),
-        set: |known, Lean(address)| known.set_address(&address, now()),
-        remove: |known, (_, name), version| known.entry_gone(EntryKind::Address, name, version, now()),
-        begin_list: |known| known.relist_entries(EntryKind::Address),
+        cached: |cache| records(cache, RecordKind::Address),
+        set: |cache, Trimmed(address)| cache.set_address(&address, now()),
+        remove: |cache, (_, name), version| cache.record_deleted(RecordKind::Address, name, version, now()),
+        begin_list: |cache| cache.begin_record_list(RecordKind::Address),
     }
 }
 
 fn cidrs() -> Handlers<ServiceCIDR> {
     Handlers {
-        cached: |known| cluster_scoped(known.cidrs().keys().map(String::as_str)),
-        set: |known, cidr| known.set_cidr(&cidr),
-        remove: |known, (_, name), _| known.remove_cidr(name),
+        cached: |cache| cluster_scoped(cache.cidrs().keys().map(String::as_str)),
+        set: |cache, cidr| cache.set_cidr(&cidr),
+        remove: |cache, (_, name), _| cache.remove_cidr(name),
         begin_list: |_| {},
     }
 }
 
 fn ports() -> Handlers<NodePort> {
     Handlers {
-        cached: |known| entries(known, EntryKind::Port),
-        set: |known, port| known.set_port(&port, now()),
-        remove: |known, (_, name), version| known.entry_gone(EntryKind::Port, name, version, now()),
-        begin_list: |known| known.relist_entries(EntryKind::Port),
+        cached: |cache| records(cache, RecordKind::Port),
+        set: |cache, port| cache.set_port(&port, now()),
+        remove: |cache, (_, name), version| cache.record_deleted(RecordKind::Port, name, version, now()),
+        begin_list: |cache| cache.begin_record_list(RecordKind::Port),
     }
 }
 
 fn port_ranges() -> Handlers<NodePortRange> {
     Handlers {
-        cached: |known| cluster_scoped(known.port_ranges().keys().map(String::as_str)),
-        set: |known, range| known.set_port_range(&range),
-        remove: |known, (_, name), _| known.remove_port_range(name),
+        cached: |cache| cluster_scoped(cache.port_ranges().keys().map(String::as_str)),
+        set: |cache, range| cache.set_port_range(&range),
+        remove: |cache, (_, name), _| cache.remove_port_range(name),
         begin_list: |_| {},
     }
 }
 
 fn pools() -> Handlers<WatchedPool> {
     Handlers {
-        cached: |known| cluster_scoped(known.pools().keys().map(String::as_str)),
-        set: |known, WatchedPool(pool, ports)| {
-            known.set_pool(pool);
-            known.live.pools.restore_ports(ports);
+        cached: |cache| cluster_scoped(cache.pools().keys().map(String::as_str)),
+        set: |cache, WatchedPool(pool, ports)| {
+            cache.set_pool(pool);
+            cache.live.pools.restore_ports(ports);
         },
-        remove: |known, (_, name), _| known.remove_pool(name),
+        remove: |cache, (_, name), _| cache.remove_pool(name),
         begin_list: |_| {},
     }
 }
 
 /// The state that the watches share.
-struct Source {
+struct SharedState {
     ledger: Ledger,
     complete: CancellationToken,
     failures: Arc<FailureLog>,
@@ -211,19 +211,19 @@ struct Source {
     outage: Arc<Outage>,
 }
 
-impl Source {
+impl SharedState {
     /// Declares the watch of one kind. The ledger is incomplete until that kind is listed.
     fn follow<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> Start {
-        self.ledger.with(|known| known.awaits(K::KIND.resource()));
-        let source = Arc::clone(self);
+        self.ledger.with(|cache| cache.awaits(K::KIND.resource()));
+        let shared = Arc::clone(self);
         Box::new(move |watches| {
-            let report = WatchReport::new(K::KIND.resource(), &source.metrics, &source.failures);
+            let report = WatchReport::new(K::KIND.resource(), &shared.metrics, &shared.failures);
             report.add_reader("the ledger");
-            let observer = Arc::new(LedgerWatch { source: Arc::clone(&source), report });
-            let guard = source.metrics.health().guard_of::<K>(observer);
+            let observer = Arc::new(LedgerWatch { shared: Arc::clone(&shared), report });
+            let guard = shared.metrics.health().guard_of::<K>(observer);
             let mut list = None;
             watches
-                .start(Arc::clone(&guard), move |event| source.handle(&handlers, event, &mut list, &guard));
+                .start(Arc::clone(&guard), move |event| shared.handle(&handlers, event, &mut list, &guard));
         })
     }
 
@@ -235,9 +235,9 @@ impl Source {
         guard: &Guard,
     ) {
         match event {
-            WatchEvent::ListBegins => self.ledger.with(|known| {
-                (handlers.begin_list)(known);
-                *list = Some(List { before: (handlers.cached)(known), ..List::default() });
+            WatchEvent::ListBegins => self.ledger.with(|cache| {
+                (handlers.begin_list)(cache);
+                *list = Some(List { before: (handlers.cached)(cache), ..List::default() });
             }),
             WatchEvent::Restored => {
                 self.metrics.restored(K::KIND);
@@ -246,17 +246,17 @@ impl Source {
             WatchEvent::ListEnds => {
                 let List { listed, older, restored, .. } = list.take().unwrap_or_default();
                 let version = guard.resource_version();
-                self.ledger.with(|known| {
-                    for name in (handlers.cached)(known).keys().filter(|name| !listed.contains(name)) {
-                        (handlers.remove)(known, name, version);
+                self.ledger.with(|cache| {
+                    for name in (handlers.cached)(cache).keys().filter(|name| !listed.contains(name)) {
+                        (handlers.remove)(cache, name, version);
                     }
-                    known.releases.list_ended(K::KIND, version.unwrap_or_default(), restored);
+                    cache.releases.list_ended(K::KIND, version.unwrap_or_default(), restored);
                 });
                 // Lists are consistent reads, so only a restore of etcd makes one return older objects.
                 if older > 0 {
                     self.metrics.restored(K::KIND);
                 }
-                self.settle(K::KIND, Known::has);
+                self.finish_list(K::KIND, LedgerCache::mark_listed);
             }
             WatchEvent::Seen(object) => {
                 if let Some(list) = list {
@@ -266,29 +266,29 @@ impl Source {
                     list.listed.insert(name);
                 }
                 if let Read::Whole(whole) = object.read {
-                    self.ledger.with(|known| (handlers.set)(known, *whole));
+                    self.ledger.with(|cache| (handlers.set)(cache, *whole));
                 }
             }
             WatchEvent::Gone(object) => {
                 let version = version_in(object.version());
                 let name = name_of(object.identity());
-                self.ledger.with(|known| (handlers.remove)(known, &name, Some(version)));
+                self.ledger.with(|cache| (handlers.remove)(cache, &name, Some(version)));
             }
         }
     }
 
     /// Records that a kind is listed or is not served, and reports when that holds for every kind.
-    fn settle(&self, kind: ObjectKind, record: fn(&mut Known, &'static str)) {
-        let complete = self.ledger.with(|known| {
-            record(known, kind.resource());
-            known.is_complete()
+    fn finish_list(&self, kind: ObjectKind, mark: fn(&mut LedgerCache, &'static str)) {
+        let complete = self.ledger.with(|cache| {
+            mark(cache, kind.resource());
+            cache.is_complete()
         });
         if complete && !self.complete.is_cancelled() {
-            let sizes = self.ledger.with(|known| {
-                let services = known.services().count();
-                let addresses = known.names_of(EntryKind::Address).count();
-                let ports = known.names_of(EntryKind::Port).count();
-                let pools = known.pools().len();
+            let sizes = self.ledger.with(|cache| {
+                let services = cache.services().count();
+                let addresses = cache.names_of(RecordKind::Address).count();
+                let ports = cache.names_of(RecordKind::Port).count();
+                let pools = cache.pools().len();
                 format!(
                     "Services: {services}, IPAddresses: {addresses}, NodePorts: {ports}, ServicePools: {pools}"
                 )
@@ -301,14 +301,14 @@ impl Source {
 
 /// Observes the watch of one kind.
 struct LedgerWatch {
-    source: Arc<Source>,
+    shared: Arc<SharedState>,
     report: WatchReport,
 }
 
 impl Observer for LedgerWatch {
     fn answered(&self, kind: ObjectKind) {
         self.report.answered(kind);
-        self.source.outage.answered();
+        self.shared.outage.answered();
     }
 
     fn listed(&self, kind: ObjectKind) {
@@ -321,15 +321,15 @@ impl Observer for LedgerWatch {
 
     fn works(&self, kind: ObjectKind) {
         self.report.works(kind);
-        self.source.ledger.with(|known| known.set_stale(kind.resource(), false));
+        self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), false));
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
         self.report.failed(kind, error, again);
         let is_served = !error.is_not_served(kind);
-        self.source.ledger.with(|known| known.set_stale(kind.resource(), is_served));
+        self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), is_served));
         if !is_served {
-            self.source.settle(kind, Known::lacks);
+            self.shared.finish_list(kind, LedgerCache::mark_not_served);
         }
     }
 }

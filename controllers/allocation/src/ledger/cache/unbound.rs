@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use foldhash::HashMap;
 use tokio::time::Instant;
 
-use super::{Known, Mode};
-use crate::ledger::entry::EntryKind;
+use super::{LedgerCache, Mode};
+use crate::ledger::record::RecordKind;
 
 /// When each address became unbound.
 pub(super) type Unbound = HashMap<IpAddr, Instant>;
 
-impl Known {
+impl LedgerCache {
     /// Each unbound address, and when it became unbound.
     pub(crate) fn unbound_addresses(&self) -> impl Iterator<Item = (IpAddr, Instant)> {
         self.unbound.iter().map(|(address, since)| (*address, *since))
@@ -25,8 +25,9 @@ impl Known {
             return;
         }
         for address in addresses {
-            let is_allocated =
-                || self.entry(EntryKind::Address, &address.to_string()).is_some_and(|entry| entry.managed);
+            let is_allocated = || {
+                self.record(RecordKind::Address, &address.to_string()).is_some_and(|record| record.managed)
+            };
             if self.live.services_with(address).is_empty() && is_allocated() {
                 self.unbound.entry(address).or_insert_with(Instant::now);
             } else {

@@ -5,8 +5,8 @@
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Kind, PoolUsers, Pools};
 
-use super::Known;
-use crate::ledger::services::Facts;
+use super::LedgerCache;
+use crate::ledger::service::CachedService;
 
 #[derive(Debug, Default)]
 pub(super) struct Users {
@@ -22,22 +22,22 @@ impl Users {
         &mut self,
         pools: &Pools,
         key: &ServiceKey,
-        old: Option<&Facts>,
-        new: Option<&Facts>,
+        old: Option<&CachedService>,
+        new: Option<&CachedService>,
     ) {
         let Some(users) = &mut self.counted else { return };
         if pools.is_empty() {
             return;
         }
-        let parts = |facts: Option<&Facts>, each: &mut dyn FnMut(&str, Kind)| {
-            for value in facts.into_iter().flat_map(Facts::values) {
+        let for_each_pool_value = |cached: Option<&CachedService>, each: &mut dyn FnMut(&str, Kind)| {
+            for value in cached.into_iter().flat_map(CachedService::values) {
                 if let Some(pool) = pools.pool_of(value) {
                     each(pool, value.kind());
                 }
             }
         };
-        parts(old, &mut |pool, kind| users.remove(pool, kind, key.namespace()));
-        parts(new, &mut |pool, kind| users.add(pool, kind, key.namespace()));
+        for_each_pool_value(old, &mut |pool, kind| users.remove(pool, kind, key.namespace()));
+        for_each_pool_value(new, &mut |pool, kind| users.add(pool, kind, key.namespace()));
     }
 
     /// Must be called when the pools change.
@@ -46,7 +46,7 @@ impl Users {
     }
 }
 
-impl Known {
+impl LedgerCache {
     /// Counts all Services, unless the counts are current.
     pub(crate) fn count_users(&mut self) {
         if self.users.counted.is_some() {
@@ -57,20 +57,20 @@ impl Known {
         {
             self.users.recounts += 1;
         }
-        for (key, facts) in &self.services.by_key {
-            self.users.update(&self.live.pools, key, None, Some(facts));
+        for (key, cached) in &self.services.by_key {
+            self.users.update(&self.live.pools, key, None, Some(cached));
         }
     }
 
-    /// Up to `most` namespaces with their number of a pool's values, largest first. `kind` restricts the count to one kind of
+    /// Up to `limit` namespaces with their number of a pool's values, largest first. `kind` restricts the count to one kind of
     /// value. It is empty before [`Self::count_users`].
     pub(crate) fn largest_users(
         &self,
         pool: &str,
         kind: Option<Kind>,
-        most: usize,
+        limit: usize,
     ) -> impl Iterator<Item = (&str, u64)> {
-        self.users.counted.iter().flat_map(move |users| users.largest(pool, kind, most))
+        self.users.counted.iter().flat_map(move |users| users.largest(pool, kind, limit))
     }
 }
 
@@ -94,48 +94,48 @@ mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    fn set_pool(known: &mut Known, addresses: &[&str], used: i64) {
+    fn set_pool(cache: &mut LedgerCache, addresses: &[&str], used: i64) {
         let pool = json!({"metadata": {"name": "gold"},
             "spec": {"addresses": addresses, "nodePorts": [{"firstPort": 30000, "lastPort": 30009}]},
             "status": {"ipv4": {"lower": {"used": used, "free": 0}, "upper": {"used": 0, "free": 0}}}});
-        known.set_pool(serde_json::from_value(pool).unwrap());
+        cache.set_pool(serde_json::from_value(pool).unwrap());
     }
 
-    fn largest(known: &mut Known) -> Vec<(String, u64)> {
-        known.count_users();
-        known.largest_users("gold", None, 3).map(|(namespace, count)| (namespace.to_owned(), count)).collect()
+    fn largest(cache: &mut LedgerCache) -> Vec<(String, u64)> {
+        cache.count_users();
+        cache.largest_users("gold", None, 3).map(|(namespace, count)| (namespace.to_owned(), count)).collect()
     }
 
     /// After any change of a Service, the counts equal those of a full recount. Only a change of the pools causes one.
     #[test]
-    fn work_grows_with_what_changes_and_counts_are_right() {
+    fn incremental_counts_equal_a_full_recount() {
         let mut rng = StdRng::seed_from_u64(7);
         let ledger = Ledger::new("30000-30099".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
-        ledger.with(|known| {
-            set_pool(known, &["10.96.0.16/28"], 0);
+        ledger.with(|cache| {
+            set_pool(cache, &["10.96.0.16/28"], 0);
             for version in 1..500 {
                 let (number, ip, port) =
                     (rng.random_range(0..40), rng.random_range(1..64), rng.random_range(0..40));
                 if rng.random_range(0..4) == 0 {
                     let key = ServiceKey::new(format!("n{}", number % 5), format!("s{number}"));
-                    known.remove_service(&key, 0);
+                    cache.remove_service(&key, 0);
                 } else {
-                    known.set_service(&service(number, number % 5, version, ip, port), 0);
+                    cache.set_service(&service(number, number % 5, version, ip, port), 0);
                 }
-                let found = largest(known);
-                let counted = known.users.counted.take();
-                let recounts = known.users.recounts;
-                assert_eq!(found, largest(known));
-                assert_eq!(counted, known.users.counted, "after {version} changes");
-                known.users.recounts = recounts;
-                set_pool(known, &["10.96.0.16/28"], 7);
+                let found = largest(cache);
+                let counted = cache.users.counted.take();
+                let recounts = cache.users.recounts;
+                assert_eq!(found, largest(cache));
+                assert_eq!(counted, cache.users.counted, "after {version} changes");
+                cache.users.recounts = recounts;
+                set_pool(cache, &["10.96.0.16/28"], 7);
             }
-            assert_eq!(known.users.recounts, 1, "only the first use counts all Services");
-            set_pool(known, &["10.96.0.32/28"], 0);
-            largest(known);
-            assert_eq!(known.users.recounts, 2, "the pool has changed");
-            known.remove_pool("gold");
-            assert_eq!(largest(known), []);
+            assert_eq!(cache.users.recounts, 1, "only the first use counts all Services");
+            set_pool(cache, &["10.96.0.32/28"], 0);
+            largest(cache);
+            assert_eq!(cache.users.recounts, 2, "the pool has changed");
+            cache.remove_pool("gold");
+            assert_eq!(largest(cache), []);
         });
     }
 }

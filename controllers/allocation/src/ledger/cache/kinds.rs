@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::Instant;
 
-use super::Known;
+use super::LedgerCache;
 
 #[derive(Debug, Default)]
 pub(super) struct Kinds {
@@ -15,7 +15,7 @@ pub(super) struct Kinds {
     stale: BTreeSet<&'static str>,
 }
 
-impl Known {
+impl LedgerCache {
     /// Whether every kind has been listed once, or is known not to be served.
     pub fn is_complete(&self) -> bool {
         self.kinds.unlisted.is_empty()
@@ -27,17 +27,17 @@ impl Known {
     }
 
     /// Records that a list of a kind is complete.
-    pub(in crate::ledger) fn has(&mut self, kind: &'static str) {
+    pub(in crate::ledger) fn mark_listed(&mut self, kind: &'static str) {
         self.kinds.unlisted.remove(kind);
         self.releases.listed = Some(Instant::now());
         if self.kinds.not_served.remove(kind) {
-            // Services that needed no entries of this kind need them now.
+            // Services that needed no records of this kind need them now.
             self.changes.ranges();
         }
     }
 
     /// Records that the server does not serve a kind.
-    pub(in crate::ledger) fn lacks(&mut self, kind: &'static str) {
+    pub(in crate::ledger) fn mark_not_served(&mut self, kind: &'static str) {
         self.kinds.unlisted.remove(kind);
         self.kinds.not_served.insert(kind);
     }
@@ -61,7 +61,7 @@ impl Known {
         !self.kinds.not_served.contains(kind)
     }
 
-    /// Whether cluster IPs can be judged: the server has IPAddresses and ServiceCIDRs (Kubernetes 1.33), and a ServiceCIDR is known.
+    /// Whether cluster IPs can be checked: the server has IPAddresses and ServiceCIDRs (Kubernetes 1.33), and a ServiceCIDR is cached.
     pub(crate) fn knows_addresses(&self) -> bool {
         self.serves("ipaddresses") && self.serves("servicecidrs") && !self.cidrs().is_empty()
     }

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_that_notices_a_restore_late_leaves_the_other_kinds_alone() {
+    fn list_ended_resets_only_the_cursor_of_its_own_kind() {
         let mut releases = Releases { cursor: Cursor { services: 84, addresses: 83 }, ..Releases::default() };
         for kind in [ObjectKind::Services, ObjectKind::Addresses, ObjectKind::Pools] {
             releases.list_ended(kind, 71, true);

@@ -15,19 +15,19 @@ use service_client::protobuf::{Decoder, decode};
 use crate::objects::typed;
 use crate::objects::{IdentityWire, ObjectKind, Watched};
 
-/// A kind that can be decoded as [`Lean`].
-pub(super) trait Kept: Sized + Clone + Debug + Send + Sync + 'static {
+/// A kind that can be decoded as [`Trimmed`].
+pub(super) trait Trimmable: Sized + Clone + Debug + Send + Sync + 'static {
     const KIND: ObjectKind;
     const DECODE: Decoder<Self>;
     type Spec: for<'de> Deserialize<'de> + Default;
 
-    /// The object of these parts.
+    /// Builds the object from the decoded parts.
     fn of(metadata: ObjectMeta, spec: Self::Spec) -> Self;
 
     fn metadata(&self) -> &ObjectMeta;
 }
 
-impl Kept for Service {
+impl Trimmable for Service {
     const KIND: ObjectKind = ObjectKind::Services;
     const DECODE: Decoder<Self> = decode::<messages::Service, Self>;
     type Spec = ServiceSpec;
@@ -41,7 +41,7 @@ impl Kept for Service {
     }
 }
 
-impl Kept for IPAddress {
+impl Trimmable for IPAddress {
     const KIND: ObjectKind = ObjectKind::Addresses;
     const DECODE: Decoder<Self> = decode::<messages::IpAddress, Self>;
     type Spec = IPAddressSpec;
@@ -57,7 +57,7 @@ impl Kept for IPAddress {
 
 /// A Service or IPAddress as the ledger's watches decode it.
 #[derive(Debug, Clone)]
-pub struct Lean<K>(pub(super) K);
+pub struct Trimmed<K>(pub(super) K);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -81,7 +81,7 @@ struct Parts<S> {
     spec: S,
 }
 
-impl<'de, K: Kept> Deserialize<'de> for Lean<K> {
+impl<'de, K: Trimmable> Deserialize<'de> for Trimmed<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Parts { metadata, spec } = Parts::<K::Spec>::deserialize(deserializer)?;
         let metadata = ObjectMeta {
@@ -100,7 +100,7 @@ impl<'de, K: Kept> Deserialize<'de> for Lean<K> {
     }
 }
 
-impl<K: Kept> Watched for Lean<K> {
+impl<K: Trimmable> Watched for Trimmed<K> {
     const KIND: ObjectKind = K::KIND;
     const PROTOBUF: Option<Decoder<Self>> = Some(|raw| K::DECODE(raw).map(Self));
 
@@ -120,17 +120,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_decided_on_is_read_and_the_rest_is_not() {
+    fn decoding_skips_the_status_and_the_managed_fields() {
         let object = json!({"kind": "Service", "metadata": {"name": "web", "namespace": "shop", "uid": "u",
                 "resourceVersion": "7", "creationTimestamp": "2026-01-01T00:00:00Z", "generation": 3,
                 "labels": {"app": "web"}, "annotations": {"a": "b"}, "finalizers": ["x/y"],
                 "managedFields": [{"manager": "m", "fieldsV1": {"f:spec": {}}}]},
             "spec": {"clusterIP": "10.96.0.5", "ports": [{"port": 80}]}, "status": {"loadBalancer": {}}});
-        let Lean(lean) = serde_json::from_value::<Lean<Service>>(object.clone()).unwrap();
+        let Trimmed(trimmed) = serde_json::from_value::<Trimmed<Service>>(object.clone()).unwrap();
         let mut whole: Service = serde_json::from_value(object).unwrap();
         whole.metadata.managed_fields = None;
         whole.metadata.generation = None;
         whole.status = None;
-        assert_eq!(lean, whole);
+        assert_eq!(trimmed, whole);
     }
 }

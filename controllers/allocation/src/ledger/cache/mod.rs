@@ -1,14 +1,14 @@
 //! The ledger's cache: the state that follows from the events of all kinds. It watches nothing and decides nothing.
 //!
-//! Each field of [`Known`] has one job, and a module with its state and the methods that maintain it. `responses` applies the
+//! Each field of [`LedgerCache`] has one job, and a module with its state and the methods that maintain it. `responses` applies the
 //! responses to our own requests.
 
 mod changes;
-mod entries;
-mod entry_table;
 mod kinds;
 mod namespaces;
 mod ranges;
+mod record_table;
+mod records;
 mod releases;
 mod responses;
 mod services;
@@ -21,11 +21,11 @@ use service_allocators::{
     AllocationTracker, Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing,
 };
 
-pub use changes::{Changes, Happened};
+pub use changes::{ChangeCause, Changes};
 pub(crate) use releases::{Cursor, LONGEST_REQUEST, RELEASE_DELAY, Releases, SLOW_RELEASE, UNSETTLED};
-pub use responses::Mark;
+pub use responses::CachedVersion;
 
-/// What the ledger is used for.
+/// The purpose of a ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// Auditing what the API server allocates.
@@ -38,15 +38,15 @@ pub(crate) enum Mode {
 
 /// The cached objects of the cluster, and the indexes that are derived from them.
 #[derive(Debug)]
-pub struct Known {
-    /// The allocated values, and those that pools withhold.
+pub struct LedgerCache {
+    /// The allocated values, and those that pools withhold. It is derived from the other fields.
     pub live: AllocationTracker,
     mode: Mode,
-    /// Which kinds have been listed, and which the server lacks.
+    /// Which kinds have been listed, and which the server does not serve.
     kinds: kinds::Kinds,
     services: services::Services,
     /// The IPAddresses and NodePorts.
-    entries: entries::Entries,
+    records: records::Records,
     /// The ServiceCIDRs, NodePortRanges and ServicePools.
     ranges: ranges::Ranges,
     namespaces: namespaces::Namespaces,
@@ -58,11 +58,11 @@ pub struct Known {
     pub(crate) releases: Releases,
     /// For the webhook: the addresses that are allocated, but not to any cached Service.
     unbound: unbound::Unbound,
-    /// What the listener has not been notified of yet.
+    /// The changes that the listener has not been notified of yet.
     changes: changes::ChangeLog,
 }
 
-impl Known {
+impl LedgerCache {
     pub(super) fn new(node_ports: NodePortRange, sharing: PortSharing) -> Self {
         let ports = PortLedger::effective(node_ports, [], sharing);
         Self {
@@ -70,7 +70,7 @@ impl Known {
             mode: Mode::Audit,
             kinds: kinds::Kinds::default(),
             services: services::Services::default(),
-            entries: entries::Entries::default(),
+            records: records::Records::default(),
             ranges: ranges::Ranges::new(node_ports),
             namespaces: namespaces::Namespaces::default(),
             users: users::Users::default(),

@@ -15,62 +15,81 @@ use service_api::service::{
 };
 use smallvec::SmallVec;
 
-use super::entry::version_of;
 use super::labels::PackedLabels;
+use super::record::version_of;
 use crate::text::Uid;
 
 /// A cached Service. It is compact for the usual case of one address and no node port.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Facts {
+pub struct CachedService {
     /// Its UID.
     pub uid: Uid,
     /// Its resource version.
     pub version: u64,
     /// When it was created.
     pub created: Seconds,
-    /// Whether it is being deleted.
+    /// Whether it has a deletion timestamp. See [`Self::is_being_deleted`].
     pub going: bool,
     service: ServiceKey,
     addresses: SmallVec<[IpAddr; 1]>,
     pub(super) labels: Option<PackedLabels>,
-    more: Option<Box<More>>,
+    extras: Option<Box<Extras>>,
 }
 
 /// The fields that few Services need.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct More {
+struct Extras {
     invalid: Vec<String>,
     non_canonical: Vec<(IpAddr, String)>,
     ports: Vec<(u16, Protocols)>,
-    lacking: Option<Box<Service>>,
-    held: Option<Box<Service>>,
+    /// The whole Service, while it is pending.
+    pending: Option<Box<Service>>,
+    /// The Service reduced to its node ports.
+    port_spec: Option<Box<Service>>,
 }
 
-impl Facts {
+impl CachedService {
     /// Reduces the Service that has this key and UID.
     pub fn of(key: &ServiceKey, uid: Uid, service: &Service) -> Self {
         let meta = &service.metadata;
-        let going = meta.deletion_timestamp.is_some();
+        let is_being_deleted = meta.deletion_timestamp.is_some();
         let Claim { service: key, addresses, invalid, ports } = Claim::with_key(key.clone(), service);
-        let more = More {
+        let extras = Extras {
             invalid,
             non_canonical: non_canonical_addresses(spec_of(service))
                 .map(|(address, text)| (address, text.to_owned()))
                 .collect(),
             ports,
-            lacking: (!going && lacks(spec_of(service))).then(|| Box::new(service.clone())),
-            held: ports_of(service).map(Box::new),
+            pending: (!is_being_deleted && needs_values(spec_of(service))).then(|| Box::new(service.clone())),
+            port_spec: reduce_to_node_ports(service).map(Box::new),
         };
         Self {
             uid,
             version: version_of(meta),
             created: meta.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
-            going,
+            going: is_being_deleted,
             service: key,
             addresses: addresses.into(),
             labels: meta.labels.as_ref().map(PackedLabels::new),
-            more: (more != More::default()).then(|| Box::new(more)),
+            extras: (extras != Extras::default()).then(|| Box::new(extras)),
         }
+    }
+
+    /// Whether it has a deletion timestamp. It keeps its values until it is gone.
+    pub const fn is_being_deleted(&self) -> bool {
+        self.going
+    }
+
+    /// Rebuilds a Service that has only the name, the labels, the cluster IPs and the node ports of this one.
+    pub(crate) fn to_service(&self) -> Service {
+        let mut service = self.port_spec().cloned().unwrap_or_default();
+        service.metadata.namespace = Some(self.service.namespace().to_owned());
+        service.metadata.name = Some(self.service.name().to_owned());
+        service.metadata.labels = self.labels.as_ref().map(PackedLabels::unpack);
+        let spec = service.spec.get_or_insert_default();
+        spec.cluster_ip = self.addresses.first().map(ToString::to_string);
+        spec.cluster_ips = Some(self.addresses.iter().map(ToString::to_string).collect());
+        service
     }
 
     /// The values in its spec.
@@ -89,6 +108,11 @@ impl Facts {
         addresses.chain(self.ports().iter().map(|(port, _)| Value::Port(*port)))
     }
 
+    /// Whether its spec has this cluster IP or node port.
+    pub(crate) fn has_value(&self, value: Value) -> bool {
+        self.values().any(|own| own == value)
+    }
+
     /// Its cluster IPs.
     pub fn addresses(&self) -> &[IpAddr] {
         &self.addresses
@@ -96,58 +120,61 @@ impl Facts {
 
     /// Those of its cluster IPs that are not valid addresses.
     pub fn invalid(&self) -> &[String] {
-        self.more.as_ref().map_or(&[], |more| &more.invalid)
+        self.extras.as_ref().map_or(&[], |extras| &extras.invalid)
     }
 
     /// How its spec writes one of its cluster IPs, if not in canonical form.
     pub(crate) fn non_canonical_spelling(&self, address: IpAddr) -> Option<&str> {
-        let (_, text) = self.more.as_ref()?.non_canonical.iter().find(|(own, _)| *own == address)?;
+        let (_, text) = self.extras.as_ref()?.non_canonical.iter().find(|(own, _)| *own == address)?;
         Some(text)
     }
 
     /// Its distinct node ports, including the health check node port.
     pub fn ports(&self) -> &[(u16, Protocols)] {
-        self.more.as_ref().map_or(&[], |more| &more.ports)
+        self.extras.as_ref().map_or(&[], |extras| &extras.ports)
     }
 
-    /// The whole Service, which is kept only while it lacks a value.
-    pub fn lacking(&self) -> Option<&Service> {
-        self.more.as_ref()?.lacking.as_deref()
+    /// The whole Service, if it is pending, which means that it still needs a cluster IP or a node port.
+    pub fn pending(&self) -> Option<&Service> {
+        self.extras.as_ref()?.pending.as_deref()
     }
 
     /// The Service reduced to its node ports, if it has any.
-    pub(super) fn held(&self) -> Option<&Service> {
-        self.more.as_ref()?.held.as_deref()
+    pub(super) fn port_spec(&self) -> Option<&Service> {
+        self.extras.as_ref()?.port_spec.as_deref()
     }
 
     /// The NodePorts that it should have, by name.
     pub fn node_ports(&self, per_protocol: bool) -> BTreeMap<String, NodePortSpec> {
-        self.held().map(|held| nodeport::of_service(held, per_protocol)).unwrap_or_default()
+        self.port_spec().map(|service| nodeport::of_service(service, per_protocol)).unwrap_or_default()
     }
 }
 
 /// Whether a Service still needs a cluster IP, a node port or a health check node port.
-fn lacks(spec: &ServiceSpec) -> bool {
+fn needs_values(spec: &ServiceSpec) -> bool {
     let ips = stored_cluster_ips(spec);
-    let addresses = needs_cluster_ip(spec) && ips != [CLUSTER_IP_NONE] && {
-        let wants = families(spec).len().max(1);
+    let needs_address = needs_cluster_ip(spec) && ips != [CLUSTER_IP_NONE] && {
+        let family_count = families(spec).len().max(1);
         // A second IP family may be available.
-        let prefers = spec.ip_family_policy.as_deref().is_some_and(|policy| policy != "SingleStack");
-        ips.len() < wants || ips.iter().any(String::is_empty) || (prefers && ips.len() < 2)
+        let allows_dual_stack =
+            spec.ip_family_policy.as_deref().is_some_and(|policy| policy != "SingleStack");
+        ips.len() < family_count || ips.iter().any(String::is_empty) || (allows_dual_stack && ips.len() < 2)
     };
-    let automatic = match type_of(spec) {
+    let allocates_node_ports = match type_of(spec) {
         "NodePort" => true,
         "LoadBalancer" => spec.allocate_load_balancer_node_ports.unwrap_or(true),
         _ => false,
     };
-    let open = |number: Option<i32>| number.is_none_or(|number| number == 0);
-    addresses
-        || (automatic && needs_node_port(spec) && ports(spec).iter().any(|port| open(port.node_port)))
-        || (needs_health_check(spec) && open(spec.health_check_node_port))
+    let is_unset = |number: Option<i32>| number.is_none_or(|number| number == 0);
+    needs_address
+        || (allocates_node_ports
+            && needs_node_port(spec)
+            && ports(spec).iter().any(|port| is_unset(port.node_port)))
+        || (needs_health_check(spec) && is_unset(spec.health_check_node_port))
 }
 
 /// A Service reduced to the fields that concern node ports, or `None` if it has none.
-fn ports_of(service: &Service) -> Option<Service> {
+fn reduce_to_node_ports(service: &Service) -> Option<Service> {
     let spec = spec_of(service);
     let port = |port: &ServicePort| ServicePort {
         name: port.name.clone(),

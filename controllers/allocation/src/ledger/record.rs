@@ -1,11 +1,11 @@
-//! An entry of the ledger: an IPAddress or a NodePort, reduced to the fields that decisions depend on.
+//! The record of an allocation: an IPAddress or NodePort object, reduced to the fields that decisions depend on.
 
 use std::net::IpAddr;
 
 use k8s_openapi::api::networking::v1::IPAddress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use service_allocators::ServiceKey;
-use service_allocators::pools::Seconds;
+use service_allocators::pools::{Seconds, Value};
 use service_api::crds::nodeport::{NodePortSpec, port_of};
 use service_api::crds::{self, nodeport::PortParent};
 
@@ -13,106 +13,114 @@ use crate::keys;
 use crate::report::trigger::Event;
 use crate::text::Uid;
 
-/// The annotation with the UID of the Service for which an entry was created. Unlike a name, a UID is never reused, so an
-/// entry can safely be released at any time after its Service is deleted.
+/// The annotation with the UID of the Service for which a record was created. Unlike a name, a UID is never reused, so an
+/// record can safely be released at any time after its Service is deleted.
 pub const SERVICE_UID: &str = "service-control-plane.io/service-uid";
-/// The annotation with the time at which an existing entry was claimed again. Setting it gives the entry a new version.
+/// The annotation with the time at which an existing record was reclaimed. Setting it gives the record a new version.
 pub const LAST_CLAIM: &str = "service-control-plane.io/claimed-at";
 /// The finalizer of IPAddresses that are kept while a Service has them.
 pub const IN_USE: &str = "service-control-plane.io/in-use";
 /// The label of the NodePorts that our controllers manage.
 pub const MANAGED_BY: &str = "service-control-plane.io/managed-by";
-/// Its value.
+/// The value of the label [`MANAGED_BY`].
 pub const MANAGER: &str = "service-controller-manager";
 
-/// Which kind of object an entry is.
+/// Which kind of object a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum EntryKind {
+pub enum RecordKind {
     /// IPAddress.
     Address,
     /// NodePort.
     Port,
 }
 
-/// What happened to an entry.
+/// How a record changed.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum EntryChange {
+pub(super) enum RecordChange {
     Added,
     Updated,
     Deleted,
 }
 
-impl EntryKind {
-    /// The event of an entry of this kind.
-    pub(super) const fn event(self, change: EntryChange) -> Event {
+impl RecordKind {
+    /// The value that a record of this kind and name stands for, unless the name is invalid.
+    pub(crate) fn value_of(self, name: &str) -> Option<Value> {
+        match self {
+            Self::Address => name.parse().ok().map(Value::Address),
+            Self::Port => port_of(name).map(Value::Port),
+        }
+    }
+
+    /// The trigger event for a change of a record of this kind.
+    pub(super) const fn event(self, change: RecordChange) -> Event {
         match (self, change) {
-            (Self::Address, EntryChange::Added) => Event::AddressAdded,
-            (Self::Address, EntryChange::Updated) => Event::AddressChanged,
-            (Self::Address, EntryChange::Deleted) => Event::AddressDeleted,
-            (Self::Port, EntryChange::Added) => Event::NodePortAdded,
-            (Self::Port, EntryChange::Updated) => Event::NodePortChanged,
-            (Self::Port, EntryChange::Deleted) => Event::NodePortDeleted,
+            (Self::Address, RecordChange::Added) => Event::AddressAdded,
+            (Self::Address, RecordChange::Updated) => Event::AddressChanged,
+            (Self::Address, RecordChange::Deleted) => Event::AddressDeleted,
+            (Self::Port, RecordChange::Added) => Event::NodePortAdded,
+            (Self::Port, RecordChange::Updated) => Event::NodePortChanged,
+            (Self::Port, RecordChange::Deleted) => Event::NodePortDeleted,
         }
     }
 }
 
-/// One object of the ledger.
+/// An IPAddress or NodePort object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct Record {
     /// Its kind.
-    pub kind: EntryKind,
+    pub kind: RecordKind,
     /// Its name, which is the value.
     pub name: Box<str>,
-    /// Its UID, which is absent until its create has got a response.
+    /// Its UID, which is absent while it is [assumed](Self::is_assumed).
     pub uid: Uid,
-    /// Its resource version, which is 0 until its create has got a response.
+    /// Its resource version, which is 0 while it is [assumed](Self::is_assumed).
     pub version: u64,
     /// The Service that holds it, or `None` if its parent is of another kind.
     pub parent: Option<ServiceKey>,
-    /// The UID of that Service, on entries that our controllers created.
+    /// The UID of that Service, on records that our controllers created.
     pub parent_uid: Option<Uid>,
     /// Whether an allocator created it, either ours or an API server's. Otherwise a user did.
     pub managed: bool,
     /// When it was created.
     pub created: Seconds,
-    /// Whether it is being deleted.
+    /// Whether it has a deletion timestamp. See [`Self::is_being_deleted`].
     pub going: bool,
-    /// Whether it has the finalizer [`IN_USE`].
+    /// Whether it has the finalizer [`IN_USE`]. See [`Self::has_finalizer`].
     pub guarded: bool,
     /// The spec, if it is a NodePort.
     pub port: Option<Box<NodePortSpec>>,
 }
 
-impl Entry {
-    /// The entry of an IPAddress.
+impl Record {
+    /// The record of an IPAddress.
     pub fn of_address(object: &IPAddress) -> Self {
         let parent = &object.spec.parent_ref;
         let is_service =
             parent.group.as_deref().unwrap_or_default().is_empty() && parent.resource == "services";
         let key = || ServiceKey::new(parent.namespace.clone().unwrap_or_default(), &*parent.name);
         let labels = object.metadata.labels.as_ref();
-        let by = labels.and_then(|labels| labels.get(keys::IPADDRESS_MANAGED_BY));
+        let manager = labels.and_then(|labels| labels.get(keys::IPADDRESS_MANAGED_BY));
         Self {
             parent: is_service.then(key),
-            managed: by.is_some_and(|by| by == keys::IPADDRESS_MANAGER),
-            ..Self::of(EntryKind::Address, &object.metadata)
+            managed: manager.is_some_and(|name| name == keys::IPADDRESS_MANAGER),
+            ..Self::of(RecordKind::Address, &object.metadata)
         }
     }
 
-    /// The entry of a NodePort.
+    /// The record of a NodePort.
     pub fn of_port(object: &crds::NodePort) -> Self {
         let PortParent { namespace, name, .. } = &object.spec.parent_ref;
         let key = || ServiceKey::new(namespace.as_str(), name.as_str());
         let labels = object.metadata.labels.as_ref();
         Self {
             parent: object.spec.parent_ref.is_service().then(key),
-            managed: labels.and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|by| by == MANAGER),
+            managed: labels.and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|name| name == MANAGER),
             port: Some(Box::new(object.spec.clone())),
-            ..Self::of(EntryKind::Port, &object.metadata)
+            ..Self::of(RecordKind::Port, &object.metadata)
         }
     }
 
-    fn of<'a>(kind: EntryKind, meta: &'a ObjectMeta) -> Self {
+    fn of<'a>(kind: RecordKind, meta: &'a ObjectMeta) -> Self {
         let text = |field: &'a Option<String>| field.as_deref().unwrap_or_default();
         let annotations = meta.annotations.as_ref();
         Self {
@@ -130,14 +138,35 @@ impl Entry {
         }
     }
 
+    /// Whether it has a deletion timestamp. Its value stays allocated until it is gone.
+    pub const fn is_being_deleted(&self) -> bool {
+        self.going
+    }
+
+    /// Whether it has the finalizer [`IN_USE`].
+    pub const fn has_finalizer(&self) -> bool {
+        self.guarded
+    }
+
+    /// Whether its create is still waiting for a response. Like a pod that kube-scheduler assumes, it is cached in advance, so that no
+    /// other reconcile chooses its value.
+    pub const fn is_assumed(&self) -> bool {
+        self.version == 0
+    }
+
+    /// Its address or port, unless its name is invalid.
+    pub(crate) fn value(&self) -> Option<Value> {
+        self.kind.value_of(&self.name)
+    }
+
     /// The address, if it is an IPAddress with a valid name.
     pub fn address(&self) -> Option<IpAddr> {
-        (self.kind == EntryKind::Address).then(|| self.name.parse().ok()).flatten()
+        (self.kind == RecordKind::Address).then(|| self.name.parse().ok()).flatten()
     }
 
     /// The port, if it is a NodePort with a valid name.
     pub fn number(&self) -> Option<u16> {
-        (self.kind == EntryKind::Port).then(|| port_of(&self.name)).flatten()
+        (self.kind == RecordKind::Port).then(|| port_of(&self.name)).flatten()
     }
 }
 

@@ -2,26 +2,26 @@
 
 use service_allocators::Finding;
 
-use crate::ledger::Known;
+use crate::ledger::LedgerCache;
 
 /// The reason of a finding's Event, as upstream names it.
-pub(crate) fn reason(known: &Known, finding: &Finding) -> &'static str {
+pub(crate) fn reason(cache: &LedgerCache, finding: &Finding) -> &'static str {
     match finding {
-        Finding::AddressLeaked { parent, .. } if known.service(parent).is_some() => "IPAddressWrongReference",
+        Finding::AddressLeaked { parent, .. } if cache.service(parent).is_some() => "IPAddressWrongReference",
         finding => finding.reason(),
     }
 }
 
 /// The message of a finding's Event. It mentions the repair only if the audit makes it.
-pub(crate) fn message(known: &Known, finding: &Finding, repairs: bool) -> String {
+pub(crate) fn message(cache: &LedgerCache, finding: &Finding, repairs: bool) -> String {
     let message = if repairs || finding.remedy().is_none() {
-        finding.told_repairing()
+        finding.repair_message()
     } else {
         format!("{finding}; use --repair=safe to repair it")
     };
     if let Finding::AddressNotAllocated { service, address } = finding
         && let Some(spelling) =
-            known.service(service).and_then(|facts| facts.non_canonical_spelling(*address))
+            cache.service(service).and_then(|cached| cached.non_canonical_spelling(*address))
     {
         return format!(
             "{message}. The Service writes it as {spelling:?}, so kube-apiserver keeps deleting its IPAddress; \

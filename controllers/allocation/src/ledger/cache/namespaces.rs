@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::HashMap;
 
-use super::Known;
+use super::LedgerCache;
 
 type Labels = BTreeMap<String, String>;
 
@@ -17,7 +17,7 @@ pub(super) struct Namespaces {
     pub(super) awaited: BTreeSet<String>,
 }
 
-impl Known {
+impl LedgerCache {
     /// The labels of a namespace.
     pub fn labels(&self, namespace: &str) -> &BTreeMap<String, String> {
         self.namespaces.labels.get(namespace).unwrap_or(&NO_LABELS)

@@ -1,29 +1,34 @@
-//! Collects what has changed, so that the listener can enqueue the affected Services, ranges and pools.
+//! Collects the changes of the cache, so that the listener can enqueue the affected Services, ranges and pools.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use service_allocators::ServiceKey;
 
-use super::Known;
+use super::LedgerCache;
 use crate::report::trigger::Event;
 use crate::text::Text;
 
-/// An event, and the name of its object if that is not the Service itself.
-pub type Happened = (Event, Option<Text>);
+/// The cause of a change: an event, and the name of its object if that is not the Service itself.
+pub type ChangeCause = (Event, Option<Text>);
 
-/// What has changed since the listener was last notified.
+/// The changes since the listener was last notified.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// The Services that changed, or whose entries did, each with its first event.
-    pub services: BTreeMap<ServiceKey, Happened>,
+    /// The Services that changed, or whose records did, each with its first event.
+    pub services: BTreeMap<ServiceKey, ChangeCause>,
     /// Whether a ServiceCIDR, a NodePortRange or a ServicePool changed, or the server has a kind that it did not have before.
     pub ranges: bool,
-    /// Whether a value was allocated or released.
+    /// Whether a value was allocated or released. See [`Self::usage_changed`].
     pub fill: bool,
 }
 
 impl Changes {
+    /// Whether the usage or the status of a range or pool may have changed.
+    pub const fn usage_changed(&self) -> bool {
+        self.fill
+    }
+
     /// Whether nothing changed.
     pub fn is_empty(&self) -> bool {
         self.services.is_empty() && !self.ranges && !self.fill
@@ -42,9 +47,9 @@ impl ChangeLog {
         self.is_muted
     }
 
-    pub(super) fn service(&mut self, key: &ServiceKey, happened: &Happened) {
+    pub(super) fn service(&mut self, key: &ServiceKey, cause: &ChangeCause) {
         if !self.is_muted {
-            self.pending.services.entry(key.clone()).or_insert_with(|| happened.clone());
+            self.pending.services.entry(key.clone()).or_insert_with(|| cause.clone());
         }
     }
 
@@ -58,7 +63,7 @@ impl ChangeLog {
     }
 }
 
-impl Known {
+impl LedgerCache {
     /// Returns the changes since the last call.
     pub(in crate::ledger) fn take_changes(&mut self) -> Changes {
         let changes = std::mem::take(&mut self.changes.pending);
@@ -69,15 +74,15 @@ impl Known {
         self.changes.is_muted = is_muted;
     }
 
-    pub(super) fn notify_address_holders(&mut self, address: IpAddr, happened: &Happened) {
+    pub(super) fn notify_address_holders(&mut self, address: IpAddr, cause: &ChangeCause) {
         for key in self.live.services_with(address) {
-            self.changes.service(key, happened);
+            self.changes.service(key, cause);
         }
     }
 
-    pub(super) fn notify_port_holders(&mut self, port: u16, happened: &Happened) {
+    pub(super) fn notify_port_holders(&mut self, port: u16, cause: &ChangeCause) {
         for holder in self.live.ledger.ports.holders(port) {
-            self.changes.service(&holder.owner, happened);
+            self.changes.service(&holder.owner, cause);
         }
     }
 }

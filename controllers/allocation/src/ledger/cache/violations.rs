@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Policy, Seconds, Violation};
 
-use super::Known;
+use super::LedgerCache;
 use crate::ledger::labels::PackedLabels;
 use crate::report::trigger::Event;
 
@@ -16,7 +16,7 @@ pub(super) struct Violations {
     pub(super) index: Option<BTreeMap<ServiceKey, Vec<Violation>>>,
 }
 
-impl Known {
+impl LedgerCache {
     pub(crate) fn policy(&self, now: Seconds) -> Policy<'_> {
         Policy { pools: &self.live.pools, ledger: &self.live.ledger, now }
     }
@@ -24,10 +24,10 @@ impl Known {
     /// The violations of one Service.
     pub(crate) fn violations_of(&self, key: &ServiceKey, now: Seconds) -> Vec<Violation> {
         let may_violate =
-            self.service(key).filter(|facts| !self.pools().is_empty() || !facts.ports().is_empty());
-        let Some(facts) = may_violate else { return Vec::new() };
-        let labels = facts.labels.as_ref().map(PackedLabels::unpack).unwrap_or_default();
-        self.policy(now).check(key, &labels, self.namespaces.labels.get(key.namespace()), facts.values())
+            self.service(key).filter(|cached| !self.pools().is_empty() || !cached.ports().is_empty());
+        let Some(cached) = may_violate else { return Vec::new() };
+        let labels = cached.labels.as_ref().map(PackedLabels::unpack).unwrap_or_default();
+        self.policy(now).check(key, &labels, self.namespaces.labels.get(key.namespace()), cached.values())
     }
 
     /// Builds the index if it is missing or a violated reservation has expired.

@@ -1,0 +1,100 @@
+//! Compares the node ports of one Service with the NodePort objects and the ranges, and plans the repairs. Pure.
+
+use service_allocators::{Claim, Finding, ServiceKey, audit};
+use service_api::crds::nodeport::port_of;
+
+use super::plan::{AuditPlan, is_about_to_be_assigned, limits};
+use crate::allocation::desired::{DesiredRecord, desired_node_ports};
+use crate::ledger::{CachedService, LedgerCache, RecordKind};
+
+/// Audits the node ports of a Service.
+pub(super) fn audit_node_ports(cache: &LedgerCache, key: &ServiceKey) -> AuditPlan {
+    let mut plan = AuditPlan::default();
+    let service = cache.service(key);
+    if service.is_some_and(CachedService::is_being_deleted) {
+        return plan;
+    }
+    let mut desired = Vec::new();
+    if let Some(service) = service.filter(|service| !service.ports().is_empty()) {
+        plan.findings = find_conflicts(cache, key, service);
+        desired = desired_node_ports(cache, key, service);
+    }
+    for record in &desired {
+        ensure_record(cache, record, &mut plan);
+    }
+    let unused = cache.records_of(key).filter(|record| {
+        record.kind == RecordKind::Port
+            && cache.serves("nodeports")
+            && record.managed
+            && !record.is_assumed()
+            && !record.is_being_deleted()
+            && !desired.iter().any(|desired| desired.is_for(record))
+            && !is_about_to_be_assigned(service, record)
+    });
+    plan.releases = unused.cloned().collect();
+    plan
+}
+
+/// Finds the ports of a Service that are outside the ranges, or that belong to another object.
+fn find_conflicts(cache: &LedgerCache, key: &ServiceKey, service: &CachedService) -> Vec<Finding> {
+    let mut findings = audit(&claims_by_precedence(cache, key, service.claim()), &[], &limits(cache));
+    findings.retain(|finding| finding.service() == Some(key));
+    // A user's NodePort may name a holder that is not a stored Service with this port.
+    for (port, _) in service.ports().iter().filter(|(port, _)| cache.manual_port(*port, key).is_some()) {
+        let holder = cache.allocations().ports.holders(*port).iter().find(|holder| holder.owner != *key);
+        let finding = holder.map(|holder| Finding::PortOfAnother {
+            service: key.clone(),
+            port: *port,
+            holder: holder.owner.clone(),
+        });
+        findings.extend(finding.filter(|finding| !findings.contains(finding)));
+    }
+    findings
+}
+
+/// Plans the write, if any, that makes the NodePort of a port match `desired`. That of another Service is left alone.
+fn ensure_record(cache: &LedgerCache, desired: &DesiredRecord, plan: &mut AuditPlan) {
+    let Some(record) = cache.record(RecordKind::Port, &desired.name) else {
+        // kube-apiserver creates no NodePorts, so a missing one is a finding only if it was deleted.
+        if cache.was_lost(RecordKind::Port, &desired.name)
+            && let Some(port) = port_of(&desired.name)
+        {
+            let (service, entry) = (desired.parent.clone(), desired.name.to_string());
+            plan.findings.push(Finding::PortNotAllocated { service, port, entry });
+        }
+        plan.creates.push(desired.clone());
+        return;
+    };
+    let is_recreated = record.parent_uid.as_ref().is_some_and(|uid| *uid != desired.parent_uid);
+    if record.parent.as_ref() == Some(&desired.parent) && (is_recreated || record.port != desired.port) {
+        plan.reclaims.push((record.clone(), desired.clone()));
+    }
+}
+
+/// The ports of a Service and of those that share one with it, in order of precedence: the holder of the record, then the older
+/// Service.
+fn claims_by_precedence(cache: &LedgerCache, key: &ServiceKey, own: Claim) -> Vec<Claim> {
+    let mut others: Vec<ServiceKey> = Vec::new();
+    for (port, _) in &own.ports {
+        let holders = cache.allocations().ports.holders(*port).iter().map(|holder| holder.owner.clone());
+        others.extend(holders.filter(|other| other != key));
+    }
+    others.sort_unstable();
+    others.dedup();
+    let ports_only = |claim: Claim| Claim { addresses: Vec::new(), invalid: Vec::new(), ..claim };
+    let mut claims: Vec<Claim> = others
+        .iter()
+        .filter_map(|other| cache.service(other))
+        .map(|other| ports_only(other.claim()))
+        .collect();
+    claims.push(ports_only(own));
+    claims.sort_by_key(|claim| {
+        let has_record = claim.ports.iter().any(|(port, _)| {
+            let record = cache.record(RecordKind::Port, &port.to_string());
+            record.is_some_and(|record| record.parent.as_ref() == Some(&claim.service))
+        });
+        let created = cache.service(&claim.service).map(|service| service.created);
+        (!has_record, created, claim.service.clone())
+    });
+    claims
+}

@@ -1,0 +1,99 @@
+//! The records that a Service should have. Pure.
+
+use std::net::IpAddr;
+
+use service_allocators::pools::{Seconds, Value};
+use service_allocators::{PortSharing, ServiceKey};
+use service_api::crds::NodePortSpec;
+
+use crate::ledger::{CachedService, LedgerCache, Record, RecordKind};
+use crate::text::Uid;
+
+/// An IPAddress or NodePort object that should exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DesiredRecord {
+    pub(crate) kind: RecordKind,
+    pub(crate) name: Box<str>,
+    /// The Service that holds the value.
+    pub(crate) parent: ServiceKey,
+    /// The UID of that Service.
+    pub(crate) parent_uid: Uid,
+    /// The spec, if it is a NodePort.
+    pub(crate) port: Option<Box<NodePortSpec>>,
+}
+
+impl DesiredRecord {
+    /// The IPAddress for a cluster IP of a Service.
+    pub(crate) fn for_address(key: &ServiceKey, service: &CachedService, address: IpAddr) -> Self {
+        Self {
+            kind: RecordKind::Address,
+            name: address.to_string().into(),
+            parent: key.clone(),
+            parent_uid: service.uid.clone(),
+            port: None,
+        }
+    }
+
+    /// The address or port that it records.
+    pub(crate) fn value(&self) -> Option<Value> {
+        self.kind.value_of(&self.name)
+    }
+
+    /// Whether this is the desired state of `record`.
+    pub(crate) fn is_for(&self, record: &Record) -> bool {
+        self.kind == record.kind && self.name == record.name
+    }
+
+    /// Whether `record` belongs to the same Service, and not just to one of the same name.
+    pub(crate) fn has_parent_of(&self, record: &Record) -> bool {
+        record.parent.as_ref() == Some(&self.parent) && record.parent_uid.as_ref() == Some(&self.parent_uid)
+    }
+
+    /// The record as it is cached until its create gets a response. See [`Record::is_assumed`].
+    pub(crate) fn assumed(&self, now: Seconds) -> Record {
+        Record {
+            kind: self.kind,
+            name: self.name.clone(),
+            uid: Uid::Absent,
+            version: 0,
+            parent: Some(self.parent.clone()),
+            parent_uid: Some(self.parent_uid.clone()),
+            managed: true,
+            created: now,
+            going: false,
+            guarded: false,
+            port: self.port.clone(),
+        }
+    }
+}
+
+/// One record for each value of a Service, of the kinds that the API server serves.
+pub(crate) fn desired_records(
+    cache: &LedgerCache,
+    key: &ServiceKey,
+    service: &CachedService,
+) -> Vec<DesiredRecord> {
+    let addresses = service.addresses().iter().filter(|_| cache.knows_addresses());
+    let addresses = addresses.map(|address| DesiredRecord::for_address(key, service, *address));
+    addresses.chain(desired_node_ports(cache, key, service)).collect()
+}
+
+/// The NodePort objects of a Service, including the one for its health check node port.
+pub(crate) fn desired_node_ports(
+    cache: &LedgerCache,
+    key: &ServiceKey,
+    service: &CachedService,
+) -> Vec<DesiredRecord> {
+    if !cache.serves("nodeports") {
+        return Vec::new();
+    }
+    let per_protocol = cache.allocations().ports.sharing() == PortSharing::PerProtocol;
+    let record = |(name, spec): (String, NodePortSpec)| DesiredRecord {
+        kind: RecordKind::Port,
+        name: name.into(),
+        parent: key.clone(),
+        parent_uid: service.uid.clone(),
+        port: Some(Box::new(spec)),
+    };
+    service.node_ports(per_protocol).into_iter().map(record).collect()
+}

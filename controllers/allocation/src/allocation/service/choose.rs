@@ -1,0 +1,129 @@
+//! Chooses the values that a pending Service needs. Pure.
+//!
+//! A value that already has a record for the Service is reused, as after a crash between the two writes. The others come from the
+//! planner of `service-allocators`, which applies the pools and takes the upper band of a range first.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use rand::Rng;
+use service_allocators::plan::{Source, TakenBefore};
+use service_allocators::pools::{Chooser, Seconds, Value};
+use service_allocators::{AddressError, AddressLedger, Family, PlanError, PortError, PortLedger, ServiceKey};
+use service_api::crds::nodeport::Purpose;
+use service_api::service::{ports, spec_of};
+
+use super::problem::{Problem, Reason};
+use crate::ledger::{LedgerCache, Record};
+use crate::text::Uid;
+
+/// Returns the Service with its cluster IPs, node ports and health check node port. It gets all of them or none.
+pub(super) fn fill_in_values(
+    cache: &LedgerCache,
+    key: &ServiceKey,
+    uid: &Uid,
+    pending: &Service,
+    now: Seconds,
+    rng: &mut impl Rng,
+) -> Result<Service, Problem> {
+    let mut plan_with = |reusable: &TakenBefore| {
+        let chooser = Chooser::new(cache.pool_state(), pending, cache.labels(key.namespace()), now, rng);
+        let mut source = ReasonTracker { source: chooser, reason: Reason::AllocationFailed };
+        let mut service = pending.clone();
+        match cache.allocations().plan_missing(&mut service, reusable, &mut source) {
+            Ok(()) => Ok(service),
+            Err(PlanError::Internal(message)) => Err(Problem { reason: source.reason, message }),
+            Err(error @ PlanError::Invalid(_)) => {
+                Err(Problem { reason: source.reason, message: error.to_string() })
+            }
+        }
+    };
+    // A value that another Service has requested in the meantime is left to that Service.
+    let own_records = || {
+        cache.records_of(key).filter(|record| {
+            record.parent_uid.as_ref() == Some(uid)
+                && !record.is_being_deleted()
+                && record.value().is_some_and(|value| !cache.is_held_by_another(value, key))
+        })
+    };
+    // If an update has replaced one port with another, a firewall rule for the old node port must not expose the new port. So the
+    // old node port is reused only if no other is free.
+    let for_same_ports =
+        reusable_values(own_records().filter(|record| !is_for_another_port(record, pending)));
+    plan_with(&for_same_ports).or_else(|problem| {
+        let all = reusable_values(own_records());
+        if all == for_same_ports { Err(problem) } else { plan_with(&all) }
+    })
+}
+
+/// Sorts the values of these records by the field for which they were allocated.
+fn reusable_values<'a>(records: impl Iterator<Item = &'a Record>) -> TakenBefore {
+    let mut reusable = TakenBefore::default();
+    for record in records {
+        let is_health_check = record.port.as_ref().is_some_and(|spec| spec.purpose == Purpose::HealthCheck);
+        match record.value() {
+            Some(Value::Address(address)) => reusable.addresses.push(address),
+            Some(Value::Port(port)) if is_health_check => reusable.health_checks.push(port),
+            Some(Value::Port(port)) => reusable.ports.push(port),
+            None => {}
+        }
+    }
+    reusable
+}
+
+/// Whether this is the NodePort of a Service port other than those that are waiting for a node port. Ports are matched by name.
+fn is_for_another_port(record: &Record, pending: &Service) -> bool {
+    let Some(spec) = record.port.as_ref().filter(|spec| spec.purpose != Purpose::HealthCheck) else {
+        return false;
+    };
+    let mut waiting = ports(spec_of(pending)).iter().filter(|port| port.node_port.unwrap_or_default() == 0);
+    !waiting.any(|port| match port.name.as_ref().filter(|name| !name.is_empty()) {
+        Some(name) => spec.port_names.contains(name),
+        None => spec.port_names.is_empty(),
+    })
+}
+
+/// Wraps a [`Source`] to learn which range was full, because the planner's error has only a message.
+struct ReasonTracker<S> {
+    source: S,
+    reason: Reason,
+}
+
+impl<S: Source> Source for ReasonTracker<S> {
+    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
+        let chosen = self.source.choose_address(ledger, family);
+        if chosen == Err(AddressError::Full) {
+            self.reason = Reason::ServiceCidrFull;
+        }
+        chosen
+    }
+
+    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
+        self.choose_port_for(None, ledger, except)
+    }
+
+    fn choose_port_for(
+        &mut self,
+        port: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        let chosen = self.source.choose_port_for(port, ledger, except);
+        if chosen == Err(PortError::Full) {
+            self.reason = Reason::PortRangeFull;
+        }
+        chosen
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.source.failure()
+    }
+
+    fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
+        self.source.admit_address(address)
+    }
+
+    fn admit_port(&self, port: u16) -> Result<(), PortError> {
+        self.source.admit_port(port)
+    }
+}

@@ -1,0 +1,70 @@
+//! Logs what a plan achieved: one line for each allocated value, and a summary for the line of the reconcile.
+//!
+//! Both are made from the writes that were stored, so a plan that failed or lost a race is never logged as an allocation.
+
+use service_allocators::ServiceKey;
+use service_allocators::pools::Allocated;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::line_of;
+use service_controllers_runtime::reconcile::Attempt;
+
+use super::plan::Plan;
+use crate::allocation::desired::DesiredRecord;
+use crate::allocation::summary::summarize;
+use crate::ledger::{Ledger, Record, object_name};
+
+/// The writes of a plan that the API server has stored.
+#[derive(Debug, Default)]
+pub(super) struct StoredWrites<'a> {
+    pub(super) created: Vec<&'a DesiredRecord>,
+    pub(super) reclaimed: Vec<&'a DesiredRecord>,
+    pub(super) patched: bool,
+    pub(super) released: Vec<&'a Record>,
+}
+
+impl StoredWrites<'_> {
+    pub(super) fn log(&self, attempt: &Attempt, ledger: &Ledger, key: &ServiceKey, plan: &Plan) {
+        if !attempt.is_reported() {
+            return;
+        }
+        for allocated in self.allocations(plan) {
+            let value = allocated.subject.value;
+            let pool = ledger.with(|cache| cache.pool_state().pool_of(value).map(str::to_owned));
+            line_of!(
+                Controller::Allocation,
+                info,
+                controller = Controller::Allocation.name(),
+                namespace = key.namespace(),
+                service = key.name(),
+                servicepool = pool,
+                objects = object_name(value),
+                rule = allocated.reason.rule(),
+                id = %attempt.id(),
+                "{allocated}"
+            );
+        }
+        // An empty summary would replace that of the previous plan.
+        let summary = self.summary(key);
+        if !summary.is_empty() {
+            attempt.decided(|| summary);
+        }
+    }
+
+    /// The allocations of `plan` that these writes have completed.
+    pub(super) fn allocations<'p>(&self, plan: &'p Plan) -> impl Iterator<Item = &'p Allocated> {
+        let has_record =
+            |value| self.created.iter().chain(&self.reclaimed).any(|record| record.value() == Some(value));
+        let requested = plan.requested.iter().filter(move |requested| has_record(requested.subject.value));
+        requested.chain(plan.chosen.iter().filter(|_| self.patched))
+    }
+
+    /// For example, `recorded 10.96.0.5, 30005; updated Service web; released 30006`.
+    fn summary(&self, key: &ServiceKey) -> String {
+        summarize([
+            ("recorded", self.created.iter().map(|record| &*record.name).collect()),
+            ("reclaimed", self.reclaimed.iter().map(|record| &*record.name).collect()),
+            ("updated Service", self.patched.then(|| key.name()).into_iter().collect()),
+            ("released", self.released.iter().map(|record| &*record.name).collect()),
+        ])
+    }
+}

@@ -1,0 +1,70 @@
+//! Why a Service cannot get a value, or cannot keep one. Each problem becomes a warning Event.
+
+use std::net::IpAddr;
+
+use crate::controller::Controller;
+use crate::ledger::{Record, RecordKind};
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Problem {
+    pub(super) reason: Reason,
+    pub(super) message: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    ServiceCidrFull,
+    PortRangeFull,
+    /// No value could be chosen for another cause, such as an IP family that the cluster does not have.
+    AllocationFailed,
+    ClusterIpOutOfRange,
+    ClusterIpAlreadyAllocated,
+    PortAlreadyAllocated,
+}
+
+impl Reason {
+    /// The reason of the Event. Those that upstream has are spelled as there.
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::ServiceCidrFull => "ServiceCIDRFull",
+            Self::PortRangeFull => "PortRangeFull",
+            Self::AllocationFailed => "AllocationFailed",
+            Self::ClusterIpOutOfRange => "ClusterIPOutOfRange",
+            Self::ClusterIpAlreadyAllocated => "ClusterIPAlreadyAllocated",
+            Self::PortAlreadyAllocated => "PortAlreadyAllocated",
+        }
+    }
+
+    /// The audit controller that also finds this problem.
+    pub(super) const fn audit(self) -> Option<Controller> {
+        match self {
+            Self::ClusterIpOutOfRange | Self::ClusterIpAlreadyAllocated => Some(Controller::Addresses),
+            Self::PortAlreadyAllocated => Some(Controller::NodePorts),
+            Self::ServiceCidrFull | Self::PortRangeFull | Self::AllocationFailed => None,
+        }
+    }
+}
+
+impl Problem {
+    /// The Service has a cluster IP that no ServiceCIDR contains.
+    pub(super) fn out_of_range(address: IpAddr) -> Self {
+        let message = format!(
+            "Cluster IP {address} is not within any configured Service CIDR; please recreate service, or create a ServiceCIDR that contains it"
+        );
+        Self { reason: Reason::ClusterIpOutOfRange, message }
+    }
+
+    /// The Service has a value whose record belongs to another object.
+    pub(super) fn already_allocated(record: &Record) -> Self {
+        let (reason, noun, kind) = match record.kind {
+            RecordKind::Address => (Reason::ClusterIpAlreadyAllocated, "Cluster IP", "IPAddress"),
+            RecordKind::Port => (Reason::PortAlreadyAllocated, "Port", "NodePort"),
+        };
+        let holder = record.parent.as_ref().map_or_else(
+            || format!("an object other than a Service, see spec.parentRef of the {kind}"),
+            |holder| format!("Service {holder}"),
+        );
+        let message = format!("{noun} {} was assigned to {holder}; please recreate service", record.name);
+        Self { reason, message }
+    }
+}

@@ -1,0 +1,203 @@
+//! Tests of the plan for one Service.
+
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_allocators::{PortSharing, ServiceKey};
+
+use super::log::StoredWrites;
+use super::plan::{Plan, decide};
+use super::problem::Reason;
+use crate::allocation::desired::desired_records;
+use crate::ledger::{CachedService, Changes, Ledger, LedgerCache, RecordKind};
+
+/// A cache with the ranges 10.96.0.0/24 and 30000-32767.
+fn with_cache(test: impl FnOnce(&mut LedgerCache)) {
+    let ledger = Ledger::new("30000-32767".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
+    ledger.with(|cache| {
+        let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/24"]}});
+        cache.set_cidr(&serde_json::from_value(cidr).unwrap());
+        test(cache);
+    });
+}
+
+fn key(name: &str) -> ServiceKey {
+    ServiceKey::new("shop", name)
+}
+
+fn service(name: &str, uid: &str, spec: &Value) -> k8s_openapi::api::core::v1::Service {
+    let metadata = json!({"name": name, "namespace": "shop", "uid": uid, "resourceVersion": "5"});
+    serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
+}
+
+/// A NodePort Service without values.
+fn pending() -> Value {
+    json!({"type": "NodePort", "ports": [{"port": 80}]})
+}
+
+/// A NodePort Service with the cluster IP 10.96.0.77 and the node port 30011.
+fn with_values() -> Value {
+    json!({"type": "NodePort", "clusterIP": "10.96.0.77", "clusterIPs": ["10.96.0.77"],
+        "ports": [{"port": 80, "nodePort": 30011}]})
+}
+
+/// Stores the records that the controller creates for this Service, but not the Service.
+fn store_records(cache: &mut LedgerCache, name: &str, uid: &str, spec: &Value) {
+    let cached = CachedService::of(&key(name), uid.into(), &service(name, uid, spec));
+    for desired in desired_records(cache, &key(name), &cached) {
+        let mut record = desired.assumed(0);
+        record.version = 3;
+        cache.set_record(record, 0);
+    }
+}
+
+fn plan(cache: &LedgerCache, name: &str) -> Plan {
+    decide(cache, &key(name), 0, &mut rand::rng())
+}
+
+fn released(plan: &Plan) -> Vec<&str> {
+    plan.releases.iter().map(|record| &*record.name).collect()
+}
+
+#[test]
+fn decide_reuses_the_records_of_a_crashed_leader_for_the_same_fields() {
+    with_cache(|cache| {
+        let mut spec =
+            json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
+        cache.set_service(&service("web", "a", &spec), 0);
+        spec["clusterIPs"] = json!(["10.96.0.77"]);
+        spec["ports"][0]["nodePort"] = json!(32204);
+        spec["healthCheckNodePort"] = json!(31000);
+        store_records(cache, "web", "a", &spec);
+
+        let plan = plan(cache, "web");
+        assert_eq!((plan.creates.len(), plan.reclaims.len(), plan.releases.len()), (0, 3, 0));
+        let chosen: Vec<String> = plan.chosen.iter().map(ToString::to_string).collect();
+        let expected = [
+            "allocated clusterIP 10.96.0.77 from the upper band of 10.96.0.0/24",
+            "allocated nodePort 32204 from the upper band of 30000-32767",
+            "allocated healthCheckNodePort 31000 from the upper band of 30000-32767",
+        ];
+        assert_eq!(chosen, expected);
+    });
+}
+
+#[rstest]
+#[case::deleted(None)]
+#[case::recreated(Some(("b", pending())))]
+#[case::lost_a_race(Some(("a", pending())))]
+#[case::dropped_the_values(Some(("a", json!({"type": "ExternalName", "externalName": "example.com"}))))]
+fn decide_waits_for_a_holder_that_does_not_have_the_value(#[case] holder: Option<(&str, Value)>) {
+    with_cache(|cache| {
+        store_records(cache, "holder", "a", &with_values());
+        if let Some((uid, spec)) = holder {
+            cache.set_service(&service("holder", uid, &spec), 0);
+        }
+        cache.set_service(&service("web", "c", &with_values()), 0);
+
+        let waiting = plan(cache, "web");
+        assert!(
+            waiting.awaits_release && waiting.problems.is_empty() && !waiting.has_writes(),
+            "{waiting:?}"
+        );
+        assert_eq!(released(&plan(cache, "holder")), ["10.96.0.77", "30011"]);
+
+        cache.remove_record(RecordKind::Address, "10.96.0.77", 0);
+        cache.remove_record(RecordKind::Port, "30011", 0);
+        let requested: Vec<String> = plan(cache, "web").requested.iter().map(ToString::to_string).collect();
+        let expected = [
+            "allocated clusterIP 10.96.0.77 from the upper band of 10.96.0.0/24, as requested",
+            "allocated nodePort 30011 from the lower band of 30000-32767, as requested",
+        ];
+        assert_eq!(requested, expected);
+    });
+}
+
+#[rstest]
+#[case::holder_has_the_values(true)]
+#[case::records_of_another_client(false)]
+fn decide_reports_a_record_that_will_not_be_released(#[case] has_holder: bool) {
+    with_cache(|cache| {
+        store_records(cache, "holder", "a", &with_values());
+        if has_holder {
+            cache.set_service(&service("holder", "a", &with_values()), 0);
+        } else {
+            for mut record in cache.records().cloned().collect::<Vec<_>>() {
+                record.parent_uid = None;
+                cache.set_record(record, 0);
+            }
+        }
+        cache.set_service(&service("web", "c", &with_values()), 0);
+
+        let plan = plan(cache, "web");
+        let reasons: Vec<Reason> = plan.problems.iter().map(|problem| problem.reason).collect();
+        assert_eq!(reasons, [Reason::ClusterIpAlreadyAllocated, Reason::PortAlreadyAllocated]);
+        assert!(!plan.awaits_release);
+    });
+}
+
+#[test]
+fn decide_repairs_a_deleted_record_without_calling_it_an_allocation() {
+    with_cache(|cache| {
+        cache.set_service(&service("web", "a", &with_values()), 0);
+        store_records(cache, "web", "a", &with_values());
+        assert!(!plan(cache, "web").has_writes());
+        cache.remove_record(RecordKind::Port, "30011", 0);
+
+        let plan = plan(cache, "web");
+        assert_eq!((plan.creates.len(), plan.requested.len()), (1, 0));
+    });
+}
+
+#[test]
+fn decide_checks_a_requested_record_whose_create_got_no_response() {
+    with_cache(|cache| {
+        cache.set_service(&service("web", "a", &with_values()), 0);
+        for desired in plan(cache, "web").creates {
+            cache.set_record(desired.assumed(0), 0);
+        }
+        assert_eq!(plan(cache, "web").reclaims.len(), 2);
+    });
+}
+
+#[rstest]
+#[case::another_port_is_free(false, &["30011"])]
+#[case::the_range_is_full(true, &[])]
+fn decide_gives_a_new_port_the_node_port_of_a_removed_one_only_as_a_last_resort(
+    #[case] is_full: bool,
+    #[case] releases: &[&str],
+) {
+    with_cache(|cache| {
+        let last_port = if is_full { 30011 } else { 30012 };
+        let range =
+            json!({"metadata": {"name": "kubernetes"}, "spec": {"firstPort": 30011, "lastPort": last_port}});
+        cache.set_port_range(&serde_json::from_value(range).unwrap());
+        let mut spec = with_values();
+        spec["ports"][0]["name"] = json!("http");
+        store_records(cache, "web", "a", &spec);
+        spec["ports"] = json!([{"name": "admin", "port": 9000}]);
+        cache.set_service(&service("web", "a", &spec), 0);
+
+        let plan = plan(cache, "web");
+        assert_eq!(released(&plan), releases);
+        assert_eq!(plan.patch.unwrap()["spec"]["ports"][0]["nodePort"], last_port);
+    });
+}
+
+#[test]
+fn an_allocation_is_logged_only_once_its_last_write_is_stored() {
+    with_cache(|cache| {
+        let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30011}]});
+        cache.set_service(&service("web", "a", &spec), 0);
+        let plan = plan(cache, "web");
+        let logged = |stored: &StoredWrites<'_>| -> Vec<String> {
+            stored.allocations(&plan).map(|allocated| allocated.subject.field.to_string()).collect()
+        };
+
+        let mut stored = StoredWrites::default();
+        assert!(logged(&stored).is_empty());
+        stored.created.extend(&plan.creates);
+        assert_eq!(logged(&stored), ["nodePort"], "a requested value needs only its record");
+        stored.patched = true;
+        assert_eq!(logged(&stored), ["nodePort", "clusterIP"]);
+    });
+}

@@ -1,0 +1,84 @@
+//! The released names of renamed items. New code uses the items that they forward to.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::Service;
+use service_allocators::ServiceKey;
+use service_allocators::pools::Seconds;
+
+pub use super::{
+    CachedService as Facts, CachedVersion as Mark, ChangeCause as Happened, LedgerCache as Known,
+    Record as Entry, RecordKind as EntryKind, Trimmed as Lean, WatchOptions as Wanted, WatchProgress as Fed,
+    watch_cluster as feed,
+};
+use super::{CachedService, CachedVersion, LedgerCache, Record, RecordKind};
+
+impl CachedService {
+    /// The released name of [`Self::pending`].
+    pub fn lacking(&self) -> Option<&Service> {
+        self.pending()
+    }
+}
+
+impl LedgerCache {
+    /// The released name of [`Self::pending_services`].
+    pub fn lacking(&self) -> &BTreeSet<ServiceKey> {
+        self.pending_services()
+    }
+
+    /// The released name of [`Self::record`].
+    pub fn entry(&self, kind: RecordKind, name: &str) -> Option<&Record> {
+        self.record(kind, name)
+    }
+
+    /// The released name of [`Self::records`].
+    pub fn entries(&self) -> impl Iterator<Item = &Record> {
+        self.records()
+    }
+
+    /// The released name of [`Self::records_of`].
+    pub fn entries_of(&self, key: &ServiceKey) -> impl Iterator<Item = &Record> {
+        self.records_of(key)
+    }
+
+    /// The released name of [`Self::set_record`].
+    pub fn set_entry(&mut self, record: Record, now: Seconds) {
+        self.set_record(record, now);
+    }
+
+    /// The released name of [`Self::remove_record`].
+    pub fn remove_entry(&mut self, kind: RecordKind, name: &str, now: Seconds) {
+        self.remove_record(kind, name, now);
+    }
+
+    /// The released name of [`Self::apply_service_response`].
+    pub fn answer_service(&mut self, service: &Service, now: Seconds) -> bool {
+        self.apply_service_response(service, now)
+    }
+
+    /// The released name of [`Self::apply_record_response`].
+    pub fn answer_entry(&mut self, record: Record, now: Seconds) -> bool {
+        self.apply_record_response(record, now)
+    }
+
+    /// The released name of [`Self::service_version`].
+    pub fn mark_of_service(&self, key: &ServiceKey) -> CachedVersion {
+        self.service_version(key)
+    }
+
+    /// The released name of [`Self::record_version`].
+    pub fn mark_of_entry(&self, kind: RecordKind, name: &str) -> CachedVersion {
+        self.record_version(kind, name)
+    }
+
+    /// The released name of [`Self::record_not_found`].
+    pub fn entry_not_found(
+        &mut self,
+        kind: RecordKind,
+        name: &str,
+        before: &CachedVersion,
+        now: Seconds,
+    ) -> bool {
+        self.record_not_found(kind, name, before, now)
+    }
+}

@@ -1,0 +1,243 @@
+//! The cached records, which are the IPAddress and NodePort objects.
+
+use std::collections::BTreeSet;
+
+use foldhash::HashSet;
+use k8s_openapi::api::networking::v1::IPAddress;
+use service_allocators::ServiceKey;
+use service_allocators::pools::{Seconds, Value};
+use service_api::crds::NodePort;
+
+use super::record_table::RecordTable;
+use super::{ChangeCause, LedgerCache, Mode};
+use crate::ledger::record::{Record, RecordChange, RecordKind};
+
+/// The suffixes that can follow the number in the name of a NodePort.
+const PORT_SUFFIXES: [&str; 4] = ["", "-sctp", "-tcp", "-udp"];
+
+/// The kind and name of a record.
+type RecordId = (RecordKind, Box<str>);
+
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    pub(super) table: RecordTable,
+    /// The records that were cached when the current list began. Any version replaces them, because etcd may have been restored.
+    stale: HashSet<RecordId>,
+    /// The records that were deleted while their Service had their value, until they are recreated.
+    lost: BTreeSet<RecordId>,
+    /// The names of the NodePorts that users created.
+    manual_ports: BTreeSet<Box<str>>,
+}
+
+impl Records {
+    fn is_stale(&self, kind: RecordKind, name: &str) -> bool {
+        !self.stale.is_empty() && self.stale.contains(&(kind, name.into()))
+    }
+
+    /// Returns whether the record was stale.
+    fn clear_stale(&mut self, kind: RecordKind, name: &str) -> bool {
+        !self.stale.is_empty() && self.stale.remove(&(kind, name.into()))
+    }
+
+    /// A record is no longer lost once its Service has released the value.
+    pub(super) fn forget_loss(&mut self, value: Value) {
+        match value {
+            Value::Address(address) => {
+                self.lost.remove(&(RecordKind::Address, address.to_string().into()));
+            }
+            Value::Port(port) => {
+                for suffix in PORT_SUFFIXES {
+                    self.lost.remove(&(RecordKind::Port, format!("{port}{suffix}").into()));
+                }
+            }
+        }
+    }
+}
+
+impl LedgerCache {
+    /// The records whose parent is this Service.
+    pub fn records_of(&self, key: &ServiceKey) -> impl Iterator<Item = &Record> {
+        self.records.table.of(key)
+    }
+
+    /// The record of a value.
+    pub fn record(&self, kind: RecordKind, name: &str) -> Option<&Record> {
+        self.records.table.get(kind, name)
+    }
+
+    /// All records.
+    pub fn records(&self) -> impl Iterator<Item = &Record> {
+        self.records.table.iter()
+    }
+
+    /// The names of all records of a kind.
+    pub(in crate::ledger) fn names_of(&self, kind: RecordKind) -> impl Iterator<Item = &str> {
+        self.records().filter(move |record| record.kind == kind).map(|record| &*record.name)
+    }
+
+    /// Whether the record of a value was deleted while its Service still has that value.
+    pub fn was_lost(&self, kind: RecordKind, name: &str) -> bool {
+        self.records.lost.contains(&(kind, name.into()))
+    }
+
+    /// A record that the audit deleted is not lost, even if its Service took the value again while the deletion was in flight.
+    pub(crate) fn deleted_by_audit(&mut self, record: &Record) {
+        self.records.lost.remove(&(record.kind, record.name.clone()));
+    }
+
+    /// Whether users have created NodePorts to keep ports from Services.
+    pub(crate) fn has_manual_ports(&self) -> bool {
+        !self.records.manual_ports.is_empty()
+    }
+
+    /// The NodePort that a user created to keep `port` for something other than this Service.
+    pub(crate) fn manual_port(&self, port: u16, service: &ServiceKey) -> Option<&Record> {
+        PORT_SUFFIXES
+            .iter()
+            .filter_map(|suffix| self.record(RecordKind::Port, &format!("{port}{suffix}")))
+            .find(|record| !record.managed && record.parent.as_ref() != Some(service))
+    }
+
+    /// Records that a list of records begins. Assumed records are newer than any list.
+    pub(in crate::ledger) fn begin_record_list(&mut self, kind: RecordKind) {
+        let stored = self.records.table.iter().filter(|record| record.kind == kind && !record.is_assumed());
+        self.records.stale.extend(stored.map(|record| (kind, record.name.clone())));
+    }
+
+    /// Adds or updates an IPAddress, unless the cache has a newer version.
+    pub fn set_address(&mut self, address: &IPAddress, now: Seconds) {
+        self.set_record(Record::of_address(address), now);
+    }
+
+    /// Adds or updates a NodePort, unless the cache has a newer version.
+    pub fn set_port(&mut self, port: &NodePort, now: Seconds) {
+        let record = Record::of_port(port);
+        if record.managed && self.mode == Mode::Admit {
+            self.remove_record(record.kind, &record.name, now);
+        } else {
+            self.set_record(record, now);
+        }
+    }
+
+    /// Adds or updates a record, unless the cache has a newer version. It may be [assumed](Record::is_assumed).
+    pub fn set_record(&mut self, mut record: Record, now: Seconds) {
+        self.share_parent_key(&mut record);
+        if record.kind == RecordKind::Address {
+            self.releases.cursor.addresses = self.releases.cursor.addresses.max(record.version);
+        }
+        let is_stale = self.records.clear_stale(record.kind, &record.name);
+        let old = self.records.table.get(record.kind, &record.name);
+        if old.is_some_and(|old| *old == record || (!is_stale && old.version > record.version)) {
+            return;
+        }
+        if old.is_none_or(|old| old.port != record.port) {
+            self.changes.usage();
+        }
+        let change = if old.is_some() { RecordChange::Updated } else { RecordChange::Added };
+        let name = (!self.changes.is_muted()).then(|| (*record.name).into());
+        let cause = (record.kind.event(change), name);
+        if let Some(old_parent) = old.and_then(|old| old.parent.as_ref()) {
+            self.changes.service(old_parent, &cause);
+        }
+        self.track_value(&record, now);
+        self.notify_services_of(&record, &cause);
+        if !self.records.lost.is_empty() {
+            self.records.lost.remove(&(record.kind, record.name.clone()));
+        }
+        let address = record.address();
+        self.records.table.insert(record);
+        self.update_unbound(address);
+    }
+
+    /// Removes a record that a watch or a list shows to be deleted at `version`. A newer record of that name stays, and so does an
+    /// assumed one.
+    pub(in crate::ledger) fn record_deleted(
+        &mut self,
+        kind: RecordKind,
+        name: &str,
+        version: Option<u64>,
+        now: Seconds,
+    ) {
+        let is_stale = self.records.is_stale(kind, name);
+        let is_older = |cached: &Record| {
+            is_stale || (!cached.is_assumed() && version.is_none_or(|gone| cached.version <= gone))
+        };
+        if self.record(kind, name).is_some_and(is_older) {
+            self.remove_record(kind, name, now);
+        }
+    }
+
+    /// Removes a record, whatever its version.
+    pub fn remove_record(&mut self, kind: RecordKind, name: &str, now: Seconds) {
+        self.records.clear_stale(kind, name);
+        let Some(old) = self.records.table.remove(kind, name) else { return };
+        self.untrack_value(&old, now);
+        self.update_unbound(old.address());
+        if self.is_held_by_its_parent(&old) {
+            self.records.lost.insert((kind, name.into()));
+        }
+        self.notify_services_of(&old, &(kind.event(RecordChange::Deleted), Some(name.into())));
+        self.changes.usage();
+        if !old.is_assumed() {
+            self.enqueue_pending();
+        }
+    }
+
+    /// Makes the record share the memory of its parent's key with the Service and its other records.
+    fn share_parent_key(&self, record: &mut Record) {
+        let Some(parent) = &mut record.parent else { return };
+        let of_service = self.services.by_key.get_key_value(parent).map(|(key, _)| key);
+        if let Some(key) = of_service.or_else(|| self.records.table.shared_key(parent)) {
+            *parent = key.clone();
+        }
+    }
+
+    /// Marks the value of a record as allocated.
+    fn track_value(&mut self, record: &Record, now: Seconds) {
+        if record.kind == RecordKind::Address {
+            return self.live.set_address(&record.name, now);
+        }
+        if record.managed {
+            self.records.manual_ports.remove(&record.name);
+        } else {
+            self.records.manual_ports.insert(record.name.clone());
+        }
+        if let Some(spec) = &record.port {
+            self.live.set_port(&NodePort::new(&record.name, (**spec).clone()), now);
+        }
+    }
+
+    /// Marks the value of a record as free, unless a Service has it.
+    fn untrack_value(&mut self, record: &Record, now: Seconds) {
+        if record.kind == RecordKind::Port {
+            self.records.manual_ports.remove(&record.name);
+            return self.live.remove_port(&record.name, now);
+        }
+        self.live.remove_address(&record.name, || None, now);
+        if let Some(address) = record.address().filter(|_| self.mode == Mode::Admit) {
+            self.releases.record(Value::Address(address)).addresses = record.version;
+        }
+    }
+
+    fn is_held_by_its_parent(&self, record: &Record) -> bool {
+        let parent = record.parent.as_ref().and_then(|key| self.service(key));
+        parent.zip(record.value()).is_some_and(|(parent, value)| parent.has_value(value))
+    }
+
+    /// Notifies the record's parent, and every Service that has its value, unless the record is only assumed.
+    fn notify_services_of(&mut self, record: &Record, cause: &ChangeCause) {
+        // Otherwise each failed create would trigger the next one immediately, without any backoff.
+        if record.is_assumed() {
+            return;
+        }
+        if let Some(parent) = &record.parent {
+            self.changes.service(parent, cause);
+        }
+        if let Some(address) = record.address() {
+            self.notify_address_holders(address, cause);
+        }
+        if let Some(port) = record.number() {
+            self.notify_port_holders(port, cause);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The ServiceCIDRs and IPAddresses that the controller has cached, and its own writes that the watch has not delivered yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use service_client::objects::{IpAddressWire, Lenient};
+use service_client::text::Text;
+use service_client::watch::cache::{Cache, ObjectName};
+use service_client::watch::stream::WatchEvent;
+use service_controllers_runtime::index::addresses::{Parent, service_address};
+
+use super::object::ServiceCidr;
+use super::plan::{self, Hold, Range};
+
+#[derive(Default)]
+pub(super) struct CidrCache {
+    cidrs: Cache<Arc<ServiceCidr>>,
+    /// The IPAddresses that are allocated to Services.
+    addresses: Cache<(IpAddr, Parent)>,
+    /// The ServiceCIDRs whose cached version we have replaced. They are skipped until their next event.
+    outdated: BTreeSet<Text>,
+    /// The ServiceCIDRs whose finalizer we have decided to remove. No other range may rely on them until their next event.
+    released: BTreeSet<Text>,
+}
+
+impl CidrCache {
+    /// Returns whether a ServiceCIDR has changed.
+    pub(super) fn apply_cidr_event(&mut self, event: WatchEvent<Lenient<ServiceCidr>>) -> bool {
+        // After a restore that undid our write, a list delivers the ServiceCIDR exactly as it is cached.
+        if let WatchEvent::Seen(cidr) = &event {
+            self.forget_writes(&cidr.identity().name.into());
+        }
+        let changed = self.cidrs.apply(event, |cidr| Some(Arc::new(cidr)));
+        for (object, _) in &changed {
+            self.forget_writes(&object.name);
+        }
+        !changed.is_empty()
+    }
+
+    /// Returns whether an address of a Service has changed.
+    pub(super) fn apply_address_event(&mut self, event: WatchEvent<Lenient<IpAddressWire>>) -> bool {
+        let changed = self.addresses.apply(event, |object| {
+            let address = service_address(&object)?;
+            let parent = object.spec.parent_ref;
+            Some((address, Parent { namespace: parent.namespace.into(), name: parent.name.into() }))
+        });
+        !changed.is_empty()
+    }
+
+    pub(super) fn cidrs(&self) -> impl Iterator<Item = &Arc<ServiceCidr>> {
+        self.cidrs.values()
+    }
+
+    /// The ServiceCIDR of this name, unless we have replaced the cached version.
+    pub(super) fn current(&self, name: &Text) -> Option<Arc<ServiceCidr>> {
+        let cached = self.cidrs.get(&ObjectName::new("", name.clone()));
+        cached.filter(|_| !self.outdated.contains(name)).cloned()
+    }
+
+    /// Records that we have replaced this version, unless the watch has already delivered a newer one.
+    pub(super) fn mark_outdated(&mut self, cidr: &Arc<ServiceCidr>) {
+        if self.cidrs().any(|cached| Arc::ptr_eq(cached, cidr)) {
+            self.outdated.insert(cidr.name());
+        }
+    }
+
+    /// Decides whether a ServiceCIDR that is being deleted can lose its finalizer, and remembers it if so.
+    pub(super) fn decide_removal(&mut self, cidr: &Arc<ServiceCidr>, grace: Duration, now: f64) -> Hold {
+        let range = Range::of(cidr);
+        let remains = |other: &&Arc<ServiceCidr>| {
+            other.deleted().is_none() || (other.has_finalizer() && !self.released.contains(&other.name()))
+        };
+        let ranges: Vec<Range> = self.cidrs().filter(remains).map(Range::of).collect();
+        let is_inside = |address: &IpAddr| range.prefixes.iter().any(|prefix| prefix.contains(address));
+        let addresses: BTreeMap<IpAddr, Parent> =
+            self.addresses.values().filter(|(address, _)| is_inside(address)).cloned().collect();
+        let hold = plan::hold(&range, &ranges, &addresses, grace, now);
+        if hold == Hold::Free {
+            self.released.insert(cidr.name());
+        }
+        hold
+    }
+
+    fn forget_writes(&mut self, name: &Text) {
+        self.outdated.remove(name);
+        self.released.remove(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn seen(version: &str) -> WatchEvent<Lenient<ServiceCidr>> {
+        let cidr = json!({"metadata": {"name": "extra", "resourceVersion": version}, "spec": {"cidrs": ["10.97.0.0/24"]}});
+        WatchEvent::Seen(serde_json::from_value(cidr).unwrap())
+    }
+
+    #[test]
+    fn a_relist_restores_a_version_that_we_replaced_and_removes_unlisted_ranges() {
+        let (mut cache, name) = (CidrCache::default(), Text::from("extra"));
+        assert!(cache.apply_cidr_event(seen("5")));
+        let cidr = cache.current(&name).unwrap();
+        cache.mark_outdated(&cidr);
+        assert_eq!(cache.current(&name), None);
+
+        for event in [WatchEvent::ListBegins, seen("5"), WatchEvent::ListEnds] {
+            assert!(!cache.apply_cidr_event(event));
+        }
+        assert_eq!(cache.current(&name), Some(cidr));
+
+        cache.apply_cidr_event(WatchEvent::ListBegins);
+        assert!(cache.apply_cidr_event(WatchEvent::ListEnds));
+        assert_eq!(cache.current(&name), None);
+    }
+}
