@@ -2,7 +2,7 @@
 # Builds the image, installs it in a kind cluster, and tests that cluster with `verify`.
 #
 # Usage: hack/kind-up.sh [endpoints|ledger|webhook|proxy|load-balancer|shadow|all]... [-- VERIFY_FLAG...]
-#   endpoints      replaces upstream's endpoint controllers
+#   endpoints      replaces upstream's endpoint controllers, and in a new cluster of Kubernetes 1.33 or later its ServiceCIDR controller
 #   ledger         records and audits cluster IPs and node ports
 #   webhook        allocates for all Services, from the ServicePool in manifests/kind-pool.yaml
 #   proxy          replaces kube-proxy; needs the kernel options in docs/nodeproxy.md
@@ -67,16 +67,30 @@ check_tools() {
     fi
 }
 
-upstream_endpoints_disabled() {
+# upstream_disabled CONTROLLER
+upstream_disabled() {
     local manager
     manager=$("$engine" exec "$name-control-plane" cat /etc/kubernetes/manifests/kube-controller-manager.yaml) ||
         die "cannot read the control plane's manifest; is the container $name-control-plane running?"
-    [[ $manager == *-endpointslice-controller* ]]
+    [[ $manager == *"-$1"* ]]
+}
+
+upstream_endpoints_disabled() { upstream_disabled endpointslice-controller; }
+server_minor() { kube get --raw /version | sed -n 's/.*"minor": *"\([0-9]*\).*/\1/p'; }
+replaces_service_cidr_controller() { [ "$(server_minor)" -ge 33 ] && upstream_disabled service-cidr-controller; }
+
+# The image's name need not show its version. That is safe, because Kubernetes 1.30 to 1.32 accept the controller's name, and do
+# not run it anyway.
+config_for_endpoints() {
+    case $node_image in
+        *:v1.[12][0-9].* | *:v1.3[0-2].*) cat manifests/kind.yaml ;;
+        *) sed 's/,-endpointslice-mirroring-controller/&,-service-cidr-controller/' manifests/kind.yaml ;;
+    esac
 }
 
 # Disables only the upstream components that the modes replace.
 cluster_config() {
-    if wants endpoints; then cat manifests/kind.yaml; else sed '/^kubeadmConfigPatches:/,$d' manifests/kind.yaml; fi
+    if wants endpoints; then config_for_endpoints; else sed '/^kubeadmConfigPatches:/,$d' manifests/kind.yaml; fi
     if wants proxy; then echo 'networking: {kubeProxyMode: none}'; fi
 }
 
@@ -90,7 +104,7 @@ check_nodes_run() {
 
 check_cluster() {
     local minor
-    minor=$(kube get --raw /version | sed -n 's/.*"minor": *"\([0-9]*\).*/\1/p')
+    minor=$(server_minor)
     [ "$minor" -ge 30 ] || unsuitable "runs Kubernetes 1.$minor, but 1.30 or later is required"
     [ "$minor" -ge 33 ] || echo "warning: the examples in docs/kind.md need Kubernetes 1.33 or later, not 1.$minor" >&2
     if wants endpoints && ! upstream_endpoints_disabled; then unsuitable "still runs upstream's endpoint controllers"; fi
@@ -165,6 +179,9 @@ verify() {
     if has_webhook; then
         [[ " ${*:-} " == *" --pools "* ]] || command+=(--pools)
     fi
+    if replaces_service_cidr_controller; then
+        [[ " ${*:-} " == *" --service-cidrs "* ]] || command+=(--service-cidrs)
+    fi
     command+=(${1+"$@"})
     echo "Cluster $name is installed. Testing it with: ${command[*]}"
     "${command[@]}" >&4
@@ -199,7 +216,10 @@ for component in $all shadow; do
     wants "$component" || continue
     case $component in
         proxy) deploy manifests/proxy daemonset/service-node-proxy ;;
-        endpoints) deploy manifests deployment/service-controller-manager ;;
+        endpoints)
+            if replaces_service_cidr_controller; then folder=hack/kind-overlay; else folder=manifests; fi
+            deploy "$folder" deployment/service-controller-manager
+            ;;
         webhook)
             deploy manifests/webhook deployment/service-webhook
             # The webhook's workload before 0.4.0.

@@ -58,7 +58,7 @@ END
 # A pass is not enough: our webhook must have allocated, and only the steps that need IPv6, a flag or another component may be skipped.
 check_report() {
     local skipped allocators
-    skipped=$(jq -r '[.steps[] | select(.result == "skip").name] - ["dual-stack", "slice-split", "service-cidr", "endpoint-health"] | .[]' "$1")
+    skipped=$(jq -r '[.steps[] | select(.result == "skip").name] - ["dual-stack", "slice-split", "endpoint-health"] | .[]' "$1")
     [ -z "$skipped" ] || die "verify skipped these steps: $skipped"
     allocators=$(jq -r '.steps[] | select(.name == "ranges").detail' "$1" | sed -n 's/.*allocated by //p' | sort -u)
     [ "$allocators" = "the webhook" ] || die "expected only the webhook to allocate, but verify names: $allocators"

@@ -66,9 +66,7 @@ fn the_kind_guide_works_on_a_helm_installation() {
     });
     cluster.sh("kubectl delete -f hack/cluster/web.yaml; kubectl delete servicepool lifecycle");
 
-    let page = guide::page("kind.md")
-        .replace("busybox:1.37", "busybox:local")
-        .replace("docker exec service-controllers-control-plane ", "");
+    let page = guide::page("kind.md").replace("busybox:1.37", "busybox:local");
     guide::follow(&page, |command| cluster.try_sh(command));
     guide::follow(guide::section(&guide::page("log.md"), "On a cluster"), |command| cluster.try_sh(command));
     cluster.sh("kubectl -n kube-system rollout status deployments,daemonsets");

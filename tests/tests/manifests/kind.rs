@@ -1,8 +1,13 @@
 //! The decisions of the kind scripts, with shell functions in place of the programs that they call.
 
-use rstest::rstest;
+use std::collections::BTreeSet;
 
-use crate::files::{read, sh};
+use rstest::rstest;
+use serde_json::Value;
+
+use crate::files::{kustomize, objects, read, sh};
+
+const REPLACED: &str = "FLAGS=-endpointslice-controller,-service-cidr-controller";
 
 /// Each fake logs its arguments to descriptor 3. The variables describe the cluster, and a command that contains `FAILS` fails.
 const FAKES: &str = r#"
@@ -93,6 +98,44 @@ fn verify_gets_its_flags_and_sets_the_exit_status(
 fn a_missing_prerequisite_is_reported_before_the_build(#[case] machine: &str, #[case] expected: &str) {
     let log = failed_kind_up(machine, "proxy webhook");
     assert!(log.contains(expected) && !log.contains("build -t") && !log.contains("kind create"), "{log}");
+}
+
+/// `FLAGS` stands for the manifest of kube-controller-manager in the running cluster.
+#[rstest]
+#[case::new(REPLACED, "", "endpoints", true, true)]
+#[case::old_by_its_tag("", "KIND_NODE_IMAGE=kindest/node:v1.32.2 MINOR=32", "endpoints", false, false)]
+#[case::old_without_a_tag(REPLACED, "KIND_NODE_IMAGE=mine MINOR=32", "endpoints", true, false)]
+#[case::without_our_deployment("FLAGS=", "", "ledger webhook", false, false)]
+#[case::existing_with_upstreams("", "EXISTS=yes", "endpoints", false, false)]
+#[case::existing_with_ours(REPLACED, "EXISTS=yes", "endpoints", false, true)]
+fn our_service_cidr_controller_runs_only_in_place_of_upstreams(
+    #[case] flags: &str,
+    #[case] cluster: &str,
+    #[case] mode: &str,
+    #[case] disables_upstreams: bool,
+    #[case] runs_ours: bool,
+) {
+    let log = kind_up(&format!("{flags} {cluster}"), mode).unwrap();
+    // There is one patch for each version of kubeadm's configuration.
+    assert_eq!(
+        log.matches(",-service-cidr-controller").count(),
+        2 * usize::from(disables_upstreams),
+        "{log}"
+    );
+    assert_eq!(log.contains("kustomize hack/kind-overlay"), runs_ours, "{log}");
+    assert_eq!(log.ends_with(" --service-cidrs\n"), runs_ours, "{log}");
+}
+
+#[test]
+#[ignore = "needs kubectl"]
+fn the_overlay_adds_the_service_cidr_controller_and_only_its_permissions() {
+    let rules = |objects: &[Value]| {
+        let role = objects.iter().find(|object| object["kind"] == "ClusterRole").unwrap();
+        role["rules"].as_array().unwrap().iter().map(Value::to_string).collect::<BTreeSet<_>>()
+    };
+    let overlay = kustomize("../hack/kind-overlay");
+    assert_eq!(rules(&overlay), rules(&objects(&read("manifests/rbac.yaml"))));
+    assert!(overlay.iter().any(|object| object.to_string().contains(",service-cidr-controller")));
 }
 
 #[test]
