@@ -13,7 +13,72 @@ use super::{Line, address};
 /// kubectl's names for the resource of Nodes.
 const NODE_KINDS: [&str; 3] = ["no", "node", "nodes"];
 
-/// An object by its name, with its namespace where it has one.
+/// A kind whose objects appear in log lines without a namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ClusterKind {
+    singular: &'static str,
+    /// The prefix of its objects in the fields `object` and `objects`.
+    plural: &'static str,
+    /// Its short name in kubectl, and other accepted spellings.
+    aliases: &'static [&'static str],
+    /// The field whose value is the name of such an object, if there is one.
+    field: Option<&'static str>,
+}
+
+const IP_ADDRESS: ClusterKind =
+    ClusterKind { singular: "ipaddress", plural: "ipaddresses", aliases: &["ip"], field: None };
+const NODE_PORT: ClusterKind =
+    ClusterKind { singular: "nodeport", plural: "nodeports", aliases: &["np", "node-port"], field: None };
+
+const CLUSTER_KINDS: [ClusterKind; 8] = [
+    IP_ADDRESS,
+    NODE_PORT,
+    ClusterKind { singular: "servicecidr", plural: "servicecidrs", aliases: &[], field: Some("servicecidr") },
+    ClusterKind {
+        singular: "nodeportrange",
+        plural: "nodeportranges",
+        aliases: &["npr"],
+        field: Some("nodeportrange"),
+    },
+    ClusterKind {
+        singular: "servicepool",
+        plural: "servicepools",
+        aliases: &["spool"],
+        field: Some("servicepool"),
+    },
+    ClusterKind {
+        singular: "loadbalancerpool",
+        plural: "loadbalancerpools",
+        aliases: &["pool"],
+        field: Some("pool"),
+    },
+    ClusterKind { singular: "ipaddresspool", plural: "ipaddresspools", aliases: &[], field: Some("pool") },
+    ClusterKind { singular: "lease", plural: "leases", aliases: &[], field: Some("lease") },
+];
+
+impl ClusterKind {
+    /// The kind that a word stands for. `kubectl get -o name` appends the API group, which is ignored.
+    fn named(word: &str) -> Option<Self> {
+        let word = word.split('.').next()?.to_ascii_lowercase();
+        CLUSTER_KINDS.into_iter().find(|kind| {
+            word == kind.singular || word == kind.plural || kind.aliases.contains(&word.as_str())
+        })
+    }
+
+    /// The names of the objects of this kind in a line: its subject, its trigger, and the targets of its requests.
+    fn names_in(self, line: &Line) -> impl Iterator<Item = &str> {
+        let lists = ["object", "objects"].into_iter().filter_map(|field| line.field(field));
+        let targets =
+            lists.flat_map(|list| list.split([',', ' '])).filter_map(|object| object.split_once('/'));
+        let trigger = line.field("trigger").and_then(|trigger| trigger.split_once(' '));
+        let trigger =
+            trigger.filter(|(kind, _)| *kind == self.singular).and_then(|(_, rest)| rest.split(' ').next());
+        let names = targets.filter(move |(resource, _)| *resource == self.plural).map(|(_, name)| name);
+        names.chain(trigger).chain(self.field.and_then(|field| line.field(field)))
+    }
+}
+
+/// The name of an object, with its namespace or its kind if one was given.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectName {
     /// Its namespace.
@@ -29,6 +94,16 @@ impl ObjectName {
         self.namespace
             .as_deref()
             .is_some_and(|prefix| NODE_KINDS.iter().any(|kind| prefix.eq_ignore_ascii_case(kind)))
+    }
+
+    /// Whether it has the form `KIND/NAME` for a kind that log lines name without a namespace.
+    #[must_use]
+    pub fn is_cluster_scoped(&self) -> bool {
+        self.is_node() || self.cluster_kind().is_some()
+    }
+
+    fn cluster_kind(&self) -> Option<ClusterKind> {
+        ClusterKind::named(self.namespace.as_deref()?)
     }
 }
 
@@ -72,15 +147,14 @@ fn request_target(line: &Line) -> Option<&str> {
 
 /// The cluster-scoped objects, addresses and ports of a line.
 fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
-    let kinds = ["servicecidr", "servicepool", "pool", "nodeportrange", "lease"];
     // With their kinds: `ipaddresses/10.96.0.5, nodeports/30005`.
     let objects = line.field("objects").into_iter().flat_map(|objects| objects.split([',', ' ']));
     let of_kinds =
         objects.filter_map(|object| object.split_once('/')).filter(|(kind, _)| *kind != "services");
     let target = request_target(line).filter(|_| line.field("namespace").is_none());
-    kinds
+    CLUSTER_KINDS
         .into_iter()
-        .filter_map(|kind| line.field(kind))
+        .filter_map(|kind| line.field(kind.field?))
         .chain(of_kinds.map(|(_, name)| name))
         .chain(target)
         .chain(line.field("address"))
@@ -129,6 +203,7 @@ enum Scope {
     AllObjects,
     Namespace(String),
     Nodes,
+    Kind(ClusterKind),
     Addresses,
 }
 
@@ -140,11 +215,16 @@ impl FromIterator<ObjectName> for ObjectNames {
     fn from_iter<I: IntoIterator<Item = ObjectName>>(all: I) -> Self {
         let mut names = Self::default();
         for object in all {
-            // `node` is also a valid namespace, and an address is a valid name, so both readings match.
+            // A kind is also a valid namespace, and an address is a valid name, so both readings match.
+            let kind = object.cluster_kind();
+            if let Ok(address) = object.name.parse::<IpAddr>()
+                && (object.namespace.is_none() || kind == Some(IP_ADDRESS))
+            {
+                names.0.entry(Scope::Addresses).or_default().insert(address.to_string());
+            }
             let scopes = [
+                kind.map(Scope::Kind),
                 object.is_node().then_some(Scope::Nodes),
-                (object.namespace.is_none() && object.name.parse::<IpAddr>().is_ok())
-                    .then_some(Scope::Addresses),
                 Some(object.namespace.map_or(Scope::AllObjects, Scope::Namespace)),
             ];
             for scope in scopes.into_iter().flatten() {
@@ -165,6 +245,11 @@ impl ObjectNames {
                     && namespaced(line).any(|name| names.contains(name))
             }
             Scope::Nodes => nodes(line).any(|name| names.contains(name)),
+            // A port that Services share by protocol has one object for each, named like `30080-udp`.
+            Scope::Kind(kind) if *kind == NODE_PORT => kind.names_in(line).any(|name| {
+                names.contains(name) || name.split_once('-').is_some_and(|(port, _)| names.contains(port))
+            }),
+            Scope::Kind(kind) => kind.names_in(line).any(|name| names.contains(name)),
             Scope::Addresses => addresses(line).any(|address| names.contains(&address.to_string())),
         })
     }
@@ -227,6 +312,33 @@ mod tests {
     fn about(object: &str) -> Selection {
         let object: ObjectName = object.parse().unwrap();
         Selection { objects: Some([object].into_iter().collect()), ..Selection::default() }
+    }
+
+    #[rstest]
+    #[case("servicepool/gold", r#"servicepool="gold""#, true)]
+    #[case("ServicePools/gold", r#"namespace="a" service="b" servicepool="gold""#, true)]
+    #[case("servicepool.service-control-plane.io/gold", r#"servicepool="gold""#, true)]
+    #[case("servicepool/gold", r#"namespace="a" service="gold""#, false)]
+    #[case("servicepool/gold", r#"namespace="servicepool" service="gold""#, true)]
+    #[case("nodeportrange/kubernetes", r#"nodeportrange="kubernetes""#, true)]
+    #[case("nodeportrange/kubernetes", r#"servicecidr="kubernetes""#, false)]
+    #[case("servicecidr/kubernetes", r#"servicecidr="kubernetes""#, true)]
+    #[case("nodeport/30080", r#"objects="ipaddresses/10.96.0.5, nodeports/30080""#, true)]
+    #[case("nodeport/30080", r#"objects="nodeports/30080-udp""#, true)]
+    #[case("nodeport/30080", r#"trigger="nodeport 30080 deleted""#, true)]
+    #[case("nodeport/30080", r#"object="nodeports/30080""#, true)]
+    #[case("nodeport/3008", r#"objects="nodeports/30080""#, false)]
+    #[case("ipaddress/FD00::05", r#"decision="allocated clusterIP fd00::5 from fd00::/112""#, true)]
+    #[case("loadbalancerpool/lan", r#"pool="lan""#, true)]
+    #[case("ipaddresspool/lan", r#"pool="lan""#, true)]
+    #[case("lease/manager", r#"lease="manager""#, true)]
+    fn selecting_by_a_cluster_scoped_kind(
+        #[case] object: &str,
+        #[case] fields: &str,
+        #[case] expected: bool,
+    ) {
+        let line = parse(&format!("2026-11-30T13:59:57Z  INFO wrote {fields}")).unwrap();
+        assert_eq!(about(object).takes(&line), expected);
     }
 
     #[test]

@@ -92,8 +92,10 @@ impl<'a> Summary<'a> {
     }
 
     fn hint(&self, args: &LogsArgs) -> String {
-        let has_namespace =
-            args.object.as_ref().is_some_and(|object| object.namespace.is_some() && !object.is_node());
+        let has_namespace = args
+            .object
+            .as_ref()
+            .is_some_and(|object| object.namespace.is_some() && !object.is_cluster_scoped());
         if args.controller.is_some() && !self.controllers.is_empty() {
             let controllers: Vec<&str> = self.controllers.iter().map(String::as_str).collect();
             format!("; controllers in this log: {}", controllers.join(", "))
