@@ -1,9 +1,9 @@
-// What the rows mean: addresses as numbers, ranges as spaces, who holds what, what is wrong. No elements, no requests.
+// Interprets the rows: addresses as numbers, ranges as spaces of cells, their holders and their problems. It neither draws nor fetches.
 
 const parsed = new Map();
 const MOST_PARSED = 200000;
 
-/** An address as a number; null for what is none. What was asked before is known: rows come again with each change. */
+/** An address as a number, or null if the text is not one. Results are cached, because the rows are read again after each change. */
 export function parseAddress(text) {
   if (!parsed.has(text)) {
     if (parsed.size >= MOST_PARSED) parsed.clear();
@@ -55,7 +55,7 @@ export function parseCidr(text) {
   return bits < 0 ? null : { family: parsed.family, base: parsed.number, size: 1n << BigInt(bits) };
 }
 
-/** By what an object is known among its kind. */
+/** The key of an object among those of its kind. */
 export const keyOf = {
   services: (row) => `${row.ns}/${row.name}`,
   endpointslices: (row) => `${row.ns}/${row.name}`,
@@ -69,7 +69,7 @@ export const keyOf = {
   nodes: (row) => row.name,
 };
 
-/** What is wrong with a value, in words. */
+/** The description of each problem that a value can have. */
 export const PROBLEMS = {
   unowned: "leaked: allocated, but no Service uses it",
   unrecorded: "used by a Service without an allocation record",
@@ -241,8 +241,8 @@ function addressCells(family, base, size, pools) {
   };
 }
 
-/** A range of node ports as a space of cells. */
-export function portSpace(range, holders, pools) {
+/** A range of node ports as a space of cells. `ranges` has all of them, because another may exclude some of its ports. */
+export function portSpace(range, holders, pools, ranges = []) {
   const [base, size] = [BigInt(range.first), BigInt(range.last - range.first + 1)];
   const parts = [];
   pools.forEach((pool, n) => {
@@ -261,6 +261,7 @@ export function portSpace(range, holders, pools) {
     nameOf: (offset) => String(base + offset),
     shortName: (offset) => String(base + offset),
     isUsable: () => range.role !== "Excluded",
+    isExcluded: (offset) => ranges.some(({ role, first, last }) => role === "Excluded" && base + offset >= first && base + offset <= last),
     find: (text) => {
       if (!/^\d{1,5}$/.test(text)) return null;
       const offset = BigInt(text) - base;
@@ -278,7 +279,42 @@ function rangeState(range) {
   return range?.notReady === undefined ? { word: "ready" } : { word: "not ready", why: range.notReady };
 }
 
-/** How much is taken in both bands. */
+/**
+ * Whether the offsets from `from` up to `to` have a "free" value, are "full", or are all "unusable". `withheld` has offsets that are
+ * not free either. The search stops at the first free value, so its cost does not depend on the size of the space.
+ */
+function vacancy(space, from, to, withheld = []) {
+  const held = between(space.holders, space.base + from, space.base + to).map((holder) => holder.at - space.base);
+  const taken = new Set([...held, ...withheld]);
+  let result = "unusable";
+  for (let offset = from < 0n ? 0n : from; offset < to && offset < space.size; offset += 1n) {
+    if (!space.isUsable(offset) || space.isExcluded?.(offset)) continue;
+    if (!taken.has(offset)) return "free";
+    result = "full";
+  }
+  return result;
+}
+
+/** Whether a range is ready, and all its usable values are allocated. */
+export function isFull(space) {
+  return space.state.word === "ready" && vacancy(space, 0n, space.size) === "full";
+}
+
+/** The names of the ServicePools whose values of one family, or whose ports, are all allocated, reserved or cooling down. */
+export function fullPools(spaces) {
+  const groups = new Map();
+  for (const space of spaces.filter((one) => one.state.word === "ready")) {
+    for (const { name, from, to } of space.parts) {
+      const key = `${name} ${space.family}`;
+      if (!groups.has(key)) groups.set(key, { name, results: new Set() });
+      groups.get(key).results.add(vacancy(space, from, to, keptBetween(space, from, to).map((kept) => kept.at)));
+    }
+  }
+  const full = [...groups.values()].filter(({ results }) => results.has("full") && !results.has("free"));
+  return [...new Set(full.map(({ name }) => name))];
+}
+
+/** How many values are allocated in each band. */
 export function usage(space) {
   const lower = lowerBound(space.holders, space.base + space.band.to) - lowerBound(space.holders, space.base + space.band.from);
   const band = space.band.to - space.band.from;
@@ -333,10 +369,10 @@ export function endpointCounts(slices) {
   return all;
 }
 
-/** What the watched rows alone show to be wrong. It stands in until the server's findings arrive. */
+/** The problem that the watched rows alone show. It is displayed until the server's findings arrive. */
 export function serviceProblem(service, endpoints) {
   if (service.deleting) return { severity: "Warning", code: "Deleting", message: "The Service is being deleted." };
-  if (service.type !== "ExternalName" && (service.ips ?? []).length === 0) return { severity: "Problem", code: "NoClusterIP", message: "The Service has no cluster IP." };
+  if (service.type !== "ExternalName" && (service.ips ?? []).length === 0) return { severity: "Problem", code: "NoClusterIP", message: "The Service is waiting for its cluster IP." };
   if (!service.selector || service.type === "ExternalName") return null;
   if (!endpoints || endpoints.counts.every((n) => n === 0)) return { severity: "Problem", code: "NoEndpoints", message: "The Service has no endpoints." };
   return endpoints.counts[0] === 0 ? { severity: "Problem", code: "NoReadyEndpoint", message: "No endpoint is ready." } : null;

@@ -56,10 +56,10 @@ const MAX_SLICES = 4;
 /** The step at which each finding breaks the path. The others are about the Service itself. @type {[Step, string[]][]} */
 const FINDING_STEPS = [
   ["balancer", ["AddressDisputed", "AddressNotAnnounced", "AddressNotAssigned", "LoadBalancerPending"]],
-  ["nodePorts", ["NodePortOfAnother", "PortExcluded"]],
+  ["nodePorts", ["NoNodePort", "NodePortOfAnother", "PortExcluded"]],
   ["clusterIP", ["AddressOfAnother", "NoClusterIP", "OutOfRange"]],
   ["slices", ["EndpointPortMismatch", "EndpointsDiffer", "HintsWithheld", "NamedPortMissing", "NoEndpoints"]],
-  ["slices", ["NoEndpointsOfFamily", "NoPods", "OverCapacity", "SlicesDiffer"]],
+  ["slices", ["NoEndpointsOfFamily", "NoPods", "OverCapacity", "SliceLabeledHeadless", "SlicesDiffer"]],
   ["pods", ["AllEndpointsUnhealthy", "EndpointUnhealthy", "ListensOnLoopback", "LocalPolicyDrops", "MixedBackends"]],
   ["pods", ["NetworkPolicyBlocks", "NoReadyEndpoint", "NodeUnknown", "NotListening", "PodsNotReady", "PodsRestarting"]],
   ["pods", ["ProbePortMissing", "ProbePortNotDeclared", "ProtocolMismatch", "TargetPortNotDeclared", "WaitsForItself"]],

@@ -111,6 +111,7 @@ function nodePortsCard(service, findings) {
     portLines(ports, (port) =>
       value(mapLink("port", port.node ?? 0), h("span", { class: "muted" }, ` → ${port.port}`)),
     ),
+    ports.length === 0 && value(h("span", { class: "muted" }, "pending")),
     note(service.external === "Local" ? "only on nodes with a ready pod" : "on every node"),
     service.health && note("health check on ", mapLink("port", service.health)),
   );
@@ -127,7 +128,7 @@ function clusterIpCard(service, findings) {
     ips.length > 1 ? "Cluster IPs" : "Cluster IP",
     findings,
     ips.map((ip) => value(mapLink("address", ip))),
-    ips.length === 0 && value(h("span", { class: "muted" }, "not allocated")),
+    ips.length === 0 && value(h("span", { class: "muted" }, "pending")),
     note(name),
     service.internal === "Local" && note("only to pods on the client's node"),
   );

@@ -1,10 +1,10 @@
-// The ranges of addresses and of node ports: which there are, one of them as a map, and all that is taken as a table.
+// The views of addresses and of node ports: a card for each range, one range as a map, and a table of all allocations.
 
 import { calmly, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { List } from "./list.js";
 import { RangeMap, fillBar, legend } from "./map.js";
-import { PROBLEMS, addressHolders, addressSpace, balancerSpace, portHolders, portSpace } from "./model.js";
+import { PROBLEMS, addressHolders, addressSpace, balancerSpace, fullPools, isFull, portHolders, portSpace } from "./model.js";
 
 const byPriority = (a, b) => (b.spec.priority ?? 0) - (a.spec.priority ?? 0) || (a.name < b.name ? -1 : 1);
 
@@ -30,7 +30,7 @@ const SUBJECTS = {
     holders: (store) => store.derive("portHolders", ["services", "nodeports"], (rows) => portHolders(rows, store.has("nodeports"))),
     spaces: (store, holders, pools) => {
       const ranges = [...store.rows.nodeportranges.values()].sort((a, b) => a.first - b.first);
-      return (ranges.length > 0 ? ranges : [{ ...store.about.nodePorts, role: "Dynamic" }]).map((range) => portSpace(range, holders, pools));
+      return (ranges.length > 0 ? ranges : [{ ...store.about.nodePorts, role: "Dynamic" }]).map((range) => portSpace(range, holders, pools, ranges));
     },
   },
 };
@@ -55,7 +55,12 @@ export function locatePool(store, name) {
   return spacesOf(store, SUBJECTS.addresses).find((space) => space.isBalancer && space.object === name);
 }
 
-/** The view of a subject. `route` says which range and which part of it; `go` asks for another. */
+function stateTag(space) {
+  const word = isFull(space) ? "full" : space.state.word;
+  return h("span", { class: `tag ${word === "ready" ? "good" : "bad"}` }, word);
+}
+
+/** The view of a subject. The route selects a range and a part of it, and `go` navigates to another route. */
 export class RangesView {
   constructor(store, subject, go) {
     this.store = store;
@@ -152,8 +157,13 @@ export class RangesView {
       return;
     }
     const unreadable = this.subject.kinds.filter((kind) => this.store.kinds[kind]?.state === "failing");
+    const full = [...this.spaces.filter(isFull).map((space) => space.title), ...fullPools(this.spaces).map((name) => `ServicePool ${name}`)];
+    const remarks = [
+      full.length > 0 && `${full.join(", ")} ${full.length === 1 ? "is" : "are"} full`,
+      wrong > 0 && count(wrong, "allocation problem"),
+    ].filter(Boolean);
     set(this.summary, `${count(holders.length, this.subject.noun, this.subject.nouns)} allocated in ${count(this.spaces.length, "range")}`,
-      wrong > 0 ? h("span", { class: "problem" }, `; ${count(wrong, "allocation problem")}`) : "; no allocation problems", ".",
+      remarks.length > 0 ? h("span", { class: "problem" }, `; ${remarks.join("; ")}`) : "; no allocation problems", ".",
       unreadable.length > 0 && h("span", { title: unreadable.map((kind) => this.store.kinds[kind].why).join("\n") }, ` The controllers cannot read ${unreadable.join(", ")}.`));
   }
 
@@ -167,7 +177,7 @@ export class RangesView {
       h("div", { class: "head" },
         h("a", { href: `#/${this.name}?${new URLSearchParams({ range: space.id })}`, class: "mono range", "aria-current": space === this.space ? "true" : null }, space.title),
         space.kind && explainButton(space.kind, space.ns ?? "", space.object)),
-      h("p", { class: "tags" }, h("span", { class: `tag ${space.state.word === "ready" ? "good" : "bad"}` }, space.state.word),
+      h("p", { class: "tags" }, stateTag(space),
         space.role && space.role !== "Dynamic" && h("span", { class: "tag" }, space.role), h("span", { class: "muted" }, space.object ?? "from a flag")),
       space.state.why && h("p", { class: "problem" }, space.state.why),
       fillBar(space))));

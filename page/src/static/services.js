@@ -15,7 +15,7 @@ export const CONDITIONS = [
   { name: "unready", label: "not ready" },
 ];
 
-/** A Service's type for people: a headless one is of no cluster IP. */
+/** A Service's type as it is displayed. Only `clusterIP: None` is headless; a Service without an address is pending. */
 export function typeOf(service) {
   return (service.ips ?? [])[0] === "None" ? "Headless" : service.type;
 }
@@ -125,5 +125,6 @@ function externalCell(service) {
 
 /** A Service's addresses, each a link to its place on the map. */
 function addressLinks(service) {
+  if (service.type !== "ExternalName" && (service.ips ?? []).length === 0) return h("span", { class: "muted" }, "pending");
   return (service.ips ?? []).filter((ip) => ip !== "None").map((ip, at) => [at > 0 ? ", " : "", h("a", { href: `#/find/address/${encodeURIComponent(ip)}` }, ip)]);
 }

@@ -179,6 +179,40 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
+async fn full_ranges_and_pools_are_called_full() {
+    const SUMMARY: &str = "document.querySelector('main p').textContent";
+    const STATES: &str =
+        "[...document.querySelectorAll('.cards .tag:first-child')].map((tag) => tag.textContent).join()";
+    let viewer = Viewer::start(&[]).await;
+    viewer.browser.look(1400, 1000, false).await.unwrap();
+    let object = |kind: &str, name: &str, spec: Value| json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let ranges = POOLS.replace("servicepools", "nodeportranges");
+    for (name, first, role) in [("small", 28000, "Dynamic"), ("closed", 28002, "Excluded")] {
+        let range =
+            object("NodePortRange", name, json!({"firstPort": first, "lastPort": 28002, "role": role}));
+        viewer.send("POST", &ranges, &range).await;
+    }
+    let pool = json!({"addresses": ["10.96.4.4/31"], "reservations": [{"address": "10.96.4.4", "namespace": "a", "name": "b"}]});
+    viewer.send("POST", POOLS, &object("ServicePool", "pair", pool)).await;
+    viewer.open().await;
+
+    viewer.go("#/addresses").await;
+    viewer.until(&format!("{SUMMARY}.includes('no allocation problems')")).await;
+    viewer.create("a", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 28000}]})).await;
+    viewer.until(&format!("{SUMMARY}.includes('ServicePool pair is full')")).await;
+
+    viewer.go("#/ports").await;
+    viewer.until(&format!("{STATES} === 'ready,ready,ready'")).await;
+    viewer.create("b", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 28001}]})).await;
+    viewer
+        .until(&format!("{STATES} === 'full,ready,ready' && {SUMMARY}.includes('28000–28002 is full')"))
+        .await;
+    viewer.picture("full-range").await;
+    viewer.end().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn who_has_no_session_is_asked_for_a_token() {
     let viewer = Viewer::start(&[]).await;
     // The link was cut in the middle of an escape.
