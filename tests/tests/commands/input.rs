@@ -179,7 +179,9 @@ fn a_preview_of_ranges_names_the_pools_and_reservations_outside_them() {
     );
     let wider =
         ok("ranges --if-cidr 10.96.0.0/16,fd00::/112 --if-node-port-range 20000-32767 -f", with_pool());
-    assert!(!wider.contains("ServicePool gold"), "{wider}");
+    // Its only addresses are reserved or cooling down, whatever the ranges are.
+    let about_pool: Vec<_> = wider.lines().filter(|line| line.contains("ServicePool gold")).collect();
+    assert!(matches!(about_pool[..], [line] if line.starts_with("ServicePool gold is full")), "{wider}");
 }
 
 #[test]

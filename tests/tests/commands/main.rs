@@ -11,6 +11,7 @@ mod guides;
 mod input;
 mod logs;
 mod optional_controllers;
+mod pending;
 mod ranges;
 mod release;
 mod repository;

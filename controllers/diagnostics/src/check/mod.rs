@@ -259,7 +259,7 @@ impl CheckReport {
         self.unread.push(Unread { file, line, message });
     }
 
-    /// Adds the findings for pools, and for the health checks in files. The others are their Service's.
+    /// Adds the findings for ranges and pools, and for the health checks in files. The others are their Service's.
     fn add_pools_and_slices(&mut self, lookup: &Lookup<'_>, snapshot: &Snapshot, scope: &Scope) {
         let is_whole = scope.namespace.is_none() && !scope.only_changed;
         for (id, findings) in lookup.balancers.of_pools().filter(|_| scope.selector.is_none()) {
@@ -270,6 +270,14 @@ impl CheckReport {
         for (id, finding) in service_pools::check(lookup) {
             if scope.selector.is_none() && (is_whole || snapshot.related.is_from_file(&id)) {
                 self.add(snapshot, scope, &id, vec![finding]);
+            }
+        }
+        // Manifests may fill a pool exactly, and one that does not fit is reported as rejected.
+        let has_stored_services = snapshot.services.values().any(|service| service.metadata.uid.is_some());
+        if is_whole && scope.selector.is_none() && has_stored_services {
+            for usage in &lookup.capacity().usage {
+                let id = ObjectId::new(usage.kind, "", &usage.name);
+                self.add(snapshot, scope, &id, usage.finding().into_iter().collect());
             }
         }
         for key in snapshot.health.of_service.keys() {

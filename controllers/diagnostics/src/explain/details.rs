@@ -100,6 +100,7 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<Failing
 pub(super) struct ForeignSlice {
     pub service: String,
     pub facts: SliceFacts,
+    pub is_labeled_headless: bool,
 }
 
 impl ForeignSlice {
@@ -122,7 +123,11 @@ impl ForeignSlice {
             change: None,
             trigger_time: None,
         };
-        Self { service: label(&wire.metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned(), facts }
+        Self {
+            service: label(&wire.metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned(),
+            facts,
+            is_labeled_headless: label(&wire.metadata, keys::HEADLESS).is_some(),
+        }
     }
 }
 

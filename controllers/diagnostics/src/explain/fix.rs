@@ -1,5 +1,7 @@
 //! Fixes for the causes that the usual fix of their code does not fit.
 
+use service_allocators::pools::Kind as ValueKind;
+
 use super::code::Code;
 
 /// What to do about a finding.
@@ -17,9 +19,20 @@ pub(crate) enum Fix {
     RoutePort,
     SpreadReplicas,
     OneEnvironment,
+    AddServiceCidr,
+    AddNodePorts,
+    EnlargePool,
+    RepairSlices,
+    UnlabelEndpoints,
+    UnlabelSlice,
 }
 
 impl Fix {
+    /// The fix for ranges that have too few values of this kind.
+    pub(super) fn add_range(kind: ValueKind) -> Self {
+        if kind == ValueKind::Port { Self::AddNodePorts } else { Self::AddServiceCidr }
+    }
+
     pub(super) const fn text(self) -> &'static str {
         match self {
             Self::Recreate => {
@@ -48,6 +61,22 @@ impl Fix {
             Self::RoutePort => "Set the Route's spec.port.targetPort to the name of a Service port.",
             Self::SpreadReplicas => "Run replicas on at least two nodes, and add a PodDisruptionBudget.",
             Self::OneEnvironment => Code::DuplicateObject.fix(),
+            Self::AddServiceCidr => {
+                "Create another ServiceCIDR of that IP family, or delete unused Services."
+            }
+            Self::AddNodePorts => {
+                "Widen the node port range (--service-node-port-range, or a NodePortRange), or delete unused NodePort and LoadBalancer Services."
+            }
+            Self::EnlargePool => {
+                "Enlarge or correct the ServicePool, or free some of its values. `ranges` shows the usage of every pool."
+            }
+            Self::RepairSlices => {
+                "Run a current endpointslice-controller of this project, which removes the label, or delete the slices so that their controller recreates them."
+            }
+            Self::UnlabelEndpoints => {
+                "Remove the label from the Endpoints object, whose labels the mirrored EndpointSlices inherit."
+            }
+            Self::UnlabelSlice => Code::SliceLabeledHeadless.fix(),
         }
     }
 }

@@ -5,9 +5,10 @@
 //!   objects -> snapshot -> planned (the controllers' own plans) -> pods, near, hinted, legacy, policies, origin -> report
 //! ```
 //!
-//! Owns the schema of explanations (`report`, `reason`) and what of an object is kept for them (`snapshot`). It decides
-//! nothing of its own: whether a pod is an endpoint is `crate::verdict`'s to say, and what would be written the plans'.
+//! `report` and `reason` define the schema of explanations, and `snapshot` keeps the parts of objects that they need. The
+//! decisions are the controllers' own: `crate::verdict` says whether a pod is an endpoint, and the plans say what would be written.
 
+pub mod capacity;
 pub(crate) mod claims;
 pub(crate) mod code;
 mod details;
@@ -22,11 +23,13 @@ mod near;
 pub(crate) mod operators;
 mod origin;
 mod others;
+pub(crate) mod pending;
 pub(crate) mod planned;
 mod pods;
 mod policies;
 pub mod pools;
 pub(crate) mod profile;
+pub mod range;
 pub mod reason;
 pub(crate) mod related;
 pub mod report;
@@ -51,12 +54,12 @@ pub use values::{address, cidr, node_port};
 
 pub use crate::compat::{pod, service, services, slice};
 
-/// What an explanation depends on beside the objects: how the controllers are set.
+/// The settings that an explanation depends on, in addition to the objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// At most so many endpoints are put into one slice.
+    /// The maximum number of endpoints in a slice.
     pub max_endpoints_per_slice: usize,
-    /// The time, in seconds since 1970: a ServiceCIDR stays a moment after its deletion.
+    /// The current time, in seconds since 1970.
     pub now: i64,
 }
 
@@ -66,7 +69,7 @@ impl Default for Question {
     }
 }
 
-/// Names that are like one that does not exist, of pods, slices or ServiceCIDRs; the most like first.
+/// The names that resemble that of a subject that was not found, the closest first.
 #[must_use]
 pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
     match subject {
@@ -83,7 +86,7 @@ pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
     }
 }
 
-/// Names of Services that are like one that does not exist, the most like first; of other namespaces as `namespace/name`.
+/// The names of Services that resemble `name`, the closest first. Those in other namespaces have the form `namespace/name`.
 #[must_use]
 fn near_services(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<String> {
     let all = || snapshot.services.keys();

@@ -1,45 +1,49 @@
 //! Where an address or a node port comes from: its range, band and pool, and the object that records its allocation.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::bands::{address_band, port_band};
 use service_allocators::load_balancer::ingress;
-use service_allocators::pools::{Pools, Value};
-use service_allocators::{ClusterFamilies, Family, Ledger, NodePortRange, ServicePrefix};
+use service_allocators::pools::{Band, Origin as Placement, Policy, Pools, Scope, Value};
+use service_allocators::{Allocations, NodePortRange, ServicePrefix};
+use service_api::crds::servicepool::Reservation;
 use service_api::crds::{Role, nodeport};
 use service_api::service::{cluster_ips, ports, spec_of};
 
+use super::capacity::empty_ranges;
 use super::claims;
 use super::kind::Kind;
 use super::report::{AddressFacts, LedgerFacts, Origin, PortFacts};
 use super::snapshot::Snapshot;
 
-const LOWER: &str = "Lower";
-const UPPER: &str = "Upper";
-
 /// The ranges and pools of a cluster, read once.
 pub(super) struct Origins<'a> {
     snapshot: &'a Snapshot,
     pub(super) pools: Pools,
-    /// The ranges, with nothing taken.
-    pub(super) ledger: Ledger,
+    /// The ranges, with nothing allocated.
+    pub(super) ledger: Allocations,
     server_range: Option<NodePortRange>,
+    /// The reservations that have not expired.
+    pub(super) reservations: BTreeMap<Value, &'a Reservation>,
+}
+
+/// The position of a value among the ranges.
+enum Location {
+    /// The band and range, and the title of that range, such as `ServiceCIDR kubernetes`.
+    InRange(Placement, String),
+    /// Why no range is known to offer the value.
+    Outside(String),
 }
 
 impl<'a> Origins<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
-        let families = snapshot.families().unwrap_or_else(|| ClusterFamilies::dual(Family::V4));
-        let mut ledger = Ledger::new(families, snapshot.port_ledger());
-        for cidr in &snapshot.cidrs {
-            // An invalid ServiceCIDR provides no addresses.
-            let _ = ledger.addresses.set_service_cidr(cidr);
-        }
         Self {
             snapshot,
             pools: Pools::new(&snapshot.pools),
-            ledger,
+            ledger: empty_ranges(&snapshot.cidrs, snapshot.port_ledger()),
             server_range: snapshot.server_port_range(),
+            reservations: current_reservations(snapshot),
         }
     }
 
@@ -48,69 +52,59 @@ impl<'a> Origins<'a> {
         self.snapshot.knows_all_cidrs() && (self.snapshot.of_server || !self.snapshot.assumes_port_range())
     }
 
-    /// The ServiceCIDRs that have an address, the smallest first.
-    pub(super) fn prefixes(&self, ip: IpAddr) -> Vec<(&'a str, ServicePrefix)> {
+    /// The ServiceCIDR that contains an address: the one that `placement` names, or else the smallest.
+    fn service_cidr(&self, ip: IpAddr, placement: Option<&Placement>) -> Option<(&'a str, ServicePrefix)> {
         let all = self.snapshot.cidrs.iter().flat_map(|cidr| {
             let name = cidr.metadata.name.as_deref().unwrap_or_default();
             let nets = cidr.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
             nets.iter().filter_map(move |net| Some((name, net.parse::<ServicePrefix>().ok()?)))
         });
-        let mut prefixes: Vec<_> = all.filter(|(_, prefix)| prefix.covers(ip)).collect();
-        prefixes.sort_by_key(|(_, prefix)| std::cmp::Reverse(prefix.net().prefix_len()));
-        prefixes
+        let is_named = |prefix: ServicePrefix| placement.is_some_and(|own| own.scope == Scope::Cidr(prefix));
+        all.filter(|(_, prefix)| prefix.covers(ip))
+            .min_by_key(|(_, prefix)| (!is_named(*prefix), prefix.size()))
     }
 
-    /// Where an address comes from.
-    pub(super) fn of_address(&self, ip: IpAddr) -> Origin {
-        let prefixes = self.prefixes(ip);
-        let in_band = |prefix: &ServicePrefix| Some(prefix.offset(ip)? < address_band(prefix.size()));
-        let usable = prefixes.iter().any(|(_, prefix)| prefix.offset(ip).is_some());
-        let lower = prefixes.iter().any(|(_, prefix)| in_band(prefix) == Some(true));
-        let pool = self.pools.pool_of(Value::Address(ip)).map(ToOwned::to_owned);
-        let ledger = self.snapshot.addresses.get(&ip).map(|object| {
-            let parent = &object.spec.parent_ref;
-            let key = (parent.namespace.clone().unwrap_or_default(), parent.name.clone());
-            let service = self.snapshot.services.get(&key);
-            LedgerFacts {
-                kind: Kind::IpAddress.name(),
-                name: object.metadata.name.clone().unwrap_or_default(),
-                holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
-                created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
-                agrees: service.is_some_and(|own| claims::has(own, Value::Address(ip))),
+    /// Where an address comes from. `owner` is the Service that has it.
+    pub(super) fn of_address(&self, ip: IpAddr, owner: Option<&Service>) -> Origin {
+        let placement = Placement::in_ranges(&self.ledger, Value::Address(ip));
+        let cidr = self.service_cidr(ip, placement.as_ref());
+        let location = match (cidr, placement) {
+            (Some((name, _)), Some(placement)) => Location::InRange(placement, format!("ServiceCIDR {name}")),
+            (Some((name, prefix)), None) => Location::Outside(format!(
+                "the first or last address of ServiceCIDR {name} ({prefix}), which is never allocated"
+            )),
+            (None, _) if !self.snapshot.knows(Kind::ServiceCidr) => {
+                Location::Outside("range unknown".to_owned())
             }
-        });
-        let (range, span) =
-            prefixes.first().map(|(name, prefix)| ((*name).to_owned(), prefix.to_string())).unzip();
-        let band = usable.then_some(if lower { LOWER } else { UPPER });
-        let mut message = match (&range, &span) {
-            (Some(name), Some(span)) if usable => {
-                let band = if lower { "lower" } else { "upper" };
-                format!("in the {band} band of ServiceCIDR {name} ({span})")
-            }
-            (Some(name), Some(span)) => {
-                format!("the first or last address of ServiceCIDR {name} ({span}), which is never allocated")
-            }
-            _ if !self.snapshot.knows(Kind::ServiceCidr) => "range unknown".to_owned(),
-            _ => "not in any ServiceCIDR".to_owned(),
+            (None, _) => Location::Outside("not in any ServiceCIDR".to_owned()),
         };
-        message += &self.held(ledger.as_ref(), Value::Address(ip));
-        Origin { range, span, band, pool, ledger, message }
+        let (range, span) = cidr.map(|(name, prefix)| (name.to_owned(), prefix.to_string())).unzip();
+        Origin {
+            range,
+            span,
+            ..self.describe(Value::Address(ip), owner, &location, self.ledger_of_address(ip))
+        }
     }
 
-    /// The range that contains a port, with its role and lower band. An Excluded range takes precedence, and the API
-    /// server's own range, which has no name, comes last.
-    pub(super) fn port_range(&self, port: u16) -> Option<(String, NodePortRange, Role, u64)> {
-        let of_server = self.server_range.filter(|range| range.contains(port));
-        let of_server = of_server.map(|range| (String::new(), range, Role::Dynamic, port_band(range.size())));
+    /// The range that contains a port, with its role. An Excluded range takes precedence, then the one that `placement`
+    /// names. The API server's own range, which has no name, comes last.
+    pub(super) fn port_range(
+        &self,
+        port: u16,
+        placement: Option<&Placement>,
+    ) -> Option<(&'a str, NodePortRange, Role)> {
+        let of_server = self.server_range.map(|range| ("", range, Role::Dynamic));
         let named = self.snapshot.port_ranges.iter().filter_map(|object| {
             let end = |number: i32| u16::try_from(number).ok();
             let range = NodePortRange::new(end(object.spec.first_port)?, end(object.spec.last_port)?)?;
-            let own = object.spec.lower_band.and_then(|band| u64::try_from(band).ok());
-            let band = own.unwrap_or_else(|| port_band(range.size()));
-            let name = object.metadata.name.clone().unwrap_or_default();
-            range.contains(port).then_some((name, range, object.spec.role, band))
+            Some((object.metadata.name.as_deref().unwrap_or_default(), range, object.spec.role))
         });
-        named.chain(of_server).min_by_key(|(_, _, role, _)| *role != Role::Excluded)
+        let is_named = |range: NodePortRange| {
+            placement
+                .is_some_and(|own| own.scope == Scope::Ports(range) || own.scope == Scope::StaticPorts(range))
+        };
+        let containing = named.chain(of_server).filter(|(_, range, _)| range.contains(port));
+        containing.min_by_key(|(_, range, role)| (*role != Role::Excluded, !is_named(*range)))
     }
 
     /// Whether the server's range was guessed from the ports in use, so that its ends and bands are unknown.
@@ -118,41 +112,98 @@ impl<'a> Origins<'a> {
         self.snapshot.assumes_port_range() && self.server_range != Some(NodePortRange::default())
     }
 
-    /// Where a node port comes from.
+    /// Where a node port comes from. `owner` is the Service that has it.
     pub(super) fn of_port(&self, port: u16, owner: Option<&Service>) -> Origin {
-        let assumed = self.snapshot.assumes_port_range();
-        let widened = self.is_widened();
-        let found = self.port_range(port).filter(|(name, ..)| !widened || !name.is_empty());
-        let lower = found.as_ref().is_some_and(|(_, range, _, band)| u64::from(port - range.first()) < *band);
-        let pool = self.pools.pool_of(Value::Port(port)).map(ToOwned::to_owned);
-        let ledger = self.ledger_of_port(port, owner);
-        let mut message = match &found {
-            Some((name, range, Role::Excluded, _)) => format!("excluded by NodePortRange {name} ({range})"),
-            Some((name, range, ..)) => {
-                let band = if lower { "lower" } else { "upper" };
-                let name = if name.is_empty() && assumed {
-                    "the default range".to_owned()
-                } else if name.is_empty() {
-                    "the API server's range".to_owned()
-                } else {
-                    format!("NodePortRange {name}")
-                };
-                format!("in the {band} band of {name} ({range})")
+        let (is_assumed, default) = (self.snapshot.assumes_port_range(), NodePortRange::default());
+        let placement = Placement::in_ranges(&self.ledger, Value::Port(port));
+        let found = self
+            .port_range(port, placement.as_ref())
+            .filter(|(name, ..)| !self.is_widened() || !name.is_empty());
+        let location = match (found, placement) {
+            (Some((name, range, Role::Excluded)), _) => {
+                Location::Outside(format!("excluded by NodePortRange {name} ({range})"))
             }
-            None if widened => format!(
-                "range unknown; the cluster uses ports outside the default {}",
-                NodePortRange::default()
-            ),
-            None if assumed => {
-                format!("not in any node port range, assuming the default {}", NodePortRange::default())
+            (Some(("", ..)), Some(placement)) if is_assumed => {
+                Location::InRange(placement, "the default range".to_owned())
             }
-            None => "not in any node port range".to_owned(),
+            (Some(("", ..)), Some(placement)) => {
+                Location::InRange(placement, "the API server's range".to_owned())
+            }
+            (Some((name, ..)), Some(placement)) => {
+                Location::InRange(placement, format!("NodePortRange {name}"))
+            }
+            (Some((name, range, _)), None) => Location::Outside(format!(
+                "in {range} (NodePortRange {name}), but outside the API server's range"
+            )),
+            (None, _) if self.is_widened() => Location::Outside(format!(
+                "range unknown; the cluster uses ports outside the default {default}"
+            )),
+            (None, _) if is_assumed => {
+                Location::Outside(format!("not in any node port range, assuming the default {default}"))
+            }
+            (None, _) => Location::Outside("not in any node port range".to_owned()),
         };
-        message += &self.held(ledger.as_ref(), Value::Port(port));
-        let band = found.as_ref().map(|_| if lower { LOWER } else { UPPER });
-        let (range, span) = found.map(|(name, range, ..)| (name, range.to_string())).unzip();
+        let (range, span) = found.map(|(name, range, _)| (name.to_owned(), range.to_string())).unzip();
         let range = range.filter(|name| !name.is_empty());
-        Origin { range, span, band, pool, ledger, message }
+        Origin {
+            range,
+            span,
+            ..self.describe(Value::Port(port), owner, &location, self.ledger_of_port(port, owner))
+        }
+    }
+
+    /// The pool and the band in it, if the value comes from a pool. A Service that the pool does not select was given
+    /// its value by the bands of the range.
+    fn in_pool(&self, value: Value, owner: Option<&Service>) -> Option<Placement> {
+        let placement = Placement::in_pool(&self.pools, value)?;
+        let labels =
+            owner.and_then(|owner| self.snapshot.labels_for_pools(owner.metadata.namespace.as_deref()?));
+        let Some((owner, labels)) = owner.zip(labels) else { return Some(placement) };
+        let policy = Policy { pools: &self.pools, ledger: &self.ledger, now: self.snapshot.now };
+        let allocated = policy.describe(owner, &labels, &[value], &[]).pop()?;
+        allocated.origin.filter(|placement| matches!(placement.scope, Scope::Pool(_)))
+    }
+
+    /// The band, the pool and the message, in the words that the allocators log.
+    fn describe(
+        &self,
+        value: Value,
+        owner: Option<&Service>,
+        location: &Location,
+        ledger: Option<LedgerFacts>,
+    ) -> Origin {
+        let pool = self.pools.pool_of(value).map(ToOwned::to_owned);
+        let in_pool = self.in_pool(value, owner);
+        let part_of = pool.as_ref().map(|pool| format!(", part of ServicePool {pool}")).unwrap_or_default();
+        let (place, band) = match (&in_pool, location) {
+            (Some(in_pool), Location::InRange(_, title)) => {
+                (format!("in {in_pool}, within {title}"), Some(band_name(in_pool)))
+            }
+            (Some(in_pool), Location::Outside(why)) => (format!("in {in_pool}; {why}"), None),
+            (None, Location::InRange(in_range, title)) => {
+                (format!("in {in_range} ({title}){part_of}"), Some(band_name(in_range)))
+            }
+            (None, Location::Outside(why)) => (format!("{why}{part_of}"), None),
+        };
+        // For a value that no Service has, the reservation is the verdict and not a detail.
+        let reservation =
+            owner.and(self.reservations.get(&value)).map(|own| format!("; {}", describe_reservation(own)));
+        let message =
+            place + &reservation.unwrap_or_default() + &self.describe_record(ledger.as_ref(), value);
+        Origin { band, pool, ledger, message, ..Origin::default() }
+    }
+
+    fn ledger_of_address(&self, ip: IpAddr) -> Option<LedgerFacts> {
+        let object = self.snapshot.addresses.get(&ip)?;
+        let parent = &object.spec.parent_ref;
+        let key = (parent.namespace.clone().unwrap_or_default(), parent.name.clone());
+        Some(LedgerFacts {
+            kind: Kind::IpAddress.name(),
+            name: object.metadata.name.clone().unwrap_or_default(),
+            holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
+            created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
+            agrees: self.snapshot.services.get(&key).is_some_and(|own| claims::has(own, Value::Address(ip))),
+        })
     }
 
     fn ledger_of_port(&self, port: u16, owner: Option<&Service>) -> Option<LedgerFacts> {
@@ -177,10 +228,9 @@ impl<'a> Origins<'a> {
         })
     }
 
-    /// The end of a message: the pool of a value, and the object that records its allocation.
-    fn held(&self, ledger: Option<&LedgerFacts>, value: Value) -> String {
-        let pool = self.pools.pool_of(value).map(|pool| format!(", part of ServicePool {pool}"));
-        let record = match ledger {
+    /// The end of a message, which names the object that records the allocation of a value.
+    fn describe_record(&self, ledger: Option<&LedgerFacts>, value: Value) -> String {
+        match ledger {
             Some(facts) if facts.agrees => {
                 let since = facts.created.as_ref().map(|time| format!(" since {time}")).unwrap_or_default();
                 format!("; recorded in {} {}{since}", facts.kind, facts.name)
@@ -190,8 +240,7 @@ impl<'a> Origins<'a> {
                 "; an example, the real value is chosen on creation".to_owned()
             }
             None => String::new(),
-        };
-        pool.unwrap_or_default() + &record
+        }
     }
 
     /// The addresses of a Service.
@@ -204,20 +253,21 @@ impl<'a> Origins<'a> {
         };
         let cluster = cluster_ips(spec).iter().filter_map(|text| {
             let ip: IpAddr = text.parse().ok()?;
-            Some(fact(text, "ClusterIP", self.of_address(ip)))
+            Some(fact(text, "ClusterIP", self.of_address(ip, Some(service))))
         });
-        let said = |message: &str| Origin { message: message.to_owned(), ..Origin::default() };
+        let unallocated = |message: &str| Origin { message: message.to_owned(), ..Origin::default() };
         let external = spec.external_ips.iter().flatten();
-        let external = external
-            .map(|ip| fact(ip, "ExternalIP", said("from spec.externalIPs; not allocated by Kubernetes")));
+        let external = external.map(|ip| {
+            fact(ip, "ExternalIP", unallocated("from spec.externalIPs; not allocated by Kubernetes"))
+        });
         let balanced =
             ingress(service).iter().filter_map(|own| own.ip.as_deref().or(own.hostname.as_deref()));
-        let balanced =
-            balanced.map(|ip| fact(ip, "LoadBalancer", said("assigned by the load balancer controller")));
+        let balanced = balanced
+            .map(|ip| fact(ip, "LoadBalancer", unallocated("assigned by the load balancer controller")));
         cluster.chain(external).chain(balanced).collect()
     }
 
-    /// The ports of a Service, the health check's at the end.
+    /// The ports of a Service, with the health check node port last.
     pub(super) fn ports(&self, service: &Service) -> Vec<PortFacts> {
         let spec = spec_of(service);
         let node_port = |number: Option<i32>| number.and_then(|n| u16::try_from(n).ok()).filter(|n| *n != 0);
@@ -242,4 +292,29 @@ impl<'a> Origins<'a> {
         });
         own.chain(health).collect()
     }
+}
+
+/// The value of [`Origin::band`]. A StaticOnly range is left for requests, as a lower band is.
+fn band_name(placement: &Placement) -> &'static str {
+    let is_lower = placement.band == Some(Band::Lower) || matches!(placement.scope, Scope::StaticPorts(_));
+    if is_lower { "Lower" } else { "Upper" }
+}
+
+fn current_reservations(snapshot: &Snapshot) -> BTreeMap<Value, &Reservation> {
+    let mut current = BTreeMap::new();
+    for reservation in snapshot.pools.iter().flat_map(|pool| &pool.spec.reservations) {
+        let text = reservation.address.clone().or(reservation.node_port.map(|port| port.to_string()));
+        if let Some(value) = text.and_then(|text| Value::parse(&text))
+            && reservation.until.as_ref().is_none_or(|until| until.0.as_second() > snapshot.now)
+        {
+            current.entry(value).or_insert(reservation);
+        }
+    }
+    current
+}
+
+/// `reserved for Service shop/till`, with the expiry if there is one.
+pub(super) fn describe_reservation(reservation: &Reservation) -> String {
+    let until = reservation.until.as_ref().map(|until| format!(" until {}", until.0)).unwrap_or_default();
+    format!("reserved for Service {}/{}{until}", reservation.namespace, reservation.name)
 }

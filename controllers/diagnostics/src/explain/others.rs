@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::code::Code;
 use super::explanation::{PodExplanation, SliceExplanation};
 use super::finding::Finding;
-use super::findings::health;
+use super::findings::{headless_label, health};
 use super::kind::Kind;
 use super::near::{self, label_off};
 use super::planned::{conditions_of, hints_of};
@@ -43,7 +43,7 @@ pub fn of_pod(
     Some(PodExplanation {
         api_version: API_VERSION,
         kind: "PodExplanation",
-        findings: pod_findings(&services_of, snapshot),
+        findings: pod_findings(snapshot, namespace, &services_of),
         pod: facts(namespace, pod, labels),
         services: services_of,
         near_services,
@@ -72,18 +72,21 @@ fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
     }
 }
 
-fn pod_findings(services: &[PodInService], snapshot: &Snapshot) -> Vec<Finding> {
+fn pod_findings(snapshot: &Snapshot, namespace: &str, services: &[PodInService]) -> Vec<Finding> {
     let mut found = Vec::new();
     if services.is_empty() && snapshot.knows(Kind::Service) {
         found.push(Code::NoService.note("No Service selects this pod."));
     }
     for PodInService { service, verdict } in services {
-        let said = format!("Service {service}: {}.", verdict.message);
+        for slice in verdict.families.iter().filter_map(|family| family.slice.as_ref()) {
+            found.extend(headless_label::of_slice(snapshot, &(namespace.to_owned(), service.clone()), slice));
+        }
+        let message = format!("Service {service}: {}.", verdict.message);
         match verdict.state {
-            PodState::LeftOut => found.push(Code::LeftOut.problem(said)),
-            PodState::NotReady => found.push(Code::NotReady.warning(said)),
+            PodState::LeftOut => found.push(Code::LeftOut.problem(message)),
+            PodState::NotReady => found.push(Code::NotReady.warning(message)),
             PodState::Ready if !verdict.missing_ports.is_empty() => {
-                found.push(Code::NamedPortMissing.warning(said));
+                found.push(Code::NamedPortMissing.warning(message));
             }
             PodState::Ready => {}
         }
@@ -100,15 +103,16 @@ pub fn of_slice(
     question: &Question,
 ) -> Option<SliceExplanation> {
     let space = snapshot.index.namespace(namespace);
-    let known = snapshot.index.home_of(namespace, name).and_then(|(keeper, service)| {
-        let slices = space?.slices_of(keeper, &service);
-        Some((keeper, slices.iter().find(|slice| &*slice.name == name)?))
+    let known = snapshot.index.home_of(namespace, name).and_then(|(manager, service)| {
+        let slices = space?.slices_of(manager, &service);
+        Some((manager, slices.iter().find(|slice| &*slice.name == name)?))
     });
     let (facts, service, endpoints, mut findings) = match (known, space) {
-        (Some((keeper, slice)), Some(space)) => of_ours(snapshot, space, keeper, slice, question),
+        (Some((manager, slice)), Some(space)) => of_ours(snapshot, space, manager, slice, question),
         _ => of_others(snapshot, namespace, name)?,
     };
     findings.splice(0..0, health::of_slice(snapshot, &(namespace.to_owned(), name.to_owned())));
+    findings.splice(0..0, headless_label::of_slice(snapshot, &(namespace.to_owned(), service.clone()), name));
     Some(SliceExplanation {
         api_version: API_VERSION,
         kind: "EndpointSliceExplanation",
@@ -128,7 +132,7 @@ type Parts = (SliceFacts, String, Vec<SliceEndpoint>, Vec<Finding>);
 fn of_ours(
     snapshot: &Snapshot,
     space: &Namespace,
-    keeper: SliceManager,
+    manager: SliceManager,
     slice: &Arc<Slice>,
     question: &Question,
 ) -> Parts {
@@ -138,15 +142,15 @@ fn of_ours(
     let service = space.services.get(name.as_str());
     let Some(service) = service else {
         if snapshot.knows(Kind::Service) {
-            let said = format!(
+            let message = format!(
                 "Service {name} does not exist. The garbage collector deletes a slice whose owner is gone."
             );
-            findings.push(Code::NoService.warning(said));
+            findings.push(Code::NoService.warning(message));
         }
         return (facts, name, slice.endpoints.iter().map(|e| endpoint(e, None)).collect(), findings);
     };
     let planned = plan(snapshot, service, question);
-    if keeper == SliceManager::Slices {
+    if manager == SliceManager::Slices {
         facts.capacity = Some(question.max_endpoints_per_slice);
         let own = |pair: &&super::planned::Pair| pair.old.as_ref().is_some_and(|old| old.name == slice.name);
         if let Some(pair) = planned.pairs.iter().find(own) {
@@ -157,8 +161,8 @@ fn of_ours(
                 .push(Code::SliceDiffers.warning(format!("The slice is out of date. Pending: {change}.")));
         }
         if !slice.is_owned_by("Service", &service.uid) {
-            let said = format!("The slice is not owned by the current Service {name}.");
-            findings.push(Code::OwnerGone.warning(said));
+            let message = format!("The slice is not owned by the current Service {name}.");
+            findings.push(Code::OwnerGone.warning(message));
         }
     }
     let places = planned.places();

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
+
 use super::details::PodDetail;
 use super::kind::Kind;
 use super::legacy;
@@ -12,8 +14,8 @@ use super::snapshot::{Snapshot, is_redacted};
 use crate::cache::{AddressType, Pod, Service, TargetPort, rfc3339};
 use crate::endpoints::plan::Desired;
 use crate::index::Index;
-use crate::target_ports;
 use crate::verdict::{self, Conditions, LeftOut};
+use crate::{keys, target_ports};
 
 /// The verdicts for pods of a Service, with the reason if the `desired` Endpoints object omits one.
 pub(super) fn verdicts(
@@ -31,7 +33,7 @@ pub(super) fn verdicts(
     pods.iter().copied().map(of_pod).collect()
 }
 
-/// What a pod is to a Service that selects it.
+/// The state of a pod as an endpoint of a Service that selects it, with the reason.
 pub(super) fn verdict(snapshot: &Snapshot, places: &Places<'_>, service: &Service, pod: &Pod) -> PodVerdict {
     let mut verdict = brief_verdict(snapshot, places, service, pod);
     let node = pod.node.as_ref().and_then(|name| snapshot.index.nodes.get(name));
@@ -39,12 +41,45 @@ pub(super) fn verdict(snapshot: &Snapshot, places: &Places<'_>, service: &Servic
     verdict.zone = node.and_then(|node| node.zone.as_ref()).map(ToString::to_string);
     verdict.addresses = pod.ips.iter().map(ToString::to_string).collect();
     verdict.ready_since = pod.ready_since.map(rfc3339);
-    if verdict.reason == Reason::Ready {
-        let mut published = verdict.families.iter().filter_map(|family| family.conditions.as_ref());
-        let is_published = published.any(|conditions| conditions.ready != Some(false));
-        verdict.message.push_str(if is_published { "receives traffic" } else { "eligible for traffic" });
-    }
+    let message = match (verdict.reason, delivery(snapshot, places, service, pod)) {
+        (Reason::Ready, Delivery::Published) => "receives traffic",
+        (Reason::Ready, Delivery::Unpublished) => "eligible for traffic",
+        (Reason::Ready, Delivery::Ignored) => "the proxies ignore its EndpointSlice",
+        (Reason::Terminating, Delivery::Ignored) => "terminating",
+        _ => return verdict,
+    };
+    message.clone_into(&mut verdict.message);
     verdict
+}
+
+/// Whether clients can reach a pod through a Service.
+#[derive(Clone, Copy)]
+enum Delivery {
+    /// A slice that clients use lists the pod as ready.
+    Published,
+    /// No such slice does, or the Service is still waiting for its cluster IP.
+    Unpublished,
+    /// Every slice that lists the pod is labeled headless, although the Service has a cluster IP.
+    Ignored,
+}
+
+fn delivery(snapshot: &Snapshot, places: &Places<'_>, service: &Service, pod: &Pod) -> Delivery {
+    let object = snapshot.services.get(&(service.namespace.to_string(), service.name.to_string()));
+    let address = object.map_or("", |object| cluster_ip(spec_of(object)));
+    if address.is_empty() {
+        return Delivery::Unpublished;
+    }
+    let listed = service.slice_families().iter().filter_map(|family| places.now.get(&(*family, &*pod.name)));
+    let mut used = listed
+        .clone()
+        .filter(|(slice, _)| address == CLUSTER_IP_NONE || slice.labels.get(keys::HEADLESS).is_none());
+    if listed.count() > 0 && used.clone().count() == 0 {
+        Delivery::Ignored
+    } else if used.any(|(_, endpoint)| endpoint.is_ready()) {
+        Delivery::Published
+    } else {
+        Delivery::Unpublished
+    }
 }
 
 /// The part of a verdict that findings use.
@@ -136,7 +171,7 @@ fn of_endpoint(
     (state, reason)
 }
 
-/// A gate decides where the containers are ready and the pod is not; otherwise a condition does.
+/// The reason is a readiness gate only if the containers are ready.
 fn not_ready(detail: Option<&PodDetail>) -> Reason {
     let gated = detail.is_some_and(|detail| {
         !detail.gates.is_empty() && !detail.not_true.iter().any(|c| c.type_ == "ContainersReady")
@@ -144,7 +179,7 @@ fn not_ready(detail: Option<&PodDetail>) -> Reason {
     if gated { Reason::ReadinessGate } else { Reason::ConditionNotTrue }
 }
 
-/// The ports of a Service that a pod does not have, by the name that is looked for and the protocol.
+/// The named target ports that a pod lacks, as `name/protocol`.
 fn missing_ports(service: &Service, pod: &Pod) -> Vec<String> {
     let missing = service.ports.iter().filter(|port| target_ports::number(port, &pod.named_ports).is_none());
     missing
@@ -208,11 +243,11 @@ fn message(
     }
 }
 
-/// The condition that keeps a pod from being ready, in words.
+/// Describes the condition that keeps a pod from being ready.
 fn condition(detail: Option<&PodDetail>) -> String {
     let Some(detail) = detail else { return "condition Ready is not True".to_owned() };
     let named = |name: &str| detail.not_true.iter().find(|condition| condition.type_ == name);
-    // What the node's end says stands in Ready itself; otherwise the conditions behind it say more.
+    // The loss of a node shows only in Ready. Otherwise the conditions that Ready depends on are more specific.
     let lost = named("Ready").filter(|condition| condition.status == "Unknown");
     let first = ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(named);
     if let (None, Some(container)) = (lost, &detail.container) {
@@ -231,8 +266,8 @@ fn condition(detail: Option<&PodDetail>) -> String {
     }
 }
 
-/// Why the `Endpoints` of a Service do not have a pod that its slices have; `listed` says whether the object that the
-/// controller makes has it.
+/// Why the `Endpoints` object of a Service omits a pod that its slices have. `listed` is whether the object that the
+/// controller would write lists the pod.
 fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -> Option<Reason> {
     let exists = pod.node.as_ref().is_some_and(|name| index.nodes.contains_key(name));
     let family: AddressType = verdict::endpoints_family(service);

@@ -6,15 +6,16 @@ use k8s_openapi::api::core::v1::Service;
 use service_allocators::NodePortRange;
 use service_allocators::load_balancer::ingress;
 use service_allocators::pools::Value;
-use service_allocators::ranges::{Objects, Questions, survey};
+use service_allocators::ranges::{self, Objects, ReportOptions};
 use service_api::crds::Role;
 use service_api::service::{ports, spec_of};
 
 use super::Question;
+use super::capacity::{Capacity, Usage};
 use super::claims;
 use super::findings::balancers::Balancers;
 use super::kind::Kind;
-use super::origin::Origins;
+use super::origin::{Origins, describe_reservation};
 use super::report::others::{
     AddressExplanation, CidrExplanation, CidrPart, Holding, NodePortExplanation, PORT_RANGE,
 };
@@ -44,7 +45,8 @@ fn essential(service: &str) -> Option<&'static str> {
 /// Explains an address.
 #[must_use]
 pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
-    let mut origin = Origins::new(snapshot).of_address(ip);
+    let origins = Origins::new(snapshot);
+    let mut origin = origins.of_address(ip, owner(snapshot, Value::Address(ip)));
     let having = |role: fn(&Service, IpAddr) -> bool| {
         let all = snapshot.services.iter().filter(move |(_, service)| role(service, ip));
         all.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect::<Vec<_>>()
@@ -79,7 +81,7 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         }
         Holding::Free
             if (usable || !snapshot.knows(Kind::ServiceCidr))
-                && let Some(verdict) = withheld(snapshot, &origin, Value::Address(ip)) =>
+                && let Some(verdict) = withheld(snapshot, &origins, &origin, Value::Address(ip)) =>
         {
             verdict
         }
@@ -122,7 +124,12 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     }
 }
 
-/// What has an address that is not a cluster IP: a node, or a Service as an external address.
+/// The first Service that has a cluster IP or node port.
+fn owner(snapshot: &Snapshot, value: Value) -> Option<&Service> {
+    snapshot.services.values().find(|service| claims::has(service, value))
+}
+
+/// Describes another use of an address: by a node, or by a Service as an external address.
 fn other_user(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
     if let Some((name, _)) = snapshot.related.pools.nodes.iter().find(|(_, node)| node.has_address(ip)) {
         return Some(format!("an address of Node {name}"));
@@ -133,7 +140,12 @@ fn other_user(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
 }
 
 /// The holding, message and advice for an unused value that a ServicePool keeps from some Services.
-fn withheld(snapshot: &Snapshot, origin: &Origin, value: Value) -> Option<(Holding, String, String)> {
+fn withheld(
+    snapshot: &Snapshot,
+    origins: &Origins<'_>,
+    origin: &Origin,
+    value: Value,
+) -> Option<(Holding, String, String)> {
     let unavailable = |why: String, owner: &str| {
         let advice = if owner.is_empty() { "No Service".to_owned() } else { format!("Only Service {owner}") };
         Some((
@@ -142,16 +154,9 @@ fn withheld(snapshot: &Snapshot, origin: &Origin, value: Value) -> Option<(Holdi
             format!("{advice} can request it now."),
         ))
     };
-    for reservation in snapshot.pools.iter().flat_map(|pool| &pool.spec.reservations) {
-        let text = reservation.address.clone().or(reservation.node_port.map(|port| port.to_string()));
-        let until = reservation.until.as_ref().map(|until| until.0);
-        if text.and_then(|text| Value::parse(&text)) == Some(value)
-            && until.is_none_or(|until| until.as_second() > snapshot.now)
-        {
-            let owner = format!("{}/{}", reservation.namespace, reservation.name);
-            let until = until.map(|until| format!(" until {until}")).unwrap_or_default();
-            return unavailable(format!("reserved for Service {owner}{until}"), &owner);
-        }
+    if let Some(reservation) = origins.reservations.get(&value) {
+        let owner = format!("{}/{}", reservation.namespace, reservation.name);
+        return unavailable(describe_reservation(reservation), &owner);
     }
     let pool =
         snapshot.pools.iter().find(|pool| origin.pool.is_some() && pool.metadata.name == origin.pool)?;
@@ -170,7 +175,7 @@ fn withheld(snapshot: &Snapshot, origin: &Origin, value: Value) -> Option<(Holdi
     ))
 }
 
-/// The origin of an address of a load balancer pool, and its holding, message and what frees it.
+/// The origin of an address of a load balancer pool, and its holding, message and advice.
 fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String, String))> {
     let balancers = Balancers::new(snapshot, snapshot.now);
     let holders: Vec<_> = snapshot
@@ -203,12 +208,12 @@ fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String,
     ))
 }
 
-/// The answer for a value that nothing is known to use, when `kind` is missing. See [`Holding::is_certain`].
+/// The verdict for a value that nothing is known to use, when `kind` is missing. See [`Holding::is_certain`].
 fn undecided(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
-    let lacking = if snapshot.of_server { "could not list" } else { "the input has no" };
+    let cause = if snapshot.of_server { "could not list" } else { "the input has no" };
     let so_far =
         if kind == Kind::Service { "" } else { "; no Service uses this address, but it may be out of range" };
-    (Holding::Free, format!("{lacking} {}s{so_far}", kind.name()), String::new())
+    (Holding::Free, format!("{cause} {}s{so_far}", kind.name()), String::new())
 }
 
 fn has_external(service: &Service, ip: IpAddr) -> bool {
@@ -282,10 +287,10 @@ fn held(
 #[must_use]
 pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let origins = Origins::new(snapshot);
-    let origin = origins.of_port(port, None);
+    let origin = origins.of_port(port, owner(snapshot, Value::Port(port)));
     let range_unknown = origins.is_widened() && origin.span.is_none();
     let mut unknown = unknown(snapshot, "", &port.to_string());
-    let role = origins.port_range(port).map(|(_, _, role, _)| role);
+    let role = origins.port_range(port, None).map(|(_, _, role)| role);
     let having = snapshot.services.iter().filter(|(_, service)| claims::has(service, Value::Port(port)));
     let holders: Vec<(String, &Service)> =
         having.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
@@ -297,7 +302,8 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         (Holding::Free, _) if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
         (Holding::Free, Some(role))
             if role != Role::Excluded
-                && let Some((holding, message, advice)) = withheld(snapshot, &origin, Value::Port(port)) =>
+                && let Some((holding, message, advice)) =
+                    withheld(snapshot, &origins, &origin, Value::Port(port)) =>
         {
             (holding, message, format!("{advice} {LEAKED_PORT}"))
         }
@@ -343,7 +349,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     }
 }
 
-/// What a Service has a node port for.
+/// Describes each use of a node port by a Service.
 fn uses(name: &str, service: &Service, port: u16) -> Vec<String> {
     let spec = spec_of(service);
     let number = Some(i32::from(port));
@@ -359,7 +365,7 @@ fn uses(name: &str, service: &Service, port: u16) -> Vec<String> {
     own.chain(health).collect()
 }
 
-/// Explains a ServiceCIDR; none if it is not there.
+/// Explains a ServiceCIDR, if it exists.
 #[must_use]
 pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<CidrExplanation> {
     let object = snapshot.cidrs.iter().find(|cidr| cidr.metadata.name.as_deref() == Some(name))?;
@@ -371,7 +377,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
         addresses: snapshot.knows(Kind::IpAddress).then(|| snapshot.addresses.values().cloned().collect()),
         ..Objects::default()
     };
-    let report = survey(&objects, &Questions { shown: NAMED, ..Questions::default() });
+    let report = ranges::report(&objects, &ReportOptions { shown: NAMED, ..ReportOptions::default() });
     let of_own = || report.service_cidrs.iter().filter(|part| part.name == name);
     let blockers = Many {
         count: of_own().map(|part| part.blockers.count).sum(),
@@ -390,15 +396,15 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
         }
         (None, _) if !ready.usable => (ready.message.clone(), "It can be deleted.".to_owned()),
         (None, _) if name == "kubernetes" => (
-            "Ready for allocation.".to_owned(),
+            availability(snapshot, name, question),
             format!(
                 "The API server maintains this default ServiceCIDR. It is needed for {}",
                 counted(blockers.count, "address")
             ),
         ),
-        (None, _) => ("Ready for allocation.".to_owned(), free_of(&blockers)),
+        (None, _) => (availability(snapshot, name, question), deletion_advice(&blockers)),
         (Some(_), Hold::Addresses { count, .. }) => {
-            (format!("Terminating. Addresses still in use: {count}."), free_of(&blockers))
+            (format!("Terminating. Addresses still in use: {count}."), deletion_advice(&blockers))
         }
         (Some(_), Hold::Notice(left)) => (
             format!("Terminating. The grace period ends in {} s.", left.as_secs()),
@@ -439,7 +445,17 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
     })
 }
 
-fn free_of(blockers: &Many<String>) -> String {
+/// Says which CIDRs of a ready ServiceCIDR are full, and what to do about it.
+fn availability(snapshot: &Snapshot, name: &str, question: &Question) -> String {
+    let usage = Capacity::of(snapshot, question.now).usage;
+    let own = usage.iter().filter(|usage| usage.kind == Kind::ServiceCidr.name() && usage.name == name);
+    let full: Vec<_> = own.filter_map(Usage::finding).collect();
+    let Some(first) = full.first() else { return "Ready for allocation.".to_owned() };
+    let sentences = full.iter().map(|finding| finding.message.as_str()).chain(first.fix);
+    sentences.collect::<Vec<_>>().join(" ")
+}
+
+fn deletion_advice(blockers: &Many<String>) -> String {
     if blockers.count == 0 {
         return "It can be deleted: no Service depends on it.".to_owned();
     }

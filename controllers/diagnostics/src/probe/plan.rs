@@ -11,6 +11,7 @@ use service_api::service::{cluster_ips, families, ports, protocol, spec_of, type
 
 use super::connection::{Client, ClientKind, Connection, Outcome, Target, TargetKind};
 use super::nodes::{self, MAX_NODES, Node};
+use crate::explain::pending::{MissingValue, missing_values};
 use crate::explain::report::Unknown;
 use crate::words::listed;
 
@@ -68,6 +69,9 @@ pub enum PlanError {
     /// A flag has too many values.
     #[error("{0} takes at most {1} values; probe the others in another run")]
     TooMany(&'static str, usize),
+    /// The Service is pending. Without its address, it would be tested as if it were headless.
+    #[error("the Service is still waiting for its cluster IP; `explain` shows why")]
+    NoClusterIp,
     /// The sample is empty.
     #[error(
         "no pod can be scheduled: every Linux node is unready, cordoned or tainted; --node tolerates a node's taints"
@@ -115,6 +119,9 @@ impl Plan {
     /// Plans the probe of a Service.
     pub fn new(objects: &Objects, options: &Options) -> Result<Self, PlanError> {
         let spec = spec_of(&objects.service);
+        if missing_values(spec).into_iter().any(MissingValue::is_cluster_ip) {
+            return Err(PlanError::NoClusterIp);
+        }
         let mut plan = Self {
             pods: Vec::new(),
             outside: task(ClientKind::Outside, &Node::default(), Vec::new()),

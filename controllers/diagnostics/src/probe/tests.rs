@@ -201,7 +201,7 @@ fn a_sound_service_passes_and_disproves_suspicions(#[case] edits: &[&str], #[cas
 #[case("Problem LocalPolicyDrops: from a pod on n3", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(LOST))]
 #[case("Problem LocalPolicyDrops: 30080 on n3", &["selector => externalTrafficPolicy: Local, selector"], |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
 #[case("Problem ProxyMissingOrStale: n1", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 1, ClusterIP, _)).then_some(LOST))]
-#[case("Note LocalPolicyDrops: health check", &[BALANCER[0], BALANCER[1], "selector => externalTrafficPolicy: Local, selector"],
+#[case("Note LocalPolicyDrops: health check", &[BALANCER[0], BALANCER[1], "selector => externalTrafficPolicy: Local, healthCheckNodePort: 30081, selector"],
     |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
 #[case("Warning ConnectionFails: One connection", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("reached 20 1"))]
 #[case("Warning ConnectionFails: One connection", BALANCER, |path| match path {
@@ -455,6 +455,14 @@ fn impossible_requests_are_errors() {
     assert_eq!(error(&["n9"], &[]), PlanError::UnknownNode("n9".into()));
     assert_eq!(error(&["a", "b", "c", "d", "e"], &[]), PlanError::TooMany("--node", 4));
     assert_eq!(error(&[], &[8080]), PlanError::UnknownPort(8080));
+}
+
+#[rstest]
+#[case("clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], => ")]
+#[case("[IPv4] => [IPv4, IPv6]")]
+fn a_pending_service_is_not_probed_as_headless(#[case] edit: &str) {
+    let cluster = Cluster::new(1, 1, &[edit]);
+    assert_eq!(Plan::new(&cluster.objects, &cluster.options).unwrap_err(), PlanError::NoClusterIp);
 }
 
 #[test]

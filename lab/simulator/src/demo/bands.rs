@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use serde_json::Value;
-use service_allocators::ServicePrefix;
-use service_allocators::bands::{address_band, port_band};
+use service_allocators::pools::{Origin, Value as Allocated};
+use service_allocators::{Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
 use service_api::crds;
 
 use super::{Demo, DemoError, NAMESPACE, SERVICES, write_table};
@@ -24,49 +24,36 @@ const SHOWN: [(&str, &str, &str, &str); 5] = [
 
 impl Demo {
     pub(super) fn show_bands(&self, out: &mut impl Write) -> Result<(), DemoError> {
-        let (cidrs, port_ranges) = (self.local.list(SERVICE_CIDRS, None), self.local.list(PORT_RANGES, None));
+        let ranges = self.ranges();
         let rows = SHOWN.into_iter().filter_map(|(namespace, name, path, requested)| {
             let service = self.local.get(SERVICES, namespace, name)?;
-            let (value, band) = match service.pointer(path)? {
-                Value::String(address) => {
-                    (address.clone(), cidrs.iter().find_map(|cidr| band_of_address(address, cidr))?)
-                }
-                port => (
-                    port.to_string(),
-                    port_ranges.iter().find_map(|range| band_of_port(port.as_u64()?, range))?,
-                ),
+            let value = match service.pointer(path)? {
+                Value::String(address) => Allocated::Address(address.parse().ok()?),
+                port => Allocated::Port(port.as_u64()?.try_into().ok()?),
             };
-            Some([name, path.rsplit('/').next()?, &value, requested, &band].map(str::to_owned))
+            let origin = Origin::in_ranges(&ranges, value)?.to_string();
+            Some([name, path.rsplit('/').next()?, &value.to_string(), requested, &origin].map(str::to_owned))
         });
         writeln!(
             out,
             "\nThe allocators use the upper band of a range first, and leave the lower band for requests:\n"
         )?;
-        Ok(write_table(out, ["SERVICE", "FIELD", "VALUE", "REQUESTED", "BAND"], rows)?)
+        Ok(write_table(out, ["SERVICE", "FIELD", "VALUE", "REQUESTED", "ALLOCATED FROM"], rows)?)
     }
-}
 
-/// Describes the band of a ServiceCIDR that contains `address`.
-fn band_of_address(address: &str, service_cidr: &Value) -> Option<String> {
-    service_cidr["spec"]["cidrs"].as_array()?.iter().find_map(|cidr| {
-        let prefix: ServicePrefix = cidr.as_str()?.parse().ok()?;
-        let offset = prefix.offset(address.parse().ok()?)?;
-        let (band, first, last) = band(offset, address_band(prefix.size()), prefix.usable())?;
-        Some(format!("{band}, {}-{}", prefix.address(first)?, prefix.address(last)?))
-    })
-}
-
-/// Describes the band of a NodePortRange that contains `port`.
-fn band_of_port(port: u64, range: &Value) -> Option<String> {
-    let field = |name: &str| range["spec"][name].as_u64();
-    let start = field("firstPort")?;
-    let size = field("lastPort")?.checked_sub(start)? + 1;
-    let lower = field("lowerBand").unwrap_or(port_band(size.try_into().ok()?));
-    let (band, first, last) = band(port.checked_sub(start)?, lower, size)?;
-    Some(format!("{band}, {}-{}", start + first, start + last))
-}
-
-/// The name, the first offset and the last offset of the band that contains `offset`.
-fn band(offset: u64, lower: u64, size: u64) -> Option<(&'static str, u64, u64)> {
-    (offset < size).then(|| if offset < lower { ("lower", 0, lower - 1) } else { ("upper", lower, size - 1) })
+    /// The lab's ServiceCIDRs and NodePortRanges.
+    fn ranges(&self) -> Allocations {
+        let port_ranges = self.local.list(PORT_RANGES, None).into_iter();
+        let port_ranges: Vec<crds::NodePortRange> =
+            port_ranges.filter_map(|object| serde_json::from_value(object).ok()).collect();
+        let ports = PortLedger::effective(NodePortRange::default(), &port_ranges, PortSharing::WithinService);
+        let mut ranges = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
+        for object in self.local.list(SERVICE_CIDRS, None) {
+            if let Ok(cidr) = serde_json::from_value(object) {
+                // The lab stores only valid ServiceCIDRs.
+                let _ = ranges.addresses.set_service_cidr(&cidr);
+            }
+        }
+        ranges
+    }
 }

@@ -9,7 +9,7 @@ use futures::future::{join_all, try_join_all};
 use kube::Client;
 use parking_lot::Mutex;
 use service_client::source::{self, Query};
-use service_controllers::explain::{Kind, Snapshot, Subject, pools};
+use service_controllers::explain::{Kind, Snapshot, Subject, pools, range};
 use service_controllers::input::{Input, Object};
 
 use crate::objects::Item;
@@ -109,7 +109,7 @@ pub(in crate::cmd) fn cover(input: &mut Input, summary: &Summary) {
     }
 }
 
-/// Whether objects of a kind say anything about what is asked.
+/// Whether objects of a kind are relevant to the subject.
 fn wanted(subject: &Subject, kind: Kind) -> bool {
     match subject {
         Subject::Service { .. } | Subject::Selected { kind: Kind::Service, .. } => true,
@@ -168,6 +168,13 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
         }
     }
     drop(loader);
+    Ok(input)
+}
+
+/// Loads the objects from which the usage of ranges and pools is counted.
+pub(super) async fn usage_from_server(client: &Client) -> Result<Input, FetchError> {
+    let mut input = Input::new(Snapshot::of_server(Subject::All), "default");
+    Loader::new(client, &mut input).load(range::USAGE_KINDS.map(|kind| Want::all(kind, None)).into()).await?;
     Ok(input)
 }
 
@@ -374,7 +381,7 @@ fn elsewhere(snapshot: &Snapshot, namespace: &str) -> Vec<Want> {
     selectors.iter().take(SEARCHES).map(search).collect()
 }
 
-/// What is asked for first, all at once.
+/// The first requests for a subject, which are sent concurrently.
 fn requests(subject: &Subject) -> Vec<Want> {
     let named = |kind: &str, name: &str| format!("involvedObject.kind={kind},involvedObject.name={name}");
     let ranges = || [Kind::ServiceCidr, Kind::ServicePool].map(|kind| Want::all(kind, None));
@@ -454,21 +461,25 @@ fn requests(subject: &Subject) -> Vec<Want> {
     }
 }
 
-/// The requests that depend on the Service: its allocation records, then the warnings for its pods.
+/// The required and the optional requests that depend on the Service: its allocation records, and the warnings for its pods.
 fn more(snapshot: &Snapshot) -> (Vec<Want>, Vec<Want>) {
-    let Subject::Service { namespace, name } = snapshot.subject() else { return (Vec::new(), Vec::new()) };
-    if snapshot.index.service(namespace, name).is_none() {
-        return (Vec::new(), Vec::new());
+    let (mut required, mut optional) = (Vec::new(), Vec::new());
+    let Subject::Service { namespace, name } = snapshot.subject() else { return (required, optional) };
+    if snapshot.is_pending(namespace, name) {
+        // Only the allocations of the whole cluster show whether a range is full.
+        required.extend([Kind::IpAddress, Kind::NodePort].map(|kind| Want::all(kind, None)));
+        optional.push(Want::all(Kind::Service, None));
+    } else {
+        let (addresses, ports) = snapshot.values_of(namespace, name);
+        required.extend(addresses.iter().map(|ip| Want::one(Kind::IpAddress, None, &ip.to_string())));
+        required.extend(ports.iter().map(|port| Want::one(Kind::NodePort, None, &port.to_string())));
     }
-    let (addresses, ports) = snapshot.values_of(namespace, name);
-    let mut wants: Vec<Want> =
-        addresses.iter().map(|ip| Want::one(Kind::IpAddress, None, &ip.to_string())).collect();
-    wants.extend(ports.iter().map(|port| Want::one(Kind::NodePort, None, &port.to_string())));
     let space = snapshot.index.namespace(namespace);
-    let failing = space.is_some_and(|space| space.pods.pods_of(name).any(|pod| !pod.ready));
-    let warnings = Want::all(Kind::Event, Some(namespace))
-        .selected("fieldSelector", "involvedObject.kind=Pod,type=Warning");
-    (wants, failing.then_some(warnings).into_iter().collect())
+    if space.is_some_and(|space| space.pods.pods_of(name).any(|pod| !pod.ready)) {
+        let events = Want::all(Kind::Event, Some(namespace));
+        optional.push(events.selected("fieldSelector", "involvedObject.kind=Pod,type=Warning"));
+    }
+    (required, optional)
 }
 
 #[cfg(test)]

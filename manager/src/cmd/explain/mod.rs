@@ -1,9 +1,8 @@
-//! `explain`: reads what is needed of a cluster or of files, and prints the explanation.
-//!
-//! Owns where the objects come from and what is printed. What is said of them is `service_controllers::explain`'s.
+//! `explain`: reads objects from a cluster or from files, and prints their explanation from `service_controllers::explain`.
 
 mod answer;
 pub(super) mod load;
+mod range;
 mod text;
 
 use serde::Serialize;
@@ -21,38 +20,38 @@ use crate::paint::Paint;
 /// Why nothing is explained.
 #[derive(Debug, thiserror::Error)]
 pub enum ExplainError {
-    /// What is asked about is not understood.
+    /// The arguments do not name a subject.
     #[error(transparent)]
     Subject(#[from] SubjectError),
-    /// A file is no dump.
+    /// A file cannot be read.
     #[error(transparent)]
     Dump(#[from] DumpError),
-    /// A server cannot be asked.
+    /// A request to the API server failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// `-A` with anything but all Services.
     #[error("--all-namespaces works only for services without a name: `explain services -A`")]
     AllNamespaces,
-    /// It is not there.
+    /// The object does not exist.
     #[error("{what} not found{}", suggestion(what, near))]
     NotFound {
-        /// What.
+        /// Its kind and name.
         what: String,
-        /// Names that are like it.
+        /// Similar names.
         near: Vec<String>,
     },
-    /// No labels are as they are asked for.
+    /// No object matches the selector.
     #[error("no matching {kind}s found in {namespace}; check --namespace and --selector")]
     NoneSelected {
-        /// Of what kind.
+        /// The kind.
         kind: &'static str,
-        /// In which namespace.
+        /// The namespace.
         namespace: String,
     },
-    /// It cannot be looked at.
+    /// Objects of that kind cannot be read.
     #[error("cannot explain {what}: {why}")]
     Unknown {
-        /// What.
+        /// Its kind and name.
         what: String,
         /// Why not.
         why: String,
@@ -69,6 +68,12 @@ fn suggestion(what: &str, near: &[String]) -> String {
 
 /// Explains and prints.
 pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), CommandError> {
+    if let Some((kind, name)) = range::target(&args.target)
+        && args.selector.is_none()
+        && !flags.all_namespaces
+    {
+        return range::run(&args, &flags, kind, name).await;
+    }
     let subject = |namespace: &str| {
         if flags.all_namespaces {
             args.all_services().then_some(Subject::All).ok_or(ExplainError::AllNamespaces)
@@ -209,7 +214,7 @@ fn list<T: Serialize>(
     printed(format, &list, || items.iter().map(text).collect::<Vec<_>>().join("\n"))
 }
 
-/// Several explanations as programs get them.
+/// Several explanations in JSON or YAML.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ExplanationList<'a, T> {
@@ -218,7 +223,7 @@ struct ExplanationList<'a, T> {
     items: &'a [T],
 }
 
-/// It is not there, or it is not known whether it is.
+/// The error for an object that the snapshot lacks, because it does not exist or because its kind could not be read.
 fn missing(snapshot: &Snapshot, kind: Kind, name: &str, near: Vec<String>) -> ExplainError {
     let what = format!("{} {name}", kind.name());
     let unknown = snapshot.missing().find(|(missing, _)| *missing == kind);

@@ -1,11 +1,11 @@
-//! `ranges`: reads a cluster or files, and prints what the allocators make of their ranges.
+//! `ranges`: reads a cluster or files, and prints the usage of the ranges and pools.
 
 mod load;
 mod report;
 mod text;
 
 use jiff::Timestamp;
-use service_allocators::ranges::Questions;
+use service_allocators::ranges::ReportOptions;
 
 pub(super) use self::load::ListError;
 use self::report::FullReport;
@@ -22,7 +22,7 @@ pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Resu
         load::from_files(&args.dump)?
     };
     input.normalize(args.namespace.as_deref().unwrap_or("default"));
-    let questions = Questions {
+    let options = ReportOptions {
         node_ports: args.service_node_port_range,
         ephemeral: args.ephemeral_ports,
         if_cidrs: args.if_cidr,
@@ -30,7 +30,7 @@ pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Resu
         shown: args.show.get(),
         namespace: args.namespace,
     };
-    let report = FullReport::of(input, &questions, Timestamp::now());
+    let report = FullReport::of(input, &options, Timestamp::now());
     let format = format.unwrap_or(match args.output {
         OutputFormat::Text => ExplainFormat::Text,
         OutputFormat::Json => ExplainFormat::Json,

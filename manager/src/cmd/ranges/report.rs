@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
-use service_allocators::ranges::{self, Band, Many, Objects, Questions, Report};
+use service_allocators::ranges::{self, BandUsage, Objects, Report, ReportOptions, TruncatedList};
+use service_controllers::explain::capacity::{self, Usage};
 use service_controllers::explain::pools::PoolReport;
 
 use super::load::Input;
@@ -13,7 +14,9 @@ pub(super) struct FullReport {
     pub(super) ranges: Report,
     #[serde(rename = "poolValues")]
     pub(super) pool_values: Vec<PoolValues>,
-    pub(super) violations: Many<Violation>,
+    /// The ranges and ServicePools that have no free value of some kind.
+    pub(super) full: Vec<Usage>,
+    pub(super) violations: TruncatedList<Violation>,
     #[serde(rename = "loadBalancerPools")]
     pub(super) load_balancer_pools: Vec<PoolReport>,
     /// Kinds that the input does not cover. Counts that depend on them are lower bounds.
@@ -31,17 +34,17 @@ pub(super) struct PoolValues {
     pub(super) cooling_down: u64,
     /// The allocated and unallocated values of each band, for the table.
     #[serde(skip)]
-    pub(super) bands: [Band; 2],
+    pub(super) bands: [BandUsage; 2],
 }
 
 /// Takes the reserved and cooling values out of the pools' free values, and returns their counts.
 fn split_free_values(
     report: &mut Report,
     objects: &Objects,
-    questions: &Questions,
+    options: &ReportOptions,
     now: Timestamp,
 ) -> Vec<PoolValues> {
-    let mut availability = ranges::availability(objects, questions, now.as_second());
+    let mut availability = ranges::availability(objects, options, now.as_second());
     let mut rows = Vec::new();
     for pool in &mut report.pools {
         for (kind, values) in availability.remove(&pool.name).unwrap_or_default() {
@@ -74,14 +77,16 @@ pub(super) struct Violation {
 }
 
 impl FullReport {
-    pub(super) fn of(input: Input, questions: &Questions, now: Timestamp) -> Self {
+    pub(super) fn of(input: Input, options: &ReportOptions, now: Timestamp) -> Self {
         let Input { objects, pools, namespaces, knows_services, notes } = input;
-        let mut report = ranges::survey(&objects, questions);
+        let mut report = ranges::report(&objects, options);
         report.notes.splice(0..0, notes);
-        let pool_values = split_free_values(&mut report, &objects, questions, now);
-        let mut found = ranges::violations(&objects, questions, &namespaces, now.as_second());
+        let pool_values = split_free_values(&mut report, &objects, options, now);
+        let mut full = capacity::usage_of(&objects, options.node_ports, now.as_second());
+        full.retain(|usage| usage.free == 0);
+        let mut found = ranges::violations(&objects, options, &namespaces, now.as_second());
         found.sort_by_key(|(_, violation)| violation.is_fallback());
-        let first = found.iter().take(questions.shown).map(|(service, violation)| Violation {
+        let first = found.iter().take(options.shown).map(|(service, violation)| Violation {
             service: service.to_string(),
             reason: violation.reason(),
             message: violation.to_string(),
@@ -96,7 +101,8 @@ impl FullReport {
         Self {
             ranges: report,
             pool_values,
-            violations: Many { count: found.len(), first: first.collect() },
+            full,
+            violations: TruncatedList { count: found.len(), first: first.collect() },
             load_balancer_pools: pools.report_in(
                 &objects.cidrs,
                 &objects.services,

@@ -1,6 +1,6 @@
 //! A report on ranges as tables and sentences.
 
-use service_allocators::ranges::{Band, Outlook, Shown};
+use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
 use service_api::crds::Fill;
 use service_client::source::printable;
 
@@ -28,7 +28,7 @@ fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]
     rows.iter().map(line).chain([String::new()]).collect()
 }
 
-fn usage(band: Band, known: bool) -> String {
+fn usage(band: BandUsage, known: bool) -> String {
     let size = u128::from(band.used) + u128::from(band.free);
     if known { format!("{}/{size}", band.used) } else { format!("?/{size}") }
 }
@@ -37,10 +37,12 @@ fn tables(report: &FullReport) -> Vec<String> {
     let services = report.knows("Service");
     let addresses = services || report.knows("IPAddress");
     let cidrs = report.ranges.service_cidrs.iter().map(|r| {
+        let is_full =
+            report.full.iter().any(|usage| usage.name == r.name && usage.span.as_ref() == Some(&r.cidr));
         [
             r.name.clone(),
             r.cidr.clone(),
-            r.state.clone(),
+            if is_full { "Full".to_owned() } else { r.state.clone() },
             usage(r.lower, addresses),
             usage(r.upper, addresses),
         ]
@@ -69,7 +71,8 @@ fn tables(report: &FullReport) -> Vec<String> {
     });
     let balancers = report.load_balancer_pools.iter().map(|pool| {
         let [v4, v6] = [&pool.v4, &pool.v6].map(|fill| {
-            let band = |fill: &Fill| Band { used: fill.used.unsigned_abs(), free: fill.free.unsigned_abs() };
+            let band =
+                |fill: &Fill| BandUsage { used: fill.used.unsigned_abs(), free: fill.free.unsigned_abs() };
             fill.as_ref().map_or_else(|| "-".to_owned(), |fill| usage(band(fill), services))
         });
         [
@@ -95,7 +98,7 @@ fn tables(report: &FullReport) -> Vec<String> {
 }
 
 fn sentences(full: &FullReport) -> Vec<String> {
-    let (report, mut lines) = (&full.ranges, Vec::new());
+    let (report, mut lines) = (&full.ranges, shortages(full));
     let cidrs =
         report.service_cidrs.iter().map(|r| ("ServiceCIDR", &r.name, &r.cidr, &r.clashes, &r.blockers));
     let ports =
@@ -106,7 +109,7 @@ fn sentences(full: &FullReport) -> Vec<String> {
         if blockers.count > 0 && name != "kubernetes" {
             lines.push(format!(
                 "{kind} {name} ({range}) cannot be removed: it is used by {}.",
-                Shown(blockers)
+                ListDisplay(blockers)
             ));
         }
     }
@@ -128,7 +131,7 @@ fn sentences(full: &FullReport) -> Vec<String> {
         lines.push(format!("Violations and fallbacks not shown: {hidden}; raise --show to list them."));
     }
     if report.outside.count > 0 {
-        lines.push(format!("Outside every range: {}.", Shown(&report.outside)));
+        lines.push(format!("Outside every range: {}.", ListDisplay(&report.outside)));
     }
     for outlook in &report.outlook {
         lines.extend(effects(outlook, full.knows("Service")));
@@ -138,12 +141,28 @@ fn sentences(full: &FullReport) -> Vec<String> {
     lines
 }
 
+/// One sentence for each range or pool that is full.
+fn shortages(report: &FullReport) -> Vec<String> {
+    let mut lines: Vec<String> = report.full.iter().map(|usage| usage.message.clone()).collect();
+    for pool in &report.load_balancer_pools {
+        for (family, fill) in [("IPv4", &pool.v4), ("IPv6", &pool.v6)] {
+            if let Some(Fill { used: used @ 1.., free: 0, .. }) = fill {
+                lines.push(format!(
+                    "{} {} is full: {used} of {used} {family} addresses are assigned.",
+                    pool.kind, pool.name
+                ));
+            }
+        }
+    }
+    lines
+}
+
 /// Adds a period, unless the text ends with a question.
 fn punctuated(text: String) -> String {
     if text.ends_with('?') { text } else { text + "." }
 }
 
-fn effects(outlook: &Outlook, knows_services: bool) -> Vec<String> {
+fn effects(outlook: &RangePreview, knows_services: bool) -> Vec<String> {
     let range = &outlook.range;
     if let Some(fault) = &outlook.fault {
         return vec![punctuated(format!("{range} is not a valid range: {fault}"))];
@@ -156,7 +175,7 @@ fn effects(outlook: &Outlook, knows_services: bool) -> Vec<String> {
         format!("With {range}: {lower} of the lower band and {upper} of the upper band are used."),
         match outlook.moves.count {
             0 => format!("With {range}: no Service has to change."),
-            count => format!("With {range}: {count} would be out of range: {}.", Shown(&outlook.moves)),
+            count => format!("With {range}: {count} would be out of range: {}.", ListDisplay(&outlook.moves)),
         },
     ]
 }

@@ -202,6 +202,7 @@ fn every_code_is_expected_by_a_test() {
     let tests = [
         include_str!("mod.rs"),
         include_str!("absence.rs"),
+        include_str!("allocation.rs"),
         include_str!("causes.rs"),
         include_str!("codes.rs"),
         include_str!("evidence.rs"),

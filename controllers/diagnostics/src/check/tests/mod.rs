@@ -1,6 +1,7 @@
 //! Each case is a working Service with one mistake, and names the finding that must come first.
 
 mod absence;
+mod allocation;
 mod causes;
 mod codes;
 mod evidence;

@@ -240,6 +240,35 @@ fn an_unused_value_is_not_always_free(#[case] value: &str, #[case] holding: Hold
     );
 }
 
+#[rstest]
+#[case("10.96.0.0/24", "", "Lower", "in the lower band of ServicePool other, within ServiceCIDR kubernetes")]
+#[case("10.96.0.8/30", "", "Upper", "in ServicePool other, within ServiceCIDR kubernetes")]
+#[case(
+    "10.96.0.8/30",
+    "serviceSelector: {matchLabels: {a: b}}",
+    "Lower",
+    "in the lower band of 10.96.0.0/16 (ServiceCIDR kubernetes), part of ServicePool other"
+)]
+#[case(
+    "10.96.0.8/30",
+    "reservations: [{address: 10.96.0.9, namespace: default, name: web}]",
+    "Upper",
+    "in ServicePool other, within ServiceCIDR kubernetes; reserved for Service default/web"
+)]
+fn the_origin_of_a_pools_value_has_its_band_and_reservation(
+    #[case] addresses: &str,
+    #[case] fields: &str,
+    #[case] band: &str,
+    #[case] message: &str,
+) {
+    let pool = ours("ServicePool", &format!("{{addresses: [{addresses}], {fields}}}"));
+    let snapshot = input(Subject::All, &[STORED, CIDR, &pool].join("\n"), "").finish(0);
+    let service = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
+    let origin = &service.addresses[0].origin;
+    assert_eq!((origin.band, origin.message.as_str()), (Some(band), message));
+    assert_eq!(*origin, explain::address(&snapshot, "10.96.0.9".parse().unwrap()).origin);
+}
+
 #[test]
 fn a_pool_report_counts_manifests_reservations_and_cool_downs() {
     let pool = serde_json::json!({"metadata": {"name": "lan"},

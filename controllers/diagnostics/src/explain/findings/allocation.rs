@@ -4,7 +4,7 @@ use foldhash::HashMap;
 use service_allocators::non_canonical_addresses;
 use service_allocators::pools::{Policy, UnusedCause, Value};
 
-use super::Case;
+use super::{Case, pending};
 use crate::explain::claims;
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
@@ -28,9 +28,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     if case.snapshot.related.rejected.contains(case.key) || case.service.external_name {
         return;
     }
-    if case.object.metadata.uid.is_some() && service_api::service::cluster_ip(case.spec()).is_empty() {
-        found.push(Code::NoClusterIP.problem("The Service has not been allocated a cluster IP."));
-    }
+    found.extend(pending::check(case));
     let own = format!("services/{}/{}", case.key.0, case.key.1);
     for address in case.explanation.addresses.iter().filter(|address| address.role == "ClusterIP") {
         let Ok(ip) = address.address.parse() else { continue };

@@ -14,10 +14,12 @@ mod causes;
 mod clients;
 mod dangling;
 mod endpoints;
+pub(super) mod headless_label;
 pub(crate) mod health;
 mod isolation;
 mod listeners;
 pub(super) mod names;
+mod pending;
 mod pods;
 mod ports;
 mod selector;
@@ -33,6 +35,7 @@ use self::absence::Absent;
 use self::application::Application;
 use self::balancers::Balancers;
 use self::dangling::Dangling;
+use super::capacity::Capacity;
 use super::code::{Code, IGNORE_ANNOTATION, is_ignored};
 use super::explanation::ServiceExplanation;
 use super::finding::Finding;
@@ -61,6 +64,7 @@ pub(crate) struct Lookup<'a> {
     /// Positions in `applications`, by namespace and the words of the workload's name.
     workloads: OnceCell<HashMap<Key, usize>>,
     holders: allocation::Holders<'a>,
+    capacity: OnceCell<Capacity>,
     labels: OnceCell<selector::LabelIndex<'a>>,
     now: i64,
     /// Whether to include best-practice notes.
@@ -82,6 +86,7 @@ impl<'a> Lookup<'a> {
             names: OnceCell::new(),
             workloads: OnceCell::new(),
             holders: allocation::holders(snapshot),
+            capacity: OnceCell::new(),
             labels: OnceCell::new(),
             gaps: snapshot.other_unknowns(),
             now,
@@ -90,6 +95,10 @@ impl<'a> Lookup<'a> {
         (lookup.clients, lookup.unresolved) = clients::index(&lookup);
         lookup.dangling = dangling::all(&lookup);
         lookup
+    }
+
+    pub(crate) fn capacity(&self) -> &Capacity {
+        self.capacity.get_or_init(|| Capacity::of(self.snapshot, self.now))
     }
 
     fn names(&self) -> &names::Names<'a> {
@@ -251,6 +260,7 @@ pub(super) fn of_service(
         isolation::check(&case, &mut found);
     }
     endpoints::check(&case, &mut found);
+    found.extend(headless_label::of_service(snapshot, key));
     let slices = health::of_service(snapshot, key).into_iter();
     found.extend(slices.filter(|(id, _)| !snapshot.related.is_from_file(id)).flat_map(|(_, found)| found));
     found.extend(health::misplaced(snapshot, key));

@@ -46,7 +46,7 @@ pub struct ServiceFacts {
     pub selector: BTreeMap<String, String>,
     /// The families of its slices, the first one first.
     pub families: Vec<String>,
-    /// Whether it has no cluster IP.
+    /// Whether its `clusterIP` is `None`. A Service that is waiting for its address is not headless.
     pub headless: bool,
     /// Whether pods count as ready whatever they say.
     pub publish_not_ready_addresses: bool,
@@ -319,7 +319,7 @@ pub struct Origin {
     /// The part of it: a CIDR or ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub span: Option<String>,
-    /// `Lower` (only given when asked for, as long as the upper has any) or `Upper`.
+    /// `Upper`, or `Lower`, which is left for requests until the upper band is full. For a value from a pool, it is the band of the pool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub band: Option<&'static str>,
     /// The ServicePool that has it.

@@ -24,6 +24,7 @@ pub(crate) use self::pods::declared_ports;
 use super::claims;
 use super::details::{ForeignSlice, PodDetail};
 use super::kind::Kind;
+use super::pending::missing_values;
 use super::related::{Key, ObjectId, Related, selects};
 use super::report::EventFacts;
 use super::wire::{EventWire, HistoryWire};
@@ -248,6 +249,13 @@ impl Snapshot {
         let own: BTreeSet<u16> =
             own.filter_map(|port| u16::try_from(port).ok().filter(|port| *port != 0)).collect();
         (addresses, own.into_iter().collect())
+    }
+
+    /// Whether a Service is waiting for a cluster IP or a node port.
+    #[must_use]
+    pub fn is_pending(&self, namespace: &str, name: &str) -> bool {
+        let service = self.services.get(&(namespace.to_owned(), name.to_owned()));
+        service.is_some_and(|service| !missing_values(spec_of(service)).is_empty())
     }
 
     /// The selector of a Service in the format of a `labelSelector` parameter, if it selects pods.

@@ -369,6 +369,7 @@ fn the_page_and_the_schema_are_current() {
         "AddressExplanation": schemars::schema_for!(AddressExplanation),
         "NodePortExplanation": schemars::schema_for!(NodePortExplanation),
         "ServiceCIDRExplanation": schemars::schema_for!(CidrExplanation),
+        "RangeExplanation": schemars::schema_for!(super::range::RangeExplanation),
         "CheckReport": schemars::schema_for!(crate::check::CheckReport),
         "ProbeReport": schemars::schema_for!(crate::probe::ProbeReport),
         "Simulation": schemars::schema_for!(crate::simulate::report::Simulation),
@@ -410,10 +411,10 @@ fn who_has_a_value_and_what_frees_it() {
         (
             "10.96.0.9",
             Holding::Held,
-            "a cluster IP of Service n/s; in the lower band of ServiceCIDR kubernetes",
+            "a cluster IP of Service n/s; in the lower band of 10.96.0.0/24 (ServiceCIDR kubernetes)",
         ),
         ("10.96.0.77", Holding::Orphaned, "assigns it to services/n/gone, which does not use it"),
-        ("10.96.0.50", Holding::Free, "in the upper band of ServiceCIDR kubernetes"),
+        ("10.96.0.50", Holding::Free, "in the upper band of 10.96.0.0/24 (ServiceCIDR kubernetes)"),
         ("10.96.0.0", Holding::Unavailable, "never allocated"),
         ("10.9.9.9", Holding::Unavailable, "not in any ServiceCIDR"),
     ] {

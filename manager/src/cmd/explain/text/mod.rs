@@ -1,6 +1,4 @@
-//! Explanations as text for people.
-//!
-//! Owns the order on the page and what of a long list is shown: what is wrong before what is right.
+//! Explanations as text. A long list is shortened, and shows its faulty entries first.
 
 mod others;
 
@@ -18,7 +16,7 @@ use service_controllers::words::counted;
 
 use crate::paint::{Look, Paint};
 
-pub(super) use others::{address, cidr, node_port, pod, slice};
+pub(super) use others::{address, cidr, node_port, pod, range, slice};
 
 /// The page of a Service.
 pub(super) fn service(found: &ServiceExplanation, can_probe: bool, paint: Paint, show: usize) -> String {
@@ -57,7 +55,7 @@ fn plain(text: impl Into<String>) -> (Look, String) {
     (Look::Plain, text.into())
 }
 
-/// The first of many, as a list behind a sentence.
+/// The first names of a list, to append to a sentence.
 fn named(many: &Many<String>) -> String {
     let more = many.count.saturating_sub(many.first.len());
     match (many.first.is_empty(), more) {
@@ -72,11 +70,11 @@ impl Page {
         Self { out: String::new(), paint, show }
     }
 
-    /// What it is, in the first line.
-    fn title(&mut self, what: &str, said: &str) {
+    /// The first line, with the object and a summary of it.
+    fn title(&mut self, what: &str, summary: &str) {
         let what = self.paint.text(Look::Bold, what);
-        let colon = if said.is_empty() { "" } else { ": " };
-        let _ = writeln!(self.out, "{what}{colon}{}", printable(said));
+        let colon = if summary.is_empty() { "" } else { ": " };
+        let _ = writeln!(self.out, "{what}{colon}{}", printable(summary));
     }
 
     fn findings(&mut self, findings: &[Finding]) {
@@ -98,7 +96,7 @@ impl Page {
         }
     }
 
-    /// How many of so many are not shown.
+    /// Says how many of `all` rows are not shown.
     fn more(&mut self, all: usize) {
         if let Some(more) = all.checked_sub(self.show).filter(|more| *more > 0) {
             self.line(Look::Faint, &format!("and {more} more; --show {all} shows all"));
@@ -123,17 +121,17 @@ impl Page {
         let service = &found.service;
         let selector: Vec<String> =
             service.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let mut said = vec![service.r#type.clone()];
-        said.extend(service.headless.then(|| "headless".to_owned()));
-        said.extend(service.external_name.is_none().then(|| service.families.join(" and ")));
-        said.push(if selector.is_empty() {
+        let mut summary = vec![service.r#type.clone()];
+        summary.extend(service.headless.then(|| "headless".to_owned()));
+        summary.extend(service.external_name.is_none().then(|| service.families.join(" and ")));
+        summary.push(if selector.is_empty() {
             "no selector".to_owned()
         } else {
             format!("selector {}", selector.join(","))
         });
-        said.extend(service.publish_not_ready_addresses.then(|| "publishNotReadyAddresses".to_owned()));
-        said.extend((service.hinting != "Off").then(|| format!("hints by {}", service.hinting)));
-        self.title(&format!("Service {}/{}", service.namespace, service.name), &said.join(", "));
+        summary.extend(service.publish_not_ready_addresses.then(|| "publishNotReadyAddresses".to_owned()));
+        summary.extend((service.hinting != "Off").then(|| format!("hints by {}", service.hinting)));
+        self.title(&format!("Service {}/{}", service.namespace, service.name), &summary.join(", "));
         let (look, verdict) = verdict(found);
         self.line(look, &format!("Verdict: {verdict}"));
         self.findings(&found.findings);
@@ -181,7 +179,7 @@ impl Page {
             counts.selected, counts.ready, counts.not_ready, counts.left_out
         ));
         let mut pods: Vec<&PodVerdict> = found.pods.iter().collect();
-        // What is wrong is what is looked for; each part keeps the order of the names.
+        // Faulty pods come first. The sort is stable, so each group stays ordered by name.
         pods.sort_by_key(|pod| {
             (
                 std::cmp::Reverse(pod.state),
@@ -325,6 +323,9 @@ fn verdict(found: &ServiceExplanation) -> (Look, String) {
         && found.slices.is_empty()
         && found.endpoints.is_none();
     match found.findings.first().map(|finding| (finding.severity, finding.reason)) {
+        Some((Severity::Problem, code @ ("NoClusterIP" | "NoNodePort"))) => {
+            (Look::Yellow, format!("pending ({code})"))
+        }
         Some((Severity::Problem, code)) => (Look::Red, format!("broken ({code})")),
         Some((Severity::Warning, code)) => (Look::Yellow, format!("needs attention ({code})")),
         _ if lacks_pods || lacks_endpoints => {
@@ -373,7 +374,7 @@ fn pod_row(pod: &PodVerdict) -> Row {
     ]
 }
 
-/// The slice that a pod is in, and whom it is hinted to serve there.
+/// The slice that a pod is in, and the zones and nodes of its hints.
 fn place(family: &FamilyVerdict) -> Option<String> {
     let slice = family.slice.as_ref()?;
     let hints = family.hints.as_ref().map(|hints| {
@@ -399,14 +400,14 @@ fn slice_row(slice: &SliceFacts) -> Row {
         _ => slice.change.clone().unwrap_or_default(),
     };
     let since = slice.trigger_time.as_ref().map(|time| format!("triggered at {time}"));
-    let said: Vec<String> = [Some(by).filter(|by| !by.is_empty()), since].into_iter().flatten().collect();
+    let summary: Vec<String> = [Some(by).filter(|by| !by.is_empty()), since].into_iter().flatten().collect();
     vec![
         plain(&slice.name),
         plain(&slice.family),
         (look, state.to_owned()),
         plain(format!("{}/{}{full}", slice.ready, slice.endpoints)),
         plain(if slice.ports.is_empty() { "no ports".to_owned() } else { slice.ports.join(" ") }),
-        plain(said.join("; ")),
+        plain(summary.join("; ")),
     ]
 }
 
@@ -441,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_stands_first() {
+    fn service_text_starts_with_the_verdict_and_findings() {
         let subject = Subject::Service { namespace: "demo".into(), name: "web".into() };
         let mut snapshot = Snapshot::new(subject);
         let objects = [

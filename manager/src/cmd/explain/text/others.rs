@@ -1,8 +1,8 @@
-//! Explanations of pods, slices, addresses, node ports and ServiceCIDRs as text.
-//!
-//! Owns the order on the page.
+//! Explanations of pods, slices, addresses, node ports, ranges and pools as text.
 
+use service_controllers::explain::Kind;
 use service_controllers::explain::explanation::{PodExplanation, SliceExplanation};
+use service_controllers::explain::range::RangeExplanation;
 use service_controllers::explain::report::Unknown;
 use service_controllers::explain::report::others::{
     AddressExplanation, CidrExplanation, Holding, NodePortExplanation,
@@ -15,12 +15,12 @@ use crate::paint::{Look, Paint};
 pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     let pod = &found.pod;
-    let mut said: Vec<String> = Vec::new();
-    said.push(pod.node.as_ref().map_or("not scheduled".to_owned(), |node| format!("on {node}")));
-    said.push(if pod.addresses.is_empty() { "no address".to_owned() } else { pod.addresses.join(" ") });
-    said.push(if pod.ready { "ready" } else { "not ready" }.to_owned());
-    said.extend(pod.terminating.then(|| "terminating".to_owned()));
-    page.title(&format!("Pod {}/{}", pod.namespace, pod.name), &said.join(", "));
+    let mut summary: Vec<String> = Vec::new();
+    summary.push(pod.node.as_ref().map_or("not scheduled".to_owned(), |node| format!("on {node}")));
+    summary.push(if pod.addresses.is_empty() { "no address".to_owned() } else { pod.addresses.join(" ") });
+    summary.push(if pod.ready { "ready" } else { "not ready" }.to_owned());
+    summary.extend(pod.terminating.then(|| "terminating".to_owned()));
+    page.title(&format!("Pod {}/{}", pod.namespace, pod.name), &summary.join(", "));
     page.findings(&found.findings);
     if !found.services.is_empty() {
         page.heading("SERVICES");
@@ -136,7 +136,9 @@ pub(in super::super) fn node_port(found: &NodePortExplanation, paint: Paint, sho
 pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.title(&format!("ServiceCIDR {}", found.name), "");
-    page.line(if found.usable { Look::Green } else { Look::Yellow }, &found.message);
+    let is_full =
+        found.parts.iter().any(|part| [part.lower, part.upper].iter().all(|[used, size]| used == size));
+    page.line(if found.usable && !is_full { Look::Green } else { Look::Yellow }, &found.message);
     if let Some(condition) = &found.condition {
         page.line(Look::Plain, &format!("Condition {condition}"));
     }
@@ -158,5 +160,24 @@ pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize)
     }
     page.line(Look::Plain, &format!("{}{}", found.frees, named(&found.blockers)));
     page.history(&found.changes, &found.events, &found.unknown);
+    page.out
+}
+
+/// The page of a NodePortRange or a ServicePool.
+pub(in super::super) fn range(kind: Kind, found: &RangeExplanation, paint: Paint, show: usize) -> String {
+    let mut page = Page::new(paint, show);
+    page.title(&format!("{} {}", kind.name(), found.name), "");
+    page.findings(&found.findings);
+    // The others have a finding.
+    for usage in found.usage.iter().filter(|usage| usage.free > 0) {
+        page.line(Look::Green, &usage.message);
+    }
+    if found.usage.is_empty() {
+        page.line(
+            Look::Yellow,
+            "No value is known to be usable: each is excluded, outside the ranges, or not in the input.",
+        );
+    }
+    page.history(&[], &[], &found.unknown);
     page.out
 }

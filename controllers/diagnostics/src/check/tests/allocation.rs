@@ -1,0 +1,219 @@
+//! Pending Services, full ranges, and slices that proxies ignore.
+
+use std::fmt::Write as _;
+
+use rstest::rstest;
+
+use super::codes::edited;
+use super::{CIDR, DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED, assert_first, input, report};
+use crate::check::Diagnostic;
+use crate::explain::{self, Kind, Question, Subject, range};
+
+const NO_ADDRESS: &str = "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9],  => ";
+const NO_PORT: &str = ", nodePort: 30080 => ";
+const LOCAL: &str = "NodePort, => LoadBalancer, externalTrafficPolicy: Local,";
+const FLAG: &str = "--controllers '*,service-allocation-controller'";
+const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: web-1, namespace: default, \
+    uid: e, labels: {service.kubernetes.io/headless: '', kubernetes.io/service-name: web, \
+    endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}, ports: [{port: 80}], \
+    endpoints: [{addresses: [10.1.0.1], targetRef: {kind: Pod, namespace: default, name: web-5d-x, uid: p}}]}";
+const UNLABELED: &str = "service.kubernetes.io/headless: '',  => ";
+
+fn stored(version: &str, kind: &str, name: &str, spec: &str) -> String {
+    format!(
+        "{{apiVersion: {version}, kind: {kind}, metadata: {{name: '{name}', resourceVersion: '1'}}, spec: {spec}}}\n"
+    )
+}
+
+fn ours(kind: &str, name: &str, spec: &str) -> String {
+    stored("service-control-plane.io/v1alpha1", kind, name, spec)
+}
+
+/// The six addresses of 10.96.0.8/29 and the four ports 30080-30083, of which the last ones are allocated.
+fn ranges(addresses: u16, ports: u16) -> String {
+    let holder = "parentRef: {resource: services, namespace: a, name: b}";
+    let mut text = CIDR.replace("10.96.0.0/16", "10.96.0.8/29") + "\n";
+    text += &ours("NodePortRange", "kubernetes", "{firstPort: 30080, lastPort: 30083}");
+    for host in 15 - addresses..15 {
+        text += &stored(
+            "networking.k8s.io/v1",
+            "IPAddress",
+            &format!("10.96.0.{host}"),
+            &format!("{{{holder}}}"),
+        );
+    }
+    for port in 30084 - ports..30084 {
+        text += &ours("NodePort", &port.to_string(), &format!("{{protocols: [TCP], {holder}}}"));
+    }
+    text
+}
+
+fn with_code(objects: &str, codes: &[&str]) -> Vec<Diagnostic> {
+    report(objects, "").findings.into_iter().filter(|found| codes.contains(&found.code)).collect()
+}
+
+fn pending(edits: &[&str], others: &str) -> Vec<Diagnostic> {
+    with_code(&[&edited(&[STORED], edits), POD, others].join("\n"), &["NoClusterIP", "NoNodePort"])
+}
+
+#[rstest]
+#[case(&[NO_ADDRESS], "Problem NoClusterIP: its clusterIP (IPv4).")]
+#[case(&["[IPv4] => [IPv4, IPv6]"], "Problem NoClusterIP: its clusterIP (IPv6).")]
+#[case(&[NO_PORT], "Problem NoNodePort: its nodePort (port 80).")]
+#[case(&["30080 => 0"], "Problem NoNodePort: its nodePort (port 80).")]
+#[case(&[LOCAL], "Problem NoNodePort: its healthCheckNodePort.")]
+#[case(&[NO_ADDRESS, NO_PORT, LOCAL], "Problem NoClusterIP: its clusterIP (IPv4), healthCheckNodePort, nodePort (port 80).")]
+#[case(&[NO_PORT, LOCAL, "Local, => Local, allocateLoadBalancerNodePorts: false,"], "Problem NoNodePort: its healthCheckNodePort.")]
+fn a_pending_service_has_one_finding_for_all_missing_values(#[case] edits: &[&str], #[case] expected: &str) {
+    assert_first(&[&edited(&[STORED], edits), POD].join("\n"), "", expected);
+    let found = pending(edits, "");
+    assert!(found.len() == 1 && found[0].fix.contains(FLAG), "{found:#?}");
+}
+
+#[rstest]
+#[case::without_node_ports(&[NO_PORT, "NodePort, => LoadBalancer, allocateLoadBalancerNodePorts: false,"])]
+#[case::cluster_ip(&[NO_PORT, "NodePort, => ClusterIP,"])]
+#[case::headless(&[NO_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None", "[IPv4] => [IPv4, IPv6]"])]
+#[case::alias(&[NO_ADDRESS, NO_PORT, "NodePort, => ExternalName, externalName: example.com,"])]
+#[case::manifest(&[NO_ADDRESS, NO_PORT, LOCAL, ", uid: s => "])]
+fn a_service_that_needs_no_value_is_not_pending(#[case] edits: &[&str]) {
+    assert!(pending(edits, "").is_empty());
+}
+
+fn pool(values: &str, fallback: &str) -> String {
+    ours("ServicePool", "gold", &format!("{{{values}, fallback: {fallback}}}"))
+}
+
+fn event(reason: &str) -> String {
+    format!(
+        "{{apiVersion: v1, kind: Event, type: Warning, reason: {reason}, involvedObject: {{kind: Service, namespace: default, name: web}}}}"
+    )
+}
+
+const LAST_PORT: &str = "nodePorts: [{firstPort: 30083, lastPort: 30083}]";
+const TWO_PORTS: &str = "{port: 80} => {name: a, port: 80}, {name: b, port: 81}";
+const TWO_PROTOCOLS: &str = "{port: 80} => {name: a, port: 80}, {name: b, port: 80, protocol: UDP}";
+
+#[rstest]
+#[case(&[], ranges(5, 3), "no allocator is running", FLAG)]
+#[case(&[], ranges(6, 1), "ServiceCIDR kubernetes (10.96.0.8/29) is full", "another ServiceCIDR")]
+#[case(&[], ranges(1, 4), "NodePortRange kubernetes (30080-30083) is full", "node port range")]
+#[case(&[TWO_PORTS], ranges(1, 3), "Too few node ports", "node port range")]
+#[case(&[LOCAL], ranges(1, 3), "Too few node ports", "node port range")]
+#[case(&[TWO_PROTOCOLS], ranges(1, 3), "no allocator is running", FLAG)]
+#[case(&["[IPv4] => [IPv6]"], ranges(1, 1), "Too few IPv6 addresses", "another ServiceCIDR")]
+#[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Forbidden"), "ServicePool gold", "Enlarge")]
+#[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Allowed"), "no allocator is running", FLAG)]
+#[case(&[], event("PortRangeFull"), "reports a full range", "node port range")]
+#[case(&[], ranges(1, 1) + &event("PortRangeFull"), "no allocator is running", FLAG)]
+fn the_fix_for_a_pending_service_fits_the_cause(
+    #[case] edits: &[&str],
+    #[case] others: String,
+    #[case] cause: &str,
+    #[case] fix: &str,
+) {
+    let found = pending(&[&[NO_ADDRESS, NO_PORT], edits].concat(), &others).remove(0);
+    assert!(found.message.contains(cause) && found.fix.contains(fix), "{found:#?}");
+}
+
+fn second_cidr(cidr: &str) -> String {
+    stored("networking.k8s.io/v1", "ServiceCIDR", "extra", &format!("{{cidrs: ['{cidr}']}}"))
+}
+
+fn second_port_range(role: &str) -> String {
+    ours("NodePortRange", "extra", &format!("{{firstPort: 31000, lastPort: 31009, role: {role}}}"))
+}
+
+/// The stored Service has the first address and the first port.
+#[rstest]
+#[case(ranges(4, 2), "")]
+#[case(
+    ranges(5, 2),
+    "Warning RangeFull: ServiceCIDR kubernetes (10.96.0.8/29) is full: 6 of 6 IPv4 addresses"
+)]
+#[case(ranges(5, 2) + &second_cidr("10.97.0.0/24"), "Note RangeFull: from ServiceCIDR extra")]
+#[case(ranges(5, 2) + &second_cidr("fd00::/112"), "Warning RangeFull: new Services get none")]
+#[case(ranges(4, 3), "Warning RangeFull: NodePortRange kubernetes (30080-30083) is full")]
+#[case(ranges(4, 3) + &second_port_range("Dynamic"), "Note RangeFull: from NodePortRange extra")]
+#[case(ranges(4, 3) + &second_port_range("StaticOnly"), "Warning RangeFull: new Services get none")]
+#[case(ranges(4, 2) + &second_port_range("Excluded"), "")]
+#[case(ranges(4, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30080}]", "Forbidden"), "Warning RangeFull: ServicePool gold is full")]
+#[case(ranges(4, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30080}]", "Allowed"), "Note RangeFull: fall back")]
+#[case(
+    ranges(4, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30081}], reservations: [{nodePort: 30081, namespace: a, name: c}]", "Forbidden"),
+    "Warning RangeFull: 1 of 2 node ports are allocated, with 1 reserved"
+)]
+fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case] expected: &str) {
+    let objects = [STORED, POD, &ranges].join("\n");
+    assert_first(&objects, "", expected);
+
+    let (snapshot, question) = (input(Subject::All, &objects, "").finish(0), Question::default());
+    let mut explained = explain::cidr(&snapshot, "kubernetes", &question).unwrap().message;
+    for (kind, name) in [(Kind::NodePortRange, "kubernetes"), (Kind::ServicePool, "gold")] {
+        for found in
+            range::of_range(&snapshot, kind, name, &question).into_iter().flat_map(|own| own.findings)
+        {
+            write!(explained, " {}", found.message).unwrap();
+        }
+    }
+    match with_code(&objects, &["RangeFull"]).first() {
+        Some(found) => assert!(explained.contains(&found.message), "{explained}"),
+        None => assert_eq!(explained, "Ready for allocation."),
+    }
+}
+
+#[test]
+fn manifests_may_fill_a_pool_exactly() {
+    let service = SERVICE.replace("spec: {", "spec: {type: NodePort, ");
+    assert_first(&[&service, DEPLOYMENT, &pool(LAST_PORT, "Forbidden")].join("\n"), "", "");
+}
+
+const MIRRORED: &str = "endpointslice-controller => endpointslicemirroring-controller";
+const CUSTOM: &str = ", endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io => ";
+
+#[rstest]
+#[case::controller(&[], "Problem SliceLabeledHeadless", "delete the slices")]
+#[case::mirrored(&[MIRRORED, "selector: {app: web},  => "], "Problem SliceLabeledHeadless", "from the Endpoints")]
+#[case::custom(&[CUSTOM, "selector: {app: web},  => "], "Problem SliceLabeledHeadless", "from the EndpointSlice")]
+#[case::unready(&["0.1], => 0.1], conditions: {ready: false},"], "Warning SliceLabeledHeadless", "delete the slices")]
+fn a_headless_label_on_a_slice_is_reported(
+    #[case] edits: &[&str],
+    #[case] expected: &str,
+    #[case] fix: &str,
+) {
+    let objects = edited(&[STORED, POD, SLICE], edits);
+    let found = with_code(&objects, &["SliceLabeledHeadless"]).remove(0);
+    assert_eq!(format!("{} {}", found.severity, found.code), expected);
+    assert!(found.message.contains("EndpointSlice web-1") && found.fix.contains(fix), "{found:#?}");
+
+    let (snapshot, question) = (input(Subject::All, &objects, "").finish(0), Question::default());
+    let service = explain::of_service(&snapshot, "default", "web", &question).unwrap();
+    let slice = explain::of_slice(&snapshot, "default", "web-1", &question).unwrap();
+    for findings in [&service.findings, &slice.findings] {
+        assert!(findings.iter().any(|own| own.message == found.message), "{findings:#?}");
+    }
+}
+
+#[test]
+fn a_headless_label_on_an_endpoints_manifest_is_reported() {
+    let endpoints = ENDPOINTS.replace("name: web", "name: web, labels: {service.kubernetes.io/headless: ''}");
+    let objects = [SERVICE.replace(SELECTOR, ""), endpoints].join("\n");
+    assert_eq!(report(&objects, "").findings[0].code, "SliceLabeledHeadless");
+}
+
+#[rstest]
+#[case::labeled(&[], "the proxies ignore its EndpointSlice", true)]
+#[case::unlabeled(&[UNLABELED], "receives traffic", false)]
+#[case::headless(&[NO_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None"], "receives traffic", false)]
+#[case::pending(&[NO_ADDRESS], "eligible for traffic", false)]
+#[case::pending_and_unlabeled(&[NO_ADDRESS, UNLABELED], "eligible for traffic", false)]
+fn a_pod_receives_traffic_only_if_proxies_can_use_its_slice(
+    #[case] edits: &[&str],
+    #[case] message: &str,
+    #[case] has_finding: bool,
+) {
+    let snapshot = input(Subject::All, &edited(&[STORED, POD, SLICE], edits), "").finish(0);
+    let pod = explain::of_pod(&snapshot, "default", "web-5d-x", &Question::default()).unwrap();
+    assert_eq!(pod.services[0].verdict.message, message);
+    assert_eq!(pod.findings.iter().any(|found| found.reason == "SliceLabeledHeadless"), has_finding);
+}

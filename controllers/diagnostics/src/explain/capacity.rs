@@ -1,0 +1,329 @@
+//! How many addresses and node ports the ranges and ServicePools have left, and whether that is enough for a pending Service.
+//!
+//! Objects that the input lacks can only make the counts of allocated values too low. A range that is reported as full is
+//! therefore full, while one that seems to have free values may have none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use schemars::JsonSchema;
+use serde::Serialize;
+use service_allocators::plan::Source as _;
+use service_allocators::pools::{Chooser, Kind as ValueKind, Pools, Value};
+use service_allocators::ranges::Objects;
+use service_allocators::{
+    Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing, Protocols, RangeState,
+    ServiceKey, ServicePrefix,
+};
+use service_api::crds::nodeport::port_of;
+use service_api::crds::{Fallback, Role, ServicePool};
+use service_api::service::{ports, spec_of};
+
+use super::claims;
+use super::code::Code;
+use super::finding::Finding;
+use super::fix::Fix;
+use super::kind::Kind;
+use super::pending::MissingValue;
+use super::snapshot::Snapshot;
+use crate::words::listed;
+
+/// The usage of one kind of value in a range or a ServicePool.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Usage {
+    /// `ServiceCIDR`, `NodePortRange` or `ServicePool`.
+    pub kind: &'static str,
+    /// The name of that object.
+    pub name: String,
+    /// The CIDR or the ports of a range.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub span: Option<String>,
+    /// `ipv4`, `ipv6` or `nodePorts`.
+    pub values: &'static str,
+    /// The number of usable values.
+    pub size: u64,
+    /// The number of values that a new Service can get. For a pool, that excludes those that are reserved or cooling down.
+    pub free: u64,
+    /// The usage as text. If no value is free, it also says what that means for new Services.
+    pub message: String,
+    /// Whether new Services can get their values elsewhere once none is free here.
+    #[serde(skip)]
+    has_alternative: bool,
+    #[serde(skip)]
+    fix: Fix,
+}
+
+impl Usage {
+    /// The finding `RangeFull`, if no value is free.
+    #[must_use]
+    pub fn finding(&self) -> Option<Finding> {
+        (self.free == 0).then(|| {
+            let code = Code::RangeFull;
+            let finding =
+                if self.has_alternative { code.note(&self.message) } else { code.warning(&self.message) };
+            finding.with_fix(self.fix)
+        })
+    }
+}
+
+/// The usage of every range and ServicePool among `objects` from which values can be allocated.
+#[must_use]
+pub fn usage_of(objects: &Objects, server_ports: NodePortRange, now: i64) -> Vec<Usage> {
+    let ports = PortLedger::effective(server_ports, &objects.port_ranges, PortSharing::WithinService);
+    let mut allocations = empty_ranges(&objects.cidrs, ports);
+    let names = objects.addresses.iter().flatten().filter_map(|address| address.metadata.name.as_ref());
+    for address in names.filter_map(|name| name.parse().ok()) {
+        allocations.addresses.insert(address);
+    }
+    for service in &objects.services {
+        allocations.insert_existing(service);
+    }
+    Capacity::new(allocations, &objects.cidrs, &objects.pools, now).usage
+}
+
+/// The ranges of a cluster, with nothing allocated.
+pub(super) fn empty_ranges(cidrs: &[ServiceCIDR], ports: PortLedger) -> Allocations {
+    let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
+    for cidr in cidrs {
+        // An invalid ServiceCIDR provides no addresses.
+        let _ = allocations.addresses.set_service_cidr(cidr);
+    }
+    allocations
+}
+
+/// Why an allocator cannot give a Service one of its values.
+pub(super) struct Shortage {
+    pub message: String,
+    pub fix: Fix,
+}
+
+/// The ranges and pools of a cluster, with everything that is known to be allocated.
+pub(crate) struct Capacity {
+    allocations: Allocations,
+    pools: Pools,
+    now: i64,
+    pub(crate) usage: Vec<Usage>,
+}
+
+impl Capacity {
+    pub(super) fn of(snapshot: &Snapshot, now: i64) -> Self {
+        let mut allocations = empty_ranges(&snapshot.cidrs, snapshot.port_ledger());
+        for address in snapshot.addresses.keys() {
+            allocations.addresses.insert(*address);
+        }
+        for (name, record) in &snapshot.node_ports {
+            let Some(port) = port_of(name) else { continue };
+            let parent = &record.spec.parent_ref;
+            let holder = ServiceKey::new(parent.namespace.clone(), parent.name.clone());
+            allocations.ports.hold(port, &holder, Protocols::TCP);
+        }
+        for (_, service) in snapshot.accepted_services() {
+            allocations.insert_existing(service);
+        }
+        Self::new(allocations, &snapshot.cidrs, &snapshot.pools, now)
+    }
+
+    fn new(allocations: Allocations, cidrs: &[ServiceCIDR], pool_objects: &[ServicePool], now: i64) -> Self {
+        let mut pools = Pools::new(pool_objects);
+        pools.adopt(&Pools::default(), &allocations);
+        for object in pool_objects {
+            pools.restore(object, &allocations);
+        }
+        let ranges = ranges(&allocations, cidrs);
+        let mut usage: Vec<Usage> = ranges.iter().map(|range| range.usage(&ranges)).collect();
+        usage.extend(pool_objects.iter().flat_map(|object| pool_usage(object, &pools, &allocations, now)));
+        Self { allocations, pools, now, usage }
+    }
+
+    /// Chooses the `missing` values as the allocator would, and returns why the first choice that fails does so. Pools are
+    /// ignored if the labels of the Service's namespace are unknown.
+    pub(super) fn shortage<'a>(
+        &self,
+        service: &Service,
+        namespace_labels: Option<&BTreeMap<String, String>>,
+        missing: impl IntoIterator<Item = MissingValue<'a>>,
+    ) -> Option<Shortage> {
+        let (no_pools, no_labels, mut random) = (Pools::default(), BTreeMap::new(), StdRng::seed_from_u64(0));
+        let pools = if namespace_labels.is_some() { &self.pools } else { &no_pools };
+        let mut chooser =
+            Chooser::new(pools, service, namespace_labels.unwrap_or(&no_labels), self.now, &mut random);
+
+        let mut node_ports: Vec<u16> = claims::values(service)
+            .into_iter()
+            .filter_map(|value| if let Value::Port(port) = value { Some(port) } else { None })
+            .collect();
+        // Ports with the same number share one node port.
+        let with_node_port = ports(spec_of(service)).iter().filter(|port| port.node_port.unwrap_or(0) != 0);
+        let mut served: BTreeSet<i32> = with_node_port.map(|port| port.port).collect();
+
+        for value in missing {
+            let chosen = match value {
+                MissingValue::ClusterIp(family) => {
+                    chooser.choose_address(&self.allocations.addresses, family).ok().map(Value::Address)
+                }
+                MissingValue::NodePort(port) if !served.insert(port.port) => continue,
+                MissingValue::NodePort(port) => chooser
+                    .choose_port_for(Some(port), &self.allocations.ports, &node_ports)
+                    .ok()
+                    .map(Value::Port),
+                MissingValue::HealthCheckNodePort => {
+                    chooser.choose_port_for(None, &self.allocations.ports, &node_ports).ok().map(Value::Port)
+                }
+            };
+            match chosen {
+                Some(Value::Address(_)) => {}
+                Some(Value::Port(port)) => {
+                    node_ports.insert(node_ports.partition_point(|own| *own < port), port)
+                }
+                // The chooser gives a cause only if a pool withholds values.
+                None => {
+                    return Some(match chooser.failure() {
+                        Some(cause) => {
+                            Shortage { message: format!("Allocation fails: {cause}."), fix: Fix::EnlargePool }
+                        }
+                        None => self.shortage_in_ranges(value.kind()),
+                    });
+                }
+            }
+        }
+        None
+    }
+
+    fn shortage_in_ranges(&self, kind: ValueKind) -> Shortage {
+        let of_kind = self.usage.iter().filter(|usage| usage.values == kind.name());
+        let full = listed(of_kind.filter(|usage| usage.free == 0).filter_map(|usage| {
+            Some(format!("{} {} ({}) is full", usage.kind, usage.name, usage.span.as_ref()?))
+        }));
+        let message = if full.is_empty() {
+            format!("Too few {} are free for automatic allocation.", kind.noun())
+        } else {
+            format!("Too few {} are free: {full}.", kind.noun())
+        };
+        Shortage { message, fix: Fix::add_range(kind) }
+    }
+}
+
+/// A CIDR of a ready ServiceCIDR, or a node port range that is not excluded.
+struct Range<'a> {
+    name: &'a str,
+    span: String,
+    values: ValueKind,
+    /// False if its values are allocated only on request.
+    is_automatic: bool,
+    /// The numbers of allocated and free values in each band.
+    bands: [(u64, u64); 2],
+}
+
+fn ranges<'a>(allocations: &'a Allocations, cidrs: &'a [ServiceCIDR]) -> Vec<Range<'a>> {
+    let mut ranges = Vec::new();
+    for cidr in cidrs.iter().filter(|cidr| RangeState::of(cidr) == RangeState::Ready) {
+        let texts = cidr.spec.iter().flat_map(|spec| spec.cidrs.iter().flatten());
+        for prefix in texts.filter_map(|text| text.parse::<ServicePrefix>().ok()) {
+            ranges.push(Range {
+                name: cidr.metadata.name.as_deref().unwrap_or_default(),
+                span: prefix.to_string(),
+                values: ValueKind::of(Family::of(prefix.net().addr())),
+                is_automatic: true,
+                bands: allocations.addresses.fill(prefix).unwrap_or_default(),
+            });
+        }
+    }
+    for (name, ports, role) in allocations.ports.named_ranges() {
+        ranges.push(Range {
+            name,
+            span: ports.to_string(),
+            values: ValueKind::Port,
+            is_automatic: role == Role::Dynamic,
+            bands: allocations.ports.fill(name).unwrap_or_default(),
+        });
+    }
+    // An excluded range has no usable ports.
+    ranges.retain(|range| range.size() > 0);
+    ranges
+}
+
+impl Range<'_> {
+    fn kind(&self) -> Kind {
+        if self.values == ValueKind::Port { Kind::NodePortRange } else { Kind::ServiceCidr }
+    }
+
+    fn title(&self) -> String {
+        format!("{} {} ({})", self.kind().name(), self.name, self.span)
+    }
+
+    fn free(&self) -> u64 {
+        self.bands[0].1.saturating_add(self.bands[1].1)
+    }
+
+    fn size(&self) -> u64 {
+        self.free().saturating_add(self.bands[0].0 + self.bands[1].0)
+    }
+
+    fn usage(&self, all: &[Self]) -> Usage {
+        let (title, noun, size, free) = (self.title(), self.values.noun(), self.size(), self.free());
+        let open =
+            all.iter().filter(|other| other.values == self.values && other.is_automatic && other.free() > 0);
+        let has_alternative = open.clone().next().is_some();
+        let message = if free > 0 {
+            format!("{title} has {free} of {size} {noun} free.")
+        } else {
+            let effect = if has_alternative {
+                format!("New Services get theirs from {}", listed(open.map(Self::title)))
+            } else {
+                "No other range has any to allocate, so new Services get none".to_owned()
+            };
+            format!("{title} is full: {size} of {size} {noun} are allocated. {effect}.")
+        };
+        Usage {
+            kind: self.kind().name(),
+            name: self.name.to_owned(),
+            span: Some(self.span.clone()),
+            values: self.values.name(),
+            size,
+            free,
+            message,
+            has_alternative,
+            fix: Fix::add_range(self.values),
+        }
+    }
+}
+
+/// The usage of each kind of value that a pool has inside the ranges.
+fn pool_usage(object: &ServicePool, pools: &Pools, allocations: &Allocations, now: i64) -> Vec<Usage> {
+    let name = object.metadata.name.clone().unwrap_or_default();
+    let has_alternative = object.spec.fallback == Fallback::Allowed;
+    let effect = if has_alternative {
+        "Its new Services fall back to values outside the pool"
+    } else {
+        "It forbids fallback, so its new Services get none"
+    };
+    let usable =
+        pools.availability(&name, allocations, now).into_iter().filter(|(_, own)| own.total_size() > 0);
+    let usage = usable.map(|(values, availability)| {
+        let (noun, size, free) = (values.noun(), availability.total_size(), availability.total_free());
+        let withheld = availability.withheld;
+        let withheld = if withheld.count() > 0 { format!(", with {withheld}") } else { String::new() };
+        let message = if free > 0 {
+            format!("ServicePool {name} has {free} of {size} {noun} free{withheld}.")
+        } else {
+            let used = availability.total_used();
+            format!("ServicePool {name} is full: {used} of {size} {noun} are allocated{withheld}. {effect}.")
+        };
+        Usage {
+            kind: Kind::ServicePool.name(),
+            name: name.clone(),
+            span: None,
+            values: values.name(),
+            size,
+            free,
+            message,
+            has_alternative,
+            fix: Fix::EnlargePool,
+        }
+    });
+    usage.collect()
+}

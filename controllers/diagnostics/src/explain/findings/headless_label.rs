@@ -1,0 +1,90 @@
+//! EndpointSlices that have the label `service.kubernetes.io/headless` although their Service has a cluster IP.
+//!
+//! Proxies do not watch slices with that label, whichever controller or user wrote them.
+
+use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
+
+use crate::cache::SliceManager;
+use crate::explain::code::Code;
+use crate::explain::finding::Finding;
+use crate::explain::fix::Fix;
+use crate::explain::related::Key;
+use crate::explain::snapshot::Snapshot;
+use crate::keys::HEADLESS;
+use crate::mirroring::plan::is_mirrored;
+use crate::words::{counted, listed};
+
+/// A slice that proxies ignore, or the Endpoints object from which such a slice will be mirrored.
+struct Labeled {
+    name: String,
+    ready: usize,
+}
+
+/// The findings for a Service, one for each source of its slices.
+pub(in crate::explain) fn of_service(snapshot: &Snapshot, service: &Key) -> Vec<Finding> {
+    findings(snapshot, service, &|_| true)
+}
+
+/// The finding for one slice of a Service.
+pub(in crate::explain) fn of_slice(snapshot: &Snapshot, service: &Key, slice: &str) -> Vec<Finding> {
+    findings(snapshot, service, &|name| name == slice)
+}
+
+fn findings(snapshot: &Snapshot, service: &Key, is_wanted: &dyn Fn(&str) -> bool) -> Vec<Finding> {
+    let address = snapshot.services.get(service).map_or("", |object| cluster_ip(spec_of(object)));
+    if address.is_empty() || address == CLUSTER_IP_NONE {
+        return Vec::new();
+    }
+    let sources = [
+        ("EndpointSlice", managed(snapshot, service, SliceManager::Slices), Fix::RepairSlices),
+        ("EndpointSlice", managed(snapshot, service, SliceManager::Mirrors), Fix::UnlabelEndpoints),
+        ("Endpoints", unmirrored(snapshot, service).into_iter().collect(), Fix::UnlabelEndpoints),
+        ("EndpointSlice", custom(snapshot, service), Fix::UnlabelSlice),
+    ];
+    let findings = sources.into_iter().filter_map(|(kind, mut objects, fix)| {
+        objects.retain(|object: &Labeled| is_wanted(&object.name));
+        let names = listed(objects.iter().map(|object| &object.name));
+        let ready: usize = objects.iter().map(|object| object.ready).sum();
+        (!objects.is_empty()).then(|| {
+            let message = format!(
+                "Service {} has a cluster IP, but the label {HEADLESS} on {kind} {names} hides {} from the proxies.",
+                service.1,
+                counted(ready, "ready endpoint")
+            );
+            Code::SliceLabeledHeadless.problem_if(ready > 0, message).with_fix(fix)
+        })
+    });
+    findings.collect()
+}
+
+/// The labeled slices of the EndpointSlice controller or of the mirroring controller.
+fn managed(snapshot: &Snapshot, (namespace, name): &Key, manager: SliceManager) -> Vec<Labeled> {
+    let slices =
+        snapshot.index.namespace(namespace).into_iter().flat_map(|space| space.slices_of(manager, name));
+    slices
+        .filter(|slice| slice.labels.get(HEADLESS).is_some())
+        .map(|slice| Labeled {
+            name: slice.name.to_string(),
+            ready: slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count(),
+        })
+        .collect()
+}
+
+/// The labeled slices that a user or another controller wrote.
+fn custom(snapshot: &Snapshot, service: &Key) -> Vec<Labeled> {
+    let names = snapshot.foreign_of.get(service).into_iter().flatten();
+    names
+        .filter_map(|name| snapshot.foreign.get(&(service.0.clone(), name.clone())))
+        .filter(|slice| slice.is_labeled_headless && slice.service == service.1)
+        .map(|slice| Labeled { name: slice.facts.name.clone(), ready: slice.facts.ready })
+        .collect()
+}
+
+/// A labeled Endpoints object whose mirrored slices, which inherit its labels, are not in the input.
+fn unmirrored(snapshot: &Snapshot, (namespace, name): &Key) -> Option<Labeled> {
+    let object = snapshot.index.endpoints(namespace, name)?;
+    let has_selector = snapshot.index.service(namespace, name)?.selector.is_some();
+    let has_mirrors = !snapshot.index.namespace(namespace)?.slices_of(SliceManager::Mirrors, name).is_empty();
+    (object.labels.get(HEADLESS).is_some() && is_mirrored(object) && !has_selector && !has_mirrors)
+        .then(|| Labeled { name: name.clone(), ready: object.ready })
+}

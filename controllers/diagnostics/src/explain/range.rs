@@ -1,0 +1,87 @@
+//! Explains a NodePortRange or a ServicePool: how many of its values are free.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::Question;
+use super::capacity::Usage;
+use super::finding::Finding;
+use super::findings::{Lookup, service_pools};
+use super::kind::Kind;
+use super::report::{API_VERSION, Unknown};
+use super::snapshot::Snapshot;
+
+/// The kinds from which the usage of ranges and pools is counted.
+pub const USAGE_KINDS: [Kind; 6] = [
+    Kind::Service,
+    Kind::IpAddress,
+    Kind::ServiceCidr,
+    Kind::NodePort,
+    Kind::NodePortRange,
+    Kind::ServicePool,
+];
+
+/// The usage of a NodePortRange or a ServicePool.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RangeExplanation {
+    /// The version of the schema: `explain.service-control-plane.io/v1`.
+    pub api_version: &'static str,
+    /// `RangeExplanation`.
+    pub kind: &'static str,
+    /// The name of the range or pool.
+    pub name: String,
+    /// Its findings, the most severe first.
+    pub findings: Vec<Finding>,
+    /// The usage of each kind of value that it has. Empty if it has no usable value, or if the Services are unknown.
+    pub usage: Vec<Usage>,
+    /// The kinds of objects that could not be read.
+    pub unknown: Vec<Unknown>,
+}
+
+/// The names of NodePortRanges or ServicePools that resemble `name`, the closest first.
+#[must_use]
+pub fn similar_names(snapshot: &Snapshot, kind: Kind, name: &str) -> Vec<String> {
+    super::near::near_names(name, names(snapshot, kind).iter().map(String::as_str))
+}
+
+fn names(snapshot: &Snapshot, kind: Kind) -> Vec<String> {
+    if kind == Kind::ServicePool {
+        snapshot.pools.iter().filter_map(|pool| pool.metadata.name.clone()).collect()
+    } else {
+        snapshot.port_ledger().named_ranges().map(|(name, ..)| name.to_owned()).collect()
+    }
+}
+
+/// Explains a NodePortRange or a ServicePool, if it exists. The API server's own range has the name `kubernetes`.
+#[must_use]
+pub fn of_range(
+    snapshot: &Snapshot,
+    kind: Kind,
+    name: &str,
+    question: &Question,
+) -> Option<RangeExplanation> {
+    let name = names(snapshot, kind).into_iter().find(|own| own == name)?;
+    let lookup = Lookup::new(snapshot, question.now, false);
+    let mut usage = lookup.capacity().usage.clone();
+    usage.retain(|own| own.kind == kind.name() && own.name == name && snapshot.knows(Kind::Service));
+
+    let not_ready = service_pools::check(&lookup)
+        .into_iter()
+        .filter(|(id, _)| id.kind == kind.name() && id.key.1 == name);
+    let mut findings: Vec<Finding> = not_ready.map(|(_, finding)| finding).collect();
+    findings.extend(usage.iter().filter_map(Usage::finding));
+    findings.sort_by_cached_key(Finding::rank);
+
+    let missing = snapshot.missing().filter(|(kind, _)| USAGE_KINDS.contains(kind));
+    let unknown = missing.map(|(kind, why)| Unknown::of_kind(kind, why)).collect();
+    Some(RangeExplanation {
+        api_version: API_VERSION,
+        kind: "RangeExplanation",
+        name,
+        findings,
+        usage,
+        unknown,
+    })
+}

@@ -1,0 +1,46 @@
+//! `explain nodeportrange` and `explain servicepool`. The public [`Subject`] cannot gain variants for them.
+
+use service_controllers::explain::{Kind, Question, Snapshot, Subject, range};
+
+use super::{ExplainError, load, missing, text};
+use crate::args::{ExplainArgs, ExplainFlags};
+use crate::cluster::{self, Watched};
+use crate::cmd::CommandError;
+use crate::output::{printed, to_stdout};
+use crate::paint::Paint;
+
+/// The kind and the name, if the arguments are `KIND NAME` or `KIND/NAME` with one of these kinds.
+pub(super) fn target(arguments: &[String]) -> Option<(Kind, &str)> {
+    let (word, name) = match arguments {
+        [kind, name] => (kind.as_str(), name.as_str()),
+        [both] => both.split_once('/')?,
+        _ => return None,
+    };
+    let is_meant =
+        |kind: &Kind| [kind.name(), kind.resource()].iter().any(|own| own.eq_ignore_ascii_case(word));
+    Some(([Kind::NodePortRange, Kind::ServicePool].into_iter().find(is_meant)?, name))
+}
+
+/// Reads the objects and prints the explanation.
+pub(super) async fn run(
+    args: &ExplainArgs,
+    flags: &ExplainFlags,
+    kind: Kind,
+    name: &str,
+) -> Result<(), CommandError> {
+    let mut input = if args.dump.is_empty() {
+        let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+        load::usage_from_server(&client).await.map_err(ExplainError::from)?
+    } else {
+        let namespace = args.namespace.as_deref().unwrap_or("default");
+        load::from_files(Snapshot::new(Subject::All), namespace, &args.dump).map_err(ExplainError::from)?
+    };
+    input.set_node_port_range(flags.service_node_port_range);
+    let question = Question { now: jiff::Timestamp::now().as_second(), ..Question::default() };
+    let snapshot = input.finish(question.now);
+    let found = range::of_range(&snapshot, kind, name, &question)
+        .ok_or_else(|| missing(&snapshot, kind, name, range::similar_names(&snapshot, kind, name)))?;
+    let output =
+        printed(args.output, &found, || text::range(kind, &found, Paint::of(args.color), args.show.get()));
+    to_stdout(&output).map_err(CommandError::Output)
+}
