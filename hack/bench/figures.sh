@@ -3,6 +3,7 @@
 #
 # Usage: hack/bench/figures.sh [GROUP...]    (default: all)
 #
+#   allocation     the lab with the allocation controller, next to kube-apiserver with etcd
 #   controllers    cost, backlog, change of leader and rollout, next to kube-controller-manager
 #   admission      a create with the webhook, next to a bare kube-apiserver
 #   faults         the fault matrix, next to kube-controller-manager
@@ -18,7 +19,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(controllers admission faults proxy load-balancer packet-loss health check logs)
+groups=(allocation controllers admission faults proxy load-balancer packet-loss health check logs)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -44,6 +45,7 @@ export SCM_BINARY BENCH_EXAMPLES
 for group; do
     printf '\n## %s\n\n' "$group"
     case $group in
+    allocation) "$BENCH_EXAMPLES/tools" bench_allocation stacks "$SCM_BINARY" ;;
     controllers)
         hack/bench/controllers.sh
         hack/bench/controllers.sh large-takeover

@@ -1,4 +1,6 @@
-//! What the controllers of addresses and node ports cost as whole processes: `hack/bench/allocation.sh`. Prints tables; asserts nothing.
+//! Measures the allocation controllers as whole processes, and prints tables. `hack/bench/allocation.sh` runs it.
+
+mod stacks;
 
 use std::{
     collections::HashMap,
@@ -197,11 +199,13 @@ async fn measure(binary: &str) -> Outcome<()> {
 
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
-    let Some(binary) = crate::command_line().nth(1) else {
-        eprintln!("usage: tools bench_allocation BINARY");
-        return ExitCode::FAILURE;
+    let arguments: Vec<String> = crate::command_line().skip(1).collect();
+    let result = match &arguments[..] {
+        [binary] => measure(binary).await,
+        [mode, binaries @ ..] if mode == "stacks" => stacks::compare(binaries).await,
+        _ => Err("usage: tools bench_allocation BINARY, or tools bench_allocation stacks BINARY...".into()),
     };
-    match measure(&binary).await {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");

@@ -1,0 +1,234 @@
+//! Compares two whole stacks: kube-apiserver with etcd, and a lab that does not allocate with the allocation controller.
+//!
+//! One client creates a NodePort Service, waits until a watch shows all its values, and deletes it. The stacks take turns.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use http::Method;
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+use service_tests::case::ServerOptions;
+use service_tests::cluster::{Lab, SERVICES, service};
+use service_tests::http::{Client, Target, request};
+use service_tests::load::{Gun, Shot, deletions, fire_all, percentile};
+use service_tests::process::Process;
+use service_tests::real_server::RealServer;
+use service_tests::usage;
+use tempfile::TempDir;
+use tokio::sync::mpsc;
+
+use super::{CONNECTIONS, NAMESPACE, Outcome, load, rest, start};
+
+const ROUNDS: usize = 5;
+const SERVICES_PER_ROUND: usize = 200;
+
+/// A Service range and a node port range, and the numbers of Services that exist while a row is measured.
+struct Scenario {
+    cidr: &'static str,
+    node_ports: &'static str,
+    rows: [(&'static str, usize); 2],
+}
+
+const SCENARIOS: [Scenario; 2] = [
+    Scenario {
+        cidr: "10.96.0.0/22",
+        node_ports: "30000-31021",
+        rows: [("Empty ranges of 1,022 values", 0), ("The same ranges, 99% full", 1011)],
+    },
+    Scenario {
+        cidr: "10.96.0.0/16",
+        node_ports: "10000-32767",
+        rows: [("1,000 Services in a /16", 1000), ("10,000 Services in a /16", 10_000)],
+    },
+];
+
+/// The processes of a stack. They are killed when it is dropped.
+enum Processes {
+    Upstream(RealServer),
+    Ours { lab: Box<Lab>, controller: Process, _dir: TempDir },
+}
+
+struct Stack {
+    name: String,
+    target: Target,
+    processes: Processes,
+    /// The name of each Service that has all its values, and when the watch showed that.
+    allocated: mpsc::UnboundedReceiver<(String, Instant)>,
+}
+
+/// What one stack used for the Services of one row.
+#[derive(Clone, Default)]
+struct Cost {
+    cpu: Duration,
+    controller_cpu: Duration,
+    latencies: Vec<Duration>,
+}
+
+/// Prints one table for kube-apiserver and each of `binaries`.
+pub(super) async fn compare(binaries: &[String]) -> Outcome<()> {
+    let assets = std::env::var("KUBEBUILDER_ASSETS").map_err(|_| "KUBEBUILDER_ASSETS is not set")?;
+    println!("load of the machine before: {}\n", load());
+    println!(
+        "| Case | Stack | CPU, ms | Ratio | The controller's CPU, ms | p50, ms | p99, ms | Ratio at p99 |"
+    );
+    println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
+    for scenario in &SCENARIOS {
+        let mut stacks = vec![Stack::upstream(Path::new(&assets), scenario).await?];
+        for binary in binaries {
+            stacks.push(Stack::ours(binary, scenario).await?);
+        }
+        let mut existing = 0;
+        for (row, services) in scenario.rows {
+            for stack in &mut stacks {
+                stack.fill(existing..services).await?;
+            }
+            existing = services;
+            let mut costs = vec![Cost::default(); stacks.len()];
+            for round in 0..ROUNDS {
+                for (stack, cost) in stacks.iter_mut().zip(&mut costs) {
+                    stack.take_turn(&format!("measured-{existing}-{round}"), cost).await?;
+                }
+            }
+            print_row(row, &stacks, costs);
+        }
+    }
+    Ok(())
+}
+
+fn print_row(row: &str, stacks: &[Stack], mut costs: Vec<Cost>) {
+    let millis = |time: Duration| time.as_secs_f64() * 1e3;
+    let each = |cpu: Duration| millis(cpu) / (ROUNDS * SERVICES_PER_ROUND) as f64;
+    for cost in &mut costs {
+        cost.latencies.sort_unstable();
+    }
+    let latency = |cost: &Cost, share| millis(percentile(&cost.latencies, share));
+    let peer = &costs[0];
+    for (stack, cost) in stacks.iter().zip(&costs) {
+        println!(
+            "| {row} | {} | {:.2} | {:.2} | {:.2} | {:.1} | {:.1} | {:.2} |",
+            stack.name,
+            each(cost.cpu),
+            each(cost.cpu) / each(peer.cpu),
+            each(cost.controller_cpu),
+            latency(cost, 0.5),
+            latency(cost, 0.99),
+            latency(cost, 0.99) / latency(peer, 0.99),
+        );
+    }
+}
+
+impl Stack {
+    async fn upstream(assets: &Path, scenario: &Scenario) -> Outcome<Self> {
+        let options = ServerOptions {
+            service_cidrs: vec![scenario.cidr.into()],
+            node_port_range: scenario.node_ports.into(),
+        };
+        let server = RealServer::start(assets, &options).await?;
+        Self::new("kube-apiserver and etcd", server.target.clone(), Processes::Upstream(server)).await
+    }
+
+    async fn ours(binary: &str, scenario: &Scenario) -> Outcome<Self> {
+        let flags = ["--allocation=reconcile", "--controllers=none"];
+        let lab = Box::new(Lab::start_with(binary, &[scenario.cidr], scenario.node_ports, &flags).await?);
+        let dir = tempfile::tempdir()?;
+        let controller = start(binary, &lab, dir.path(), "service-allocation-controller").await?;
+        Self::new(binary, lab.server.target.clone(), Processes::Ours { lab, controller, _dir: dir }).await
+    }
+
+    async fn new(name: &str, target: Target, processes: Processes) -> Outcome<Self> {
+        let allocated = watch_allocations(&target).await?;
+        Ok(Self { name: name.to_owned(), target, processes, allocated })
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        match &self.processes {
+            Processes::Upstream(server) => server.pids().collect(),
+            Processes::Ours { lab, controller, .. } => {
+                lab.server.process.id().into_iter().chain(controller.id()).collect()
+            }
+        }
+    }
+
+    /// The CPU time of all processes, and of the controller alone.
+    fn cpu(&self) -> Outcome<(Duration, Duration)> {
+        let all = self.pids().into_iter().map(usage::cpu).sum::<Result<Duration, _>>()?;
+        let controller = match &self.processes {
+            Processes::Upstream(_) => None,
+            Processes::Ours { controller, .. } => controller.id().map(usage::cpu).transpose()?,
+        };
+        Ok((all, controller.unwrap_or_default()))
+    }
+
+    /// Adds Services that are not measured, and waits until the processes are idle again.
+    async fn fill(&mut self, numbers: std::ops::Range<usize>) -> Outcome<()> {
+        let names: Vec<String> = numbers.map(|number| format!("existing-{number}")).collect();
+        fire_all(&self.target, names.iter().map(|name| creation(name)).collect(), CONNECTIONS).await?;
+        for _ in &names {
+            self.allocated.recv().await.ok_or("the watch closed")?;
+        }
+        for pid in self.pids() {
+            // kube-apiserver is never quite idle in a large cluster.
+            if let Ok(result) = tokio::time::timeout(Duration::from_secs(10), rest(pid)).await {
+                result?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn take_turn(&mut self, prefix: &str, cost: &mut Cost) -> Outcome<()> {
+        let mut connection = Gun::connect(&self.target).await?;
+        let before = self.cpu()?;
+        for (number, deletion) in deletions(NAMESPACE, prefix, 0..SERVICES_PER_ROUND).iter().enumerate() {
+            let name = format!("{prefix}-{number}");
+            let creation = creation(&name);
+            let sent = Instant::now();
+            connection.fire(&creation).await?;
+            let seen = loop {
+                let (allocated, seen) = self.allocated.recv().await.ok_or("the watch closed")?;
+                if allocated == name {
+                    break seen;
+                }
+            };
+            cost.latencies.push(seen - sent);
+            connection.fire(deletion).await?;
+        }
+        let after = self.cpu()?;
+        cost.cpu += after.0.saturating_sub(before.0);
+        cost.controller_cpu += after.1.saturating_sub(before.1);
+        Ok(())
+    }
+}
+
+fn creation(name: &str) -> Shot {
+    Shot::json(Method::POST, SERVICES, &service(name, &json!({"type": "NodePort", "ports": [{"port": 80}]})))
+}
+
+/// Reports each event that shows a Service with a cluster IP and a node port.
+async fn watch_allocations(target: &Target) -> Outcome<mpsc::UnboundedReceiver<(String, Instant)>> {
+    let client = Client::new(target.clone());
+    let path = format!("{SERVICES}?watch=true&resourceVersion=0");
+    let mut body = client.open(request("GET", &path, bytes::Bytes::new())?).await?.into_body();
+    let (sender, receiver) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        let mut received = Vec::new();
+        while let Some(Ok(frame)) = body.frame().await {
+            let now = Instant::now();
+            received.extend_from_slice(frame.data_ref().map_or(&[][..], bytes::Bytes::as_ref));
+            while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = received.drain(..=end).collect();
+                let event: Value = serde_json::from_slice(&line).unwrap_or_default();
+                let spec = &event["object"]["spec"];
+                if event["type"] != "DELETED"
+                    && spec["clusterIP"].is_string()
+                    && spec["ports"][0]["nodePort"].is_number()
+                    && let Some(name) = event["object"]["metadata"]["name"].as_str()
+                    && sender.send((name.to_owned(), now)).is_err()
+                {
+                    return;
+                }
+            }
+        }
+    });
+    Ok(receiver)
+}
