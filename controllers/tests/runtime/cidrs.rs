@@ -105,7 +105,7 @@ fn settings(metrics: Metrics) -> Settings {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ranges_that_wait_for_a_look_are_counted() {
+async fn queue_metrics_count_the_waiting_ranges() {
     let (server, shutdown, mut registry) = (Server::new(7, 0), CancellationToken::new(), Registry::default());
     let settings = settings(Metrics::register(&mut registry));
     let running = tokio::spawn(start(server.client(), settings, shutdown.clone()));
@@ -171,7 +171,7 @@ fn logged() -> (Lines, tracing::subscriber::DefaultGuard) {
 
 /// Another leader may put the finalizer on first: the server refuses ours, and that is nothing to warn of.
 #[tokio::test(start_paused = true)]
-async fn a_finalizer_that_somebody_else_writes_first_is_no_warning() {
+async fn a_conflict_over_the_finalizer_logs_no_warning() {
     let server = Arc::new(Server::with(1, 1000, 3));
     let (shutdown, (lines, _log)) = (CancellationToken::new(), logged());
     let running = tokio::spawn(start(server.client(), settings(Metrics::default()), shutdown.clone()));
@@ -186,7 +186,7 @@ async fn a_finalizer_that_somebody_else_writes_first_is_no_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_watch_of_ranges_is_tried_again_when_its_line_says() {
+async fn a_failed_watch_is_retried_at_the_logged_time() {
     let (server, shutdown, (lines, _log)) = (Server::new(0, 0), CancellationToken::new(), logged());
     let running = tokio::spawn(start(server.client(), settings(Metrics::default()), shutdown.clone()));
     tokio::time::sleep(Duration::from_mins(2)).await;

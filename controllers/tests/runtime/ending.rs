@@ -28,7 +28,7 @@ fn answer(request: &Request<Body>) -> Option<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_does_not_answer_does_not_hold_up_the_end() {
+async fn an_unresponsive_server_does_not_delay_shutdown() {
     let (wrote, mut written) = mpsc::unbounded_channel();
     let service = service_fn(move |request: Request<Body>| {
         let wrote = wrote.clone();
@@ -69,7 +69,7 @@ fn elected() -> Settings {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_without_answers_is_tried_again_and_ends_when_told_to() {
+async fn an_election_without_responses_is_retried_until_shutdown() {
     let tries = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&tries);
     let service = service_fn(move |_: Request<Body>| {
@@ -92,7 +92,7 @@ const HELD: &str = r#"{"metadata":{"name":"lease","namespace":"kube-system","res
 const CONFLICT: &str = r#"{"kind":"Status","status":"Failure","reason":"Conflict","code":409,"message":"the object has been modified"}"#;
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_somebody_else_touched_is_not_lost() {
+async fn a_lease_that_another_client_edited_is_kept() {
     let tries = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&tries);
     let (tried, mut writes) = mpsc::unbounded_channel();

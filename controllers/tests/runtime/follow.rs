@@ -118,7 +118,7 @@ fn pod(kind: &str, name: &str, version: u32) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_comes_in_pages_and_the_watch_goes_on_from_it() {
+async fn a_watch_resumes_from_a_paged_list() {
     let script = Script::new(&[
         (
             200,
@@ -146,7 +146,7 @@ async fn a_list_comes_in_pages_and_the_watch_goes_on_from_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bookmark_moves_the_version_and_nothing_else() {
+async fn a_bookmark_only_advances_the_version() {
     let bookmark = r#"{"type":"BOOKMARK","object":{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"90"},"spec":{"containers":null}}}"#;
     let script = Script::new(&[(200, EMPTY), (200, &format!("{bookmark}\n"))]);
     assert_eq!(taken(&script, ObjectKind::Pods).await, ["list", "end"]);
@@ -154,7 +154,7 @@ async fn a_bookmark_moves_the_version_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_version_calls_for_a_list() {
+async fn an_expired_version_triggers_a_relist() {
     let gone =
         r#"{"type":"ERROR","object":{"kind":"Status","code":410,"reason":"Expired","message":"too old"}}"#;
     let script = Script::new(&[
@@ -180,7 +180,7 @@ async fn an_expired_version_calls_for_a_list() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_after_an_outage_is_not_put_off() {
+async fn a_list_after_an_outage_is_not_delayed() {
     let mut answers = vec![(500, ""); 10];
     answers[0] = (200, EMPTY);
     answers[9] = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
@@ -203,7 +203,7 @@ async fn lists_replace_a_watch_that_keeps_being_rejected(#[values(403, 500)] cod
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_that_expires_between_its_pages_starts_anew() {
+async fn a_list_restarts_if_it_expires_between_pages() {
     let script = Script::new(&[
         (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#),
         (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"old"}"#),
@@ -214,7 +214,7 @@ async fn a_list_that_expires_between_its_pages_starts_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_that_expires_before_its_first_page_starts_anew() {
+async fn a_list_restarts_if_it_expires_before_its_first_page() {
     let old = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"old"}"#);
     let script = Script::new(&[old, old, (200, EMPTY)]);
     let heard = taken(&script, ObjectKind::Pods).await;
@@ -223,7 +223,7 @@ async fn a_list_that_expires_before_its_first_page_starts_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_asks_for_years_is_asked_again_within_minutes() {
+async fn a_retry_after_of_years_is_capped_at_minutes() {
     let years = r#"{"message":"too many","details":{"retryAfterSeconds":1000000000}}"#;
     let first = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
     // Before a list, between its pages, and on opening a watch.
@@ -238,7 +238,7 @@ async fn a_server_that_asks_for_years_is_asked_again_within_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_server_is_asked_for_the_page_again_and_not_for_those_before_it() {
+async fn a_list_retries_only_the_page_that_was_throttled() {
     let script = Script::new(&[
         (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#),
         (429, r#"{"message":"too many","details":{"retryAfterSeconds":30}}"#),
@@ -253,7 +253,7 @@ async fn a_busy_server_is_asked_for_the_page_again_and_not_for_those_before_it()
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_are_told_and_waited_out_and_the_version_is_kept() {
+async fn a_failed_watch_is_reported_and_resumes_after_a_backoff() {
     let script = Script::new(&[
         (500, "boom"),
         (200, "no list"),
@@ -273,7 +273,7 @@ async fn failures_are_told_and_waited_out_and_the_version_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_object_that_cannot_be_read_is_named_and_passed_over() {
+async fn an_undecodable_object_is_named_and_skipped() {
     let odd = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
     let list = r#"{"metadata":{"resourceVersion":"5"},"items":[{"metadata":{"name":"bad","namespace":"n"},"spec":7},{"metadata":{"name":"a","resourceVersion":"3"}}]}"#;
     let events = format!("{odd}\n") + &pod("ADDED", "b", 9);
@@ -286,7 +286,7 @@ async fn an_object_that_cannot_be_read_is_named_and_passed_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_that_cannot_be_read_is_asked_for_once_more_and_named() {
+async fn an_undecodable_event_is_requested_again_and_named() {
     let odd = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
     let events = format!("{odd}\n") + &pod("ADDED", "b", 9);
     let script = Script::new(&[
@@ -326,7 +326,7 @@ async fn an_event_may_begin_with_its_object() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_that_is_no_event_is_told_and_the_watch_goes_on_from_the_last_that_is() {
+async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
     for line in [
         r#"{"type":"MOVED","object":{}}"#,
         r#"{"object":{},"type":"MOVED"}"#,
@@ -354,7 +354,7 @@ async fn a_line_that_is_no_event_is_told_and_the_watch_goes_on_from_the_last_tha
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_a_line_at_the_end_of_a_watch_is_no_event_and_no_failure() {
+async fn a_watch_ignores_a_truncated_last_line() {
     for half in [r#"{"type":"ADDED","obj"#, r#"{"object":{"metadata":{"name":"b""#, r#"{"ty"#] {
         let lost = pod("ADDED", "b", 7);
         let script = Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + half)), (200, &lost)]);
@@ -364,7 +364,7 @@ async fn half_a_line_at_the_end_of_a_watch_is_no_event_and_no_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_without_end_is_cut_off() {
+async fn a_watch_limits_the_length_of_a_line() {
     let endless = "x".repeat((64 << 20) + 1);
     let script = Script::new(&[(200, EMPTY), (200, &endless), (200, &pod("ADDED", "a", 6))]);
     let heard = taken(&script, ObjectKind::Pods).await;
@@ -373,7 +373,7 @@ async fn a_line_without_end_is_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_without_a_code_is_told_by_what_it_says() {
+async fn an_error_without_a_code_is_reported_by_its_message() {
     let error = |rest: &str| format!(r#"{{"type":"ERROR","object":{{"kind":"Status",{rest}}}}}"#) + "\n";
     let other = error(r#""message":"etcd is away""#);
     let gone = error(r#""reason":"Expired","message":"too old""#);
@@ -398,7 +398,7 @@ async fn an_error_without_a_code_is_told_by_what_it_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_without_a_version_is_no_empty_list() {
+async fn a_response_without_a_version_is_not_an_empty_list() {
     let script = Script::new(&[(200, "{}"), (200, r#"{"kind":"Status","metadata":{}}"#), (200, EMPTY)]);
     let heard = taken(&script, ObjectKind::Pods).await;
     let failed = "failed: invalid response: the list has no resourceVersion";
@@ -406,7 +406,7 @@ async fn an_answer_without_a_version_is_no_empty_list() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_for_which_each_version_has_expired_is_not_listed_without_end() {
+async fn relists_back_off_if_every_version_has_expired() {
     let gone = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
     let script = Script::new(&[(200, EMPTY), gone].repeat(10));
     let begun = tokio::time::Instant::now();
@@ -424,7 +424,7 @@ fn slices(version: u32, slice: u32, ip: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_was_put_back_is_listed_anew() {
+async fn a_restored_server_is_relisted() {
     let script =
         Script::new(&[(200, &slices(90, 80, "10.0.0.1")), (200, ""), (200, &slices(50, 40, "10.0.0.2"))]);
     *script.at.lock() = [50].into();

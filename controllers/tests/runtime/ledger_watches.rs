@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use service_allocators::{PortSharing, ServiceKey};
-use service_controllers::ledger::{Changes, EntryKind, Known, Ledger, Wanted, feed};
+use service_controllers::ledger::{Changes, Ledger, LedgerCache, RecordKind, WatchOptions, watch_cluster};
 use service_controllers::report::metrics::{WatchMetrics, exposition};
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
@@ -110,16 +110,17 @@ impl Followed {
         let (mut registry, end) = (Registry::default(), CancellationToken::new());
         let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
         let metrics = WatchMetrics::register(&mut registry);
-        let wanted = Wanted { pools: true };
-        let (fed, work) = feed(&script.client(), &ledger, wanted, metrics, Arc::default(), end.clone());
+        let wanted = WatchOptions { pools: true };
+        let (fed, work) =
+            watch_cluster(&script.client(), &ledger, wanted, metrics, Arc::default(), end.clone());
         tokio::spawn(work);
         Self { ledger, registry, complete: fed.complete, end }
     }
 
     /// Waits until it holds; the clock goes on only while nothing else does.
-    async fn until(&self, what: &str, holds: impl Fn(&Known) -> bool) {
+    async fn until(&self, what: &str, holds: impl Fn(&LedgerCache) -> bool) {
         for _ in 0..1200 {
-            if self.ledger.with(|known| holds(known)) {
+            if self.ledger.with(|cache| holds(cache)) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -139,28 +140,30 @@ fn of(name: &str) -> ServiceKey {
 }
 
 /// The version and the address of a Service.
-fn known(known: &Known, name: &str) -> Option<(u64, String)> {
-    known
+fn cached(cache: &LedgerCache, name: &str) -> Option<(u64, String)> {
+    cache
         .service(&of(name))
         .map(|facts| (facts.version, facts.addresses().first().map(ToString::to_string).unwrap_or_default()))
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_later_list_does_not_have_is_gone() {
+async fn a_relist_removes_the_objects_that_it_omits() {
     let (a, b) = (service("a", 7, "None"), service("b", 7, "None"));
     let script = Script::of("services", [list(9, &[a, b.clone()]), expired(), list(12, &[b])])
         .and("ipaddresses", [list(9, &[address("10.96.0.5", 8, "b")]), expired()])
         .and("nodeports", [list(9, &[node_port(30005, 8, "b")])]);
     let followed = Followed::new(&script);
     followed.complete.cancelled().await;
-    followed.until("only b is left", |k| known(k, "a").is_none() && known(k, "b").is_some()).await;
-    followed.until("no address", |k| k.entry(EntryKind::Address, "10.96.0.5").is_none()).await;
-    assert!(followed.ledger.with(|known| known.entry(EntryKind::Port, "30005").is_some()));
+    followed
+        .until("only b is left", |cache| cached(cache, "a").is_none() && cached(cache, "b").is_some())
+        .await;
+    followed.until("no address", |cache| cache.record(RecordKind::Address, "10.96.0.5").is_none()).await;
+    assert!(followed.ledger.with(|cache| cache.record(RecordKind::Port, "30005").is_some()));
 }
 
 /// A version that has expired when the watch is opened: kube's watcher alone asks for it again and again.
 #[tokio::test(start_paused = true)]
-async fn a_watch_that_cannot_be_opened_for_its_version_begins_with_a_list() {
+async fn a_rejected_watch_version_triggers_a_relist() {
     let script = Script::of(
         "services",
         [
@@ -170,13 +173,13 @@ async fn a_watch_that_cannot_be_opened_for_its_version_begins_with_a_list() {
         ],
     );
     let followed = Followed::new(&script);
-    followed.until("b is known", |k| known(k, "b").is_some()).await;
-    assert_eq!(followed.ledger.with(|k| known(k, "a")), Some((15, "10.96.0.8".to_owned())));
+    followed.until("b is cached", |cache| cached(cache, "b").is_some()).await;
+    assert_eq!(followed.ledger.with(|cache| cached(cache, "a")), Some((15, "10.96.0.8".to_owned())));
 }
 
 /// etcd was restored from a backup: versions start again from there, and what is younger never was.
 #[tokio::test(start_paused = true)]
-async fn a_server_that_was_put_back_is_believed() {
+async fn a_restored_server_replaces_the_cache() {
     let (young, made_since) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
     let script = Script::of(
         "services",
@@ -206,17 +209,21 @@ async fn a_server_that_was_put_back_is_believed() {
     // All three are asked after their watches ended; then the server goes on.
     *script.at.lock() = [50, 50, 50].into();
     let followed = Followed::new(&script);
-    followed.until("the watch has resumed", |k| known(k, "a") == Some((51, "10.96.0.5".to_owned()))).await;
-    for (kind, name) in [(EntryKind::Address, "10.96.0.8"), (EntryKind::Port, "30005")] {
+    followed
+        .until("the watch has resumed", |cache| cached(cache, "a") == Some((51, "10.96.0.5".to_owned())))
+        .await;
+    for (kind, name) in [(RecordKind::Address, "10.96.0.8"), (RecordKind::Port, "30005")] {
         followed
-            .until("the entry is that of then", |k| {
-                let entry = k.entry(kind, name);
+            .until("the entry is that of then", |cache| {
+                let entry = cache.record(kind, name);
                 entry.is_some_and(|entry| entry.version == 30 && entry.parent == Some(of("c")))
             })
             .await;
     }
-    followed.until("b never was", |k| known(k, "b").is_none()).await;
-    followed.until("its address neither", |k| k.entry(EntryKind::Address, "10.96.0.9").is_none()).await;
+    followed.until("b is removed", |cache| cached(cache, "b").is_none()).await;
+    followed
+        .until("its address neither", |cache| cache.record(RecordKind::Address, "10.96.0.9").is_none())
+        .await;
 }
 
 /// With a revision bump, only the objects are older; the list is not.
@@ -228,12 +235,14 @@ async fn a_newer_list_of_older_objects_replaces_the_cache() {
             .and("ipaddresses", relisted(address("10.96.0.8", 99, "a"), address("10.96.0.8", 30, "c")))
             .and("nodeports", relisted(node_port(30005, 99, "a"), node_port(30005, 30, "c")));
     let followed = Followed::new(&script);
-    followed.until("the restored Service", |k| known(k, "a") == Some((40, "10.96.0.6".to_owned()))).await;
-    followed.until("the restored entries", |k| k.entries_of(&of("c")).count() == 2).await;
+    followed
+        .until("the restored Service", |cache| cached(cache, "a") == Some((40, "10.96.0.6".to_owned())))
+        .await;
+    followed.until("the restored entries", |cache| cache.records_of(&of("c")).count() == 2).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_object_that_cannot_be_read_does_no_harm_to_others() {
+async fn an_undecodable_object_does_not_affect_others() {
     let mut broken = service("broken", 8, "10.96.0.6");
     broken["spec"]["ports"] = json!("eighty");
     let mut spoilt = service("a", 21, "10.96.0.9");
@@ -249,17 +258,17 @@ async fn an_object_that_cannot_be_read_does_no_harm_to_others() {
     );
     let followed = Followed::new(&script);
     followed.complete.cancelled().await;
-    followed.until("b is known", |k| known(k, "b").is_some()).await;
-    followed.ledger.with(|k| {
-        assert_eq!(known(k, "a"), Some((7, "10.96.0.7".to_owned())), "what was known of it stays");
-        assert_eq!(known(k, "broken"), None);
+    followed.until("b is cached", |cache| cached(cache, "b").is_some()).await;
+    followed.ledger.with(|cache| {
+        assert_eq!(cached(cache, "a"), Some((7, "10.96.0.7".to_owned())), "its cached version stays");
+        assert_eq!(cached(cache, "broken"), None);
     });
     assert_eq!(followed.series("unreadable_objects", "services"), Some(2));
 }
 
 /// The same in a watch whose list was read as it came: the line counts once objects come as texts.
 #[tokio::test(start_paused = true)]
-async fn an_event_that_cannot_be_read_does_no_harm_to_those_after_it() {
+async fn an_undecodable_event_does_not_affect_later_ones() {
     let mut spoilt = service("a", 21, "10.96.0.9");
     spoilt["spec"] = json!([]);
     let of_watch = [("MODIFIED", &spoilt), ("ADDED", &service("b", 22, "10.96.0.8"))];
@@ -268,14 +277,14 @@ async fn an_event_that_cannot_be_read_does_no_harm_to_those_after_it() {
         [list(20, &[service("a", 7, "10.96.0.7")]), events(&of_watch), events(&of_watch)],
     );
     let followed = Followed::new(&script);
-    followed.until("b is known", |k| known(k, "b").is_some()).await;
-    assert_eq!(followed.ledger.with(|k| known(k, "a")), Some((7, "10.96.0.7".to_owned())));
+    followed.until("b is cached", |cache| cached(cache, "b").is_some()).await;
+    assert_eq!(followed.ledger.with(|cache| cached(cache, "a")), Some((7, "10.96.0.7".to_owned())));
     assert_eq!(followed.series("unreadable_objects", "services"), Some(1));
 }
 
 /// A proxy between that gives an empty page: it is not a list in which nothing is.
 #[tokio::test(start_paused = true)]
-async fn a_list_without_a_version_is_none() {
+async fn a_list_without_a_version_is_ignored() {
     let script = Script::of(
         "services",
         [
@@ -286,9 +295,9 @@ async fn a_list_without_a_version_is_none() {
         ],
     );
     let followed = Followed::new(&script);
-    followed.until("a is known", |k| known(k, "a").is_some()).await;
-    let lost = || followed.ledger.with(|k| known(k, "a").is_none());
-    while followed.ledger.with(|k| known(k, "b").is_none()) {
+    followed.until("a is cached", |cache| cached(cache, "a").is_some()).await;
+    let lost = || followed.ledger.with(|cache| cached(cache, "a").is_none());
+    while followed.ledger.with(|cache| cached(cache, "b").is_none()) {
         assert!(!lost(), "a did not go");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -298,7 +307,7 @@ async fn a_list_without_a_version_is_none() {
 
 /// A watch that ends as soon as it began is not opened again at once, and a server that names a time is not asked before.
 #[tokio::test(start_paused = true)]
-async fn a_server_that_ends_each_watch_is_not_asked_all_the_time() {
+async fn watches_back_off_if_the_server_closes_each_one() {
     let nothing = || (200, String::new());
     let answers = [list(9, &[])].into_iter().chain(std::iter::repeat_with(nothing).take(10_000));
     let script = Script::of("services", answers);

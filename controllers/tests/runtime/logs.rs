@@ -202,7 +202,7 @@ impl Drop for Running {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_is_a_line_when_it_begins_and_one_when_it_ends() {
+async fn an_outage_is_logged_at_its_start_and_its_end() {
     let run = Running::start(Server::default(), None);
     assert!(run.lines_of(5).await.iter().any(|line| line.contains("wrote slice")));
     run.server.away.store(true, Ordering::Relaxed);
@@ -242,7 +242,7 @@ fn ledger_beside(others: &Settings, controllers: &[Controller]) -> allocation::S
 
 /// The controllers of endpoints and those of the ledger have watches of their own, and one outage.
 #[tokio::test(start_paused = true)]
-async fn an_outage_that_all_controllers_of_a_process_have_is_told_once() {
+async fn an_outage_is_logged_once_for_all_controllers() {
     let run = Running::start_with(Server::default(), None, &[Controller::Addresses, Controller::NodePorts]);
     run.lines_of(5).await;
     run.server.away.store(true, Ordering::Relaxed);
@@ -257,7 +257,7 @@ async fn an_outage_that_all_controllers_of_a_process_have_is_told_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kinds_that_are_not_installed_are_named_once_each_and_again_when_they_come() {
+async fn a_missing_kind_is_logged_once_and_again_when_it_is_installed() {
     let of_ledger = [Controller::Addresses, Controller::NodePorts];
     let run = Running::start_with(Server { lacks_ours: true.into(), ..Server::default() }, None, &of_ledger);
     let lines = run.lines_of(200).await;
@@ -277,7 +277,7 @@ async fn kinds_that_are_not_installed_are_named_once_each_and_again_when_they_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_answer_after_an_outage_ends_the_wait_of_all_watches() {
+async fn the_first_response_after_an_outage_ends_the_backoff_of_all_watches() {
     let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
@@ -335,7 +335,7 @@ async fn a_watch_that_breaks_soon_after_an_outage_does_not_wait_for_as_long_agai
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_that_cannot_be_written_are_told_once() {
+async fn failed_writes_of_events_are_logged_once() {
     let refuses = Server { refuses: true.into(), refuses_events: true.into(), ..Server::default() };
     let run = Running::start(refuses, None);
     let lines = run.lines_of(100).await;
@@ -348,7 +348,7 @@ async fn events_that_cannot_be_written_are_told_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_breaks_off_and_is_made_again_is_no_line() {
+async fn a_successful_reconnect_is_not_logged() {
     let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
     run.server.cut.notify_waiters();
@@ -356,7 +356,7 @@ async fn a_connection_that_breaks_off_and_is_made_again_is_no_line() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_write_is_one_line_that_says_everything() {
+async fn a_rejected_write_is_logged_in_one_line() {
     let run = Running::start(Server { refuses: true.into(), ..Server::default() }, None);
     let lines = run.lines_of(100).await;
     let lines: Vec<_> =
@@ -391,7 +391,7 @@ fn candidate() -> Candidate {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_cannot_be_taken_is_told_once() {
+async fn a_failure_to_acquire_the_lease_is_logged_once() {
     let run = Running::start(Server { refuses_leases: true.into(), ..Server::default() }, Some(candidate()));
     let lines = run.lines_of(100).await;
     assert_eq!(lines.len(), 2, "{lines:#?}");
@@ -406,7 +406,7 @@ async fn a_lease_that_cannot_be_taken_is_told_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_cannot_fill_its_caches_leaves_the_lease_to_others() {
+async fn a_replica_with_unfilled_caches_does_not_take_the_lease() {
     let run = Running::start(Server { away: true.into(), ..Server::default() }, Some(candidate()));
     let lines = run.lines_of(100).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
@@ -420,7 +420,7 @@ async fn whoever_cannot_fill_its_caches_leaves_the_lease_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_a_server_says_why_it_ends() {
+async fn a_leader_without_a_server_logs_why_it_exits() {
     let mut run = Running::start(Server::default(), Some(candidate()));
     run.lines_of(5).await;
     run.server.away.store(true, Ordering::Relaxed);
@@ -433,7 +433,7 @@ async fn a_leader_without_a_server_says_why_it_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_of_an_hour_is_told_now_and_then_and_over_at_once_when_it_is() {
+async fn a_long_outage_is_logged_periodically_and_its_end_immediately() {
     let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
     run.server.away.store(true, Ordering::Relaxed);

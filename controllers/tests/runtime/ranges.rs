@@ -8,7 +8,7 @@ use service_controllers::objects::{IpAddressWire, MetaWire, Pairs};
 use service_controllers::servicecidr::plan::{GRACE, Hold, Range, hold};
 
 #[test]
-fn only_addresses_of_the_allocators_hold_a_range() {
+fn only_managed_addresses_block_the_deletion_of_a_range() {
     for (family, held) in [(Some("IPv4"), true), (Some("IPv6"), false), (None, false)] {
         let range = Range {
             name: "extra".into(),

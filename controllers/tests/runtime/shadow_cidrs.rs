@@ -132,7 +132,7 @@ fn cases() -> BTreeMap<String, Value> {
 
 /// The one difference there is: a range that addresses hold says whose they are.
 #[tokio::test(start_paused = true)]
-async fn beside_upstream_only_known_differences_of_ranges_are_found() {
+async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
     let (mut looked, mut failures) = (0, Vec::new());
     let mut rows: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let cases = cases();

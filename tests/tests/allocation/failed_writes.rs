@@ -59,7 +59,7 @@ fn addresses_of_web(stored: &Stored) -> Vec<String> {
 #[case::admission_policy(422)]
 #[case::restored_server(409)]
 #[tokio::test(start_paused = true)]
-async fn the_event_of_a_claim_does_not_end_the_backoff(#[case] code: u16) {
+async fn reclaiming_a_record_does_not_end_the_backoff(#[case] code: u16) {
     let lab = lab(&["10.96.0.0/28"], "30000-30009");
     let (failing, patches) = failing_patches(&lab, code);
     let leader = lead(failing);

@@ -50,7 +50,7 @@ async fn node_port(cluster: &Beside, name: &str) -> (String, String) {
 }
 
 #[tokio::test]
-async fn entries_follow_services_and_come_back() {
+async fn records_follow_services_and_are_recreated() {
     let cluster = start(&[LEDGER]).await;
     let namespace = &cluster.server.namespace;
     let (ip, port) = node_port(&cluster, "web").await;
@@ -76,10 +76,10 @@ async fn entries_follow_services_and_come_back() {
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
     let (next_ip, next_port) = node_port(&cluster, "next").await;
     for (message, trigger) in [
-        (format!("released node port {port}"), "service changed"),
-        (format!("released cluster IP {ip}"), "service deleted"),
-        (format!("allocated cluster IP {next_ip}"), "service added"),
-        (format!("allocated node port {next_port}"), "service added"),
+        (format!("released nodePort {port}"), "service changed"),
+        (format!("released clusterIP {ip}"), "service deleted"),
+        (format!("recorded clusterIP {next_ip}"), "service added"),
+        (format!("recorded nodePort {next_port}"), "service added"),
     ] {
         cluster.until_logged(&[message.as_str(), trigger]).await.unwrap();
     }
@@ -87,7 +87,7 @@ async fn entries_follow_services_and_come_back() {
 }
 
 #[tokio::test]
-async fn ranges_and_pools_say_how_they_are() {
+async fn ranges_and_pools_report_their_status() {
     let cluster = start(&[LEDGER]).await;
     let name = cluster.server.namespace.clone();
     let absurd = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
@@ -148,7 +148,7 @@ async fn start_after(services: &[&str], more: &[&str]) -> (Beside, Vec<String>) 
 }
 
 #[tokio::test]
-async fn who_only_reports_tells_and_changes_nothing() {
+async fn repair_report_emits_events_and_changes_nothing() {
     let (cluster, entries) = start_after(&["one", "two"], &["--repair=report"]).await;
     // The second tells that the first was told of once.
     for (name, entry) in ["one", "two"].into_iter().zip(&entries) {
@@ -170,7 +170,7 @@ async fn who_only_reports_tells_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn who_repairs_nothing_counts() {
+async fn repair_off_counts_findings() {
     let open = "--authorization-always-allow-paths=/metrics,/readyz";
     let (cluster, entries) = start_after(&["web"], &["--repair=off", open]).await;
     cluster.send("DELETE", &entries[0], &Value::Null).await.unwrap();
@@ -183,7 +183,7 @@ async fn who_repairs_nothing_counts() {
 }
 
 #[tokio::test]
-async fn what_was_left_behind_while_nobody_looked_is_freed() {
+async fn records_that_leaked_during_downtime_are_released() {
     let cluster = start(&[AUDITS]).await;
     let (ip, port) = node_port(&cluster, "web").await;
     let (entry, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
@@ -199,7 +199,7 @@ async fn what_was_left_behind_while_nobody_looked_is_freed() {
 }
 
 #[tokio::test]
-async fn a_protected_address_stays_until_its_service_goes() {
+async fn a_protected_address_stays_until_its_service_is_deleted() {
     let cluster = start(&[AUDITS, "--protect-addresses"]).await;
     let (ip, _) = node_port(&cluster, "web").await;
     let address = format!("{IP_ADDRESSES}/{ip}");
@@ -228,7 +228,7 @@ async fn a_protected_address_stays_until_its_service_goes() {
 }
 
 #[tokio::test]
-async fn a_range_is_held_by_its_ports_and_says_when_it_is_full() {
+async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
     let cluster = start(&[LEDGER]).await;
     let (namespace, name) = (&cluster.server.namespace, &cluster.server.namespace);
     // The lab has a range for its flag, which must not cover this one; another server gives no port that its flag does not have.
@@ -263,7 +263,7 @@ async fn a_range_is_held_by_its_ports_and_says_when_it_is_full() {
 
 /// A range that comes, is held by a Service, and goes with it.
 #[tokio::test]
-async fn a_service_cidr_names_who_holds_it() {
+async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     let more = ["--leader-elect=false", "--controllers=service-cidr-controller"];
     let cluster = Beside::start(BINARY, Account::Controllers, &[], &more).await.unwrap();
     let name = cluster.server.namespace.clone();

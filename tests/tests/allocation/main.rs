@@ -1,5 +1,5 @@
-//! Services of an API server that allocates nothing get their values from service-allocation-controller, and give them
-//! back: whoever is killed, wherever, and however many lead at once.
+//! Services of an API server that allocates nothing get and release their values through service-allocation-controller, also when
+//! its leader is killed at any write, or when two replicas lead concurrently.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -9,8 +9,10 @@ mod failed_writes;
 mod ledger_on_any_server;
 mod ledger_on_kube_apiserver;
 mod load_balancer;
+mod modes;
 mod order_independence;
 mod orders;
+mod requests;
 mod simulation;
 mod stored;
 mod webhook;
@@ -88,7 +90,7 @@ fn service(name: &str, spec: &Value) -> Service {
 }
 
 #[tokio::test]
-async fn every_kind_of_service_gets_its_values_and_gives_them_back() {
+async fn every_type_of_service_gets_and_releases_its_values() {
     let lab = lab(&["10.96.0.0/24", "fd00:10:96::/112"], "30000-30019");
     let (client, leader) = (client(&lab), lead(client(&lab)));
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
@@ -164,7 +166,7 @@ async fn until(services: &Api<Service>, name: &str, there: impl Fn(&Service) -> 
 }
 
 #[tokio::test]
-async fn a_value_that_is_taken_is_refused_at_once() {
+async fn a_request_for_an_allocated_value_is_rejected() {
     let lab = lab(&["10.96.0.0/28"], "30000-30001");
     let (client, leader) = (client(&lab), lead(client(&lab)));
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
@@ -181,7 +183,7 @@ async fn a_value_that_is_taken_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn who_finds_a_range_full_is_told_which_one_and_served_when_something_comes_free() {
+async fn a_full_range_is_reported_and_recovers_after_a_release() {
     let lab = lab(&["10.96.0.0/29"], "30000-30001");
     let (client, leader) = (client(&lab), lead(client(&lab)));
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
@@ -353,7 +355,7 @@ async fn takeovers() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_takeovers_give_no_value_twice_and_leak_none() {
+async fn a_hundred_takeovers_leave_no_duplicate_or_leak() {
     takeovers().await;
 }
 
@@ -390,7 +392,7 @@ async fn life(services: &Api<Service>) {
 /// The leader is killed at each of its writes in turn, before the server sees it and before it sees the answer. The next one
 /// begins where that one was.
 #[tokio::test(start_paused = true)]
-async fn whoever_is_killed_between_two_writes_leaves_nothing_that_the_next_one_does_not_mend() {
+async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
     let mut writes = 0;
     for sent in [false, true] {
         for at in 0.. {
@@ -439,7 +441,7 @@ async fn whoever_is_killed_between_two_writes_leaves_nothing_that_the_next_one_d
 
 /// Two lead at once, and neither knows: no value is given twice, none leaks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_who_lead_at_once_give_no_value_twice() {
+async fn two_concurrent_leaders_allocate_no_value_twice() {
     let lab = lab(&["10.96.0.0/28"], "30000-30019");
     let client = client(&lab);
     let leaders = [lead(client.clone()), lead(client.clone())];

@@ -10,6 +10,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::{Value, json};
 use service_controllers::allocation::{self, Settings};
 use service_controllers::controller::Controller;
+use service_controllers::ledger::SERVICE_UID;
 use service_controllers::runtime;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
@@ -89,7 +90,7 @@ fn cidr_backup() -> Vec<(String, Value)> {
     cidrs.into_iter().chain(addresses).collect()
 }
 
-/// A backup, by collection: Services with and without allocations, their ledger entries without owners, ranges and pools.
+/// A backup, by collection: Services with and without allocations, their records without owners, ranges and pools.
 fn backup() -> Vec<(String, Value)> {
     let custom = |kind: &str, name: &str, spec: Value| {
         let object = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
@@ -140,6 +141,22 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
     }
 }
 
+/// Creates an object. Like kube-apiserver, the lab rejects a Service whose value has a restored record, so that is deleted first.
+async fn create(client: &Client, path: &str, object: &Value) {
+    let spec = &object["spec"];
+    if let Some(address) = spec["clusterIP"].as_str() {
+        let port = &spec["ports"][0]["nodePort"];
+        for record in [format!("{IP_ADDRESSES}/{address}"), format!("{OWN}/nodeports/{port}")] {
+            let stored: kube::Result<Value> =
+                client.request(Request::get(&record).body(Vec::new()).unwrap()).await;
+            if stored.is_ok_and(|stored| stored["metadata"]["annotations"][SERVICE_UID].is_null()) {
+                send(client, Method::DELETE, &record, &json!({})).await;
+            }
+        }
+    }
+    send(client, Method::POST, path, object).await;
+}
+
 pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
     service_tests::seeds::seeds_in("ORDER_SEEDS", default)
 }
@@ -160,7 +177,7 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
         let name = object["metadata"]["name"].as_str().unwrap();
         send(&client, Method::DELETE, &format!("{path}/{name}"), &json!({})).await;
         if rng.random_bool(recreate) {
-            send(&client, Method::POST, path, object).await;
+            create(&client, path, object).await;
         }
         match rng.random_range(0..16) {
             0 => {

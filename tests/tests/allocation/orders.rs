@@ -154,7 +154,7 @@ async fn all_quiet() {
 
 #[rstest]
 #[tokio::test(start_paused = true)]
-async fn what_a_service_does_not_have_is_free_at_once(
+async fn an_unused_value_is_released_immediately(
     #[values(Held::BeforeEntry, Held::EntryAnswer, Held::BeforePatch, Held::PatchAnswer)] held: Held,
     #[values(Change::Type, Change::Deletion, Change::Replacement)] by_user: Change,
     #[values(false, true)] watch_is_first: bool,

@@ -284,7 +284,7 @@ async fn what_is_done_about_addresses_and_ports_is_told_in_the_same_way() {
         (given["spec"]["clusterIP"].as_str().unwrap(), given["spec"]["ports"][0]["nodePort"].to_string());
     beside.until_logged(&["wrote addresses and ports", &port]).await.unwrap();
     beside.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
-    beside.until_logged(&["wrote", &format!("free {port}")]).await.unwrap();
+    beside.until_logged(&["wrote", &format!("released {port}")]).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
         "spec": {"namespaceSelector": {}, "addresses": ["10.96.16.0/24"]}});
     beside.send("POST", "/apis/service-control-plane.io/v1alpha1/servicepools", &pool).await.unwrap();
@@ -297,7 +297,7 @@ async fn what_is_done_about_addresses_and_ports_is_told_in_the_same_way() {
     let field = |name: &str| line.field(name).unwrap_or_else(|| panic!("{name} is not in {line:?}"));
     assert_eq!(field("controller"), "service-allocation-controller");
     assert_eq!(field("trigger"), "service added");
-    assert_eq!(field("decision"), format!("give {ip}, {port}"));
+    assert_eq!(field("decision"), format!("recorded {ip}, {port}; updated Service web"));
     assert_eq!(field("writes"), "3");
     for object in [format!("ipaddresses/{ip}"), format!("nodeports/{port}"), "services/web".to_owned()] {
         assert!(field("objects").split(", ").any(|named| named == object), "{object} in {line:?}");
@@ -307,10 +307,16 @@ async fn what_is_done_about_addresses_and_ports_is_told_in_the_same_way() {
     let pools = lines.iter().filter(|line| line.message == "wrote service pool");
     assert!(pools.into_iter().all(|line| line.object().as_deref() == Some("gold")), "{output}");
     let (shown, _) = logs(&output, &["--object", "default/web"]);
-    assert!(shown.contains(&format!("default/web wrote addresses and ports: give {ip}, {port}")), "{shown}");
+    for expected in [
+        format!("default/web allocated clusterIP {ip} from the upper band of "),
+        format!("default/web allocated nodePort {port} from the upper band of 30000-32767"),
+        format!("default/web wrote addresses and ports: recorded {ip}, {port}"),
+    ] {
+        assert!(shown.contains(&expected), "{expected} in {shown}");
+    }
     assert!(shown.contains("because: service added; service-allocation-controller; "), "{shown}");
     let (shown, _) = logs(&output, &["--object", &port]);
-    assert!(shown.contains(&format!("free {port}")), "{shown}");
+    assert!(shown.contains(&format!("released {port}")), "{shown}");
     // Where nothing has to be written nothing is said.
     let plain = json!({"ports": [{"port": 80}]});
     for name in ["quiet", "later"] {
@@ -322,7 +328,7 @@ async fn what_is_done_about_addresses_and_ports_is_told_in_the_same_way() {
     let output = beside.output();
     let lines = output.lines().filter_map(parse);
     let of_quiet = lines.filter(|line| line.object().as_deref() == Some("default/quiet"));
-    assert_eq!(of_quiet.count(), 1, "{output}");
+    assert_eq!(of_quiet.count(), 2, "one line for the address and one for the writes: {output}");
     beside.stop().await.unwrap();
 }
 

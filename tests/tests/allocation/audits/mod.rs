@@ -1,14 +1,14 @@
-//! The audits, on a server that checks nothing itself: what is found is told once and put right where nobody loses by it.
+//! The audits, on a lab that allocates nothing: a finding is reported once, and repaired if that is safe.
 
 mod own_deletion;
-mod told;
+mod reports;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Event, Service};
-use k8s_openapi::api::networking::v1::IPAddress;
+use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
@@ -21,11 +21,12 @@ use service_controllers::ledger::IN_USE;
 use service_controllers::readiness::Readiness;
 use service_controllers::report::metrics::Metrics;
 use service_controllers::report::reconcile::Told;
-use service_lab_apiserver::registry::Allocation;
-use service_lab_apiserver::server::{LabConfig, Portless};
+use service_lab_apiserver::server::Portless;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
+
+const NODE_PORTS: &str = "30000-30019";
 
 struct Cluster {
     _lab: Portless,
@@ -45,31 +46,46 @@ fn cluster(controllers: &[Controller], repair: Repair) -> Cluster {
 }
 
 fn protected(controllers: &[Controller], repair: Repair, protect: bool) -> Cluster {
-    started(reached, controllers, (repair, protect), Gauges::default())
+    started(controllers, (repair, protect), Gauges::default())
 }
 
-fn reached(lab: &Portless) -> Client {
-    Client::new(lab.trusting(), "default")
+fn open_lab() -> Portless {
+    crate::lab(&["10.96.0.0/24"], NODE_PORTS)
 }
 
-/// Controllers that reach a lab by such a client.
-fn started(
-    reach: impl FnOnce(&Portless) -> Client,
+/// A lab with the Service `a`, whose values may be outside the ranges. It was created while 10.97.0.0/24 and 31000 were ranges too.
+async fn lab_with_stray_service(spec: Value) -> Portless {
+    let lab = open_lab();
+    let client = crate::client(&lab);
+    let (ranges, cidrs) =
+        (Api::<NodePortRange>::all(client.clone()), Api::<ServiceCIDR>::all(client.clone()));
+    let range = json!({"metadata": {"name": "old"}, "spec": {"firstPort": 31000, "lastPort": 31000}});
+    ranges.create(&PostParams::default(), &serde_json::from_value(range).unwrap()).await.unwrap();
+    let cidr = json!({"metadata": {"name": "old"}, "spec": {"cidrs": ["10.97.0.0/24"]}});
+    cidrs.create(&PostParams::default(), &serde_json::from_value(cidr).unwrap()).await.unwrap();
+    let services: Api<Service> = Api::default_namespaced(client);
+    services.create(&PostParams::default(), &crate::service("a", &spec)).await.unwrap();
+    ranges.delete("old", &DeleteParams::default()).await.unwrap();
+    cidrs.delete("old", &DeleteParams::default()).await.unwrap();
+    lab
+}
+
+fn started(controllers: &[Controller], options: (Repair, bool), gauges: Gauges) -> Cluster {
+    start_on(open_lab(), crate::client, controllers, options, gauges)
+}
+
+/// Starts controllers with the client that `connect` returns for the lab.
+fn start_on(
+    lab: Portless,
+    connect: impl FnOnce(&Portless) -> Client,
     controllers: &[Controller],
     (repair, protect): (Repair, bool),
     gauges: Gauges,
 ) -> Cluster {
-    let config = LabConfig {
-        service_cidrs: vec!["10.96.0.0/24".parse().unwrap()],
-        node_ports: "30000-30019".parse().unwrap(),
-        allocation: Allocation::Reconcile,
-        ..LabConfig::local()
-    };
-    let lab = Portless::open(&config).unwrap();
-    let client = reach(&lab);
+    let client = connect(&lab);
     let settings = Settings {
         controllers: controllers.iter().copied().collect(),
-        node_ports: config.node_ports,
+        node_ports: NODE_PORTS.parse().unwrap(),
         sharing: PortSharing::WithinService,
         leadership: Leadership::without_election(),
         kube_api_qps: 0.0,
@@ -121,24 +137,28 @@ impl Cluster {
     }
 }
 
+fn node_port(ip: &str, port: u16) -> Value {
+    json!({"type": "NodePort", "clusterIP": ip, "ports": [{"port": 80, "nodePort": port}]})
+}
+
 fn address(ip: &str) -> Value {
     json!({"type": "ClusterIP", "clusterIP": ip, "ports": [{"port": 80}]})
 }
 
 #[tokio::test]
-async fn addresses_without_an_entry_get_one_and_that_is_told_once() {
+async fn a_missing_ip_address_is_recreated_and_reported_once() {
     let cluster = cluster(&[Controller::Addresses], Repair::Safe);
     cluster.create("a", address("10.96.0.5")).await;
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     let there =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
-    let made = cluster.until("the entry", there).await;
-    assert_eq!(made.spec.parent_ref.name, "a");
-    assert_eq!(made.labels()["ipaddress.kubernetes.io/managed-by"], "ipallocator.k8s.io");
-    let told = async |_: &Client| {
+    let created = cluster.until("the entry", there).await;
+    assert_eq!(created.spec.parent_ref.name, "a");
+    assert_eq!(created.labels()["ipaddress.kubernetes.io/managed-by"], "ipallocator.k8s.io");
+    let reported = async |_: &Client| {
         cluster.events().await.contains(&("ClusterIPNotAllocated".to_owned(), "a".to_owned())).then_some(())
     };
-    cluster.until("the Event", told).await;
+    cluster.until("the Event", reported).await;
     // A deleted entry is recreated.
     addresses.delete("10.96.0.5", &DeleteParams::default()).await.unwrap();
     cluster.until("the entry again", there).await;
@@ -150,7 +170,7 @@ async fn addresses_without_an_entry_get_one_and_that_is_told_once() {
 
 /// This lab releases nothing, like a kube-apiserver whose slow update released the address before the repair.
 #[tokio::test]
-async fn a_repaired_entry_is_freed_without_an_event_once_the_update_is_stored() {
+async fn a_repaired_record_is_released_without_an_event_once_the_update_is_stored() {
     let cluster = cluster(&[Controller::Addresses], Repair::Safe);
     let exists = async || cluster.names::<IPAddress>().await.contains(&"10.96.0.5".to_owned());
     cluster.create("a", address("10.96.0.5")).await;
@@ -162,7 +182,7 @@ async fn a_repaired_entry_is_freed_without_an_event_once_the_update_is_stored() 
     assert!(events.iter().all(|(reason, _)| reason == "ClusterIPNotAllocated"), "{events:?}");
 }
 
-/// Somebody deletes the entry of a Service's address and makes one for something else, again and again.
+/// Repeatedly deletes the IPAddress of a Service and creates one for another object. Returns how often that create succeeded.
 async fn race(cluster: &Cluster, tries: usize) -> usize {
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     let theirs = json!({"metadata": {"name": "10.96.0.5"},
@@ -178,17 +198,17 @@ async fn race(cluster: &Cluster, tries: usize) -> usize {
 }
 
 #[tokio::test]
-async fn a_protected_address_is_taken_by_nobody_while_its_service_has_it() {
+async fn protection_keeps_an_address_while_its_service_has_it() {
     let cluster = protected(&[Controller::Addresses], Repair::Safe, true);
     cluster.create("a", address("10.96.0.5")).await;
     let find = async || Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.96.0.5").await.unwrap();
     let guarded = async |_: &Client| find().await.filter(|entry| entry.finalizers() == [IN_USE]);
-    let made = cluster.until("the finalizer", guarded).await;
+    let created = cluster.until("the finalizer", guarded).await;
     assert_eq!(race(&cluster, 100).await, 0, "nobody comes in between");
     let there = find().await.unwrap();
     assert_eq!(
         (there.uid(), there.metadata.deletion_timestamp.is_some()),
-        (made.uid(), true),
+        (created.uid(), true),
         "it is the same one"
     );
     // It goes with its Service, and the value is free.
@@ -198,13 +218,14 @@ async fn a_protected_address_is_taken_by_nobody_while_its_service_has_it() {
 }
 
 #[tokio::test]
-async fn without_protection_the_finalizer_goes_and_whoever_loses_the_race_is_told() {
+async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported() {
     let cluster = cluster(&[Controller::Addresses], Repair::Safe);
     let guarded = json!({"metadata": {"name": "10.96.0.5", "finalizers": [IN_USE, "example.com/other"]},
         "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "a"}}});
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
-    addresses.create(&PostParams::default(), &serde_json::from_value(guarded).unwrap()).await.unwrap();
     cluster.create("a", address("10.96.0.5")).await;
+    // The audit would create this IPAddress only after two seconds.
+    addresses.create(&PostParams::default(), &serde_json::from_value(guarded).unwrap()).await.unwrap();
     let off = async |_: &Client| {
         let entry = addresses.get("10.96.0.5").await.unwrap();
         (entry.finalizers() == ["example.com/other"]).then_some(())
@@ -212,52 +233,48 @@ async fn without_protection_the_finalizer_goes_and_whoever_loses_the_race_is_tol
     cluster.until("the finalizer to go", off).await;
     let none = Patch::Merge(json!({"metadata": {"finalizers": null}}));
     addresses.patch("10.96.0.5", &PatchParams::default(), &none).await.unwrap();
-    // Here the API server hands the value to whoever is first: made again at once, or another's, and then that is told.
+    // The first create wins. Either the audit recreates the IPAddress, or it reports the conflict.
     if race(&cluster, 20).await == 0 {
         let back = async |_: &Client| addresses.get_opt("10.96.0.5").await.unwrap();
         assert_eq!(cluster.until("the entry", back).await.spec.parent_ref.name, "a");
     } else {
-        let told = async |_: &Client| {
-            let told = ("ClusterIPAlreadyAllocated".to_owned(), "a".to_owned());
+        let reported = async |_: &Client| {
+            let reported = ("ClusterIPAlreadyAllocated".to_owned(), "a".to_owned());
             let back =
                 addresses.get_opt("10.96.0.5").await.unwrap().is_some_and(|e| e.spec.parent_ref.name == "a");
-            (back || cluster.events().await.contains(&told)).then_some(())
+            (back || cluster.events().await.contains(&reported)).then_some(())
         };
-        cluster.until("the Event", told).await;
+        cluster.until("the Event", reported).await;
     }
 }
 
 #[tokio::test]
-async fn what_only_a_person_can_decide_is_told_and_left() {
+async fn a_finding_without_a_safe_repair_is_only_reported() {
     let cluster = cluster(&[Controller::Addresses], Repair::Safe);
     let holder = json!({"metadata": {"name": "10.96.0.9"},
         "spec": {"parentRef": {"group": "example.com", "resource": "gateways", "namespace": "x", "name": "y"}}});
     cluster.create("a", address("10.96.0.9")).await;
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     addresses.create(&PostParams::default(), &serde_json::from_value(holder).unwrap()).await.unwrap();
-    let told = async |_: &Client| {
+    let reported = async |_: &Client| {
         let events = cluster.events().await;
         events.contains(&("ClusterIPAlreadyAllocated".to_owned(), "a".to_owned())).then_some(())
     };
-    cluster.until("the Event", told).await;
+    cluster.until("the Event", reported).await;
     assert_eq!(addresses.get("10.96.0.9").await.unwrap().spec.parent_ref.resource, "gateways");
 }
 
 #[tokio::test]
-async fn who_only_reports_writes_nothing_else() {
-    let cluster = cluster(&[Controller::Addresses, Controller::NodePorts], Repair::Report);
-    cluster
-        .create(
-            "a",
-            json!({"type": "NodePort", "clusterIP": "10.96.0.5", "ports": [{"port": 80, "nodePort": 31000}]}),
-        )
-        .await;
-    let told = async |_: &Client| {
+async fn repair_report_writes_only_events() {
+    let lab = lab_with_stray_service(node_port("10.96.0.5", 31000)).await;
+    let controllers = [Controller::Addresses, Controller::NodePorts];
+    let cluster = start_on(lab, crate::client, &controllers, (Repair::Report, false), Gauges::default());
+    let reported = async |_: &Client| {
         let events = cluster.events().await;
         let of = |reason: &str| events.iter().any(|(r, name)| r == reason && name == "a");
         (of("ClusterIPNotAllocated") && of("PortOutOfRange")).then_some(())
     };
-    cluster.until("the Events", told).await;
+    cluster.until("the Events", reported).await;
     assert_eq!(cluster.names::<IPAddress>().await, [] as [&str; 0]);
     assert_eq!(cluster.names::<NodePort>().await, [] as [&str; 0]);
 }
@@ -286,11 +303,11 @@ async fn the_ledger_of_node_ports_follows_the_services() {
     cluster.until("the entry to follow", follows).await;
     Api::<NodePort>::all(cluster.client.clone()).delete("30003", &DeleteParams::default()).await.unwrap();
     cluster.until("the entry again", async |_: &Client| entry("30003").await).await;
-    let told = async |_: &Client| {
+    let reported = async |_: &Client| {
         let events = cluster.events().await;
         (events == [("PortNotAllocated".to_owned(), "a".to_owned())]).then_some(())
     };
-    cluster.until("the Event", told).await;
+    cluster.until("the Event", reported).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     cluster
         .until("the end", async |_: &Client| cluster.names::<NodePort>().await.is_empty().then_some(()))
@@ -305,10 +322,10 @@ async fn a_range_stays_while_ports_depend_on_it() {
     let range = json!({"metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
     ranges.create(&PostParams::default(), &serde_json::from_value(range).unwrap()).await.unwrap();
     let get = async || ranges.get_opt("more").await.unwrap();
-    let said = |range: &NodePortRange| range.status.as_ref().and_then(|s| s.conditions.first().cloned());
+    let condition = |range: &NodePortRange| range.status.as_ref().and_then(|s| s.conditions.first().cloned());
     let ready = async |_: &Client| {
         let range = get().await.unwrap();
-        let ready = said(&range).is_some_and(|c| c.status == "True");
+        let ready = condition(&range).is_some_and(|c| c.status == "True");
         (ready && !range.finalizers().is_empty()).then_some(())
     };
     cluster.until("the condition", ready).await;
@@ -329,7 +346,7 @@ async fn a_range_stays_while_ports_depend_on_it() {
     cluster.until("how full it is", filled).await;
     ranges.delete("more", &DeleteParams::default()).await.unwrap();
     let blocked = async |_: &Client| {
-        said(&get().await.unwrap()).filter(|c| c.reason == "Terminating").map(|c| c.message)
+        condition(&get().await.unwrap()).filter(|c| c.reason == "Terminating").map(|c| c.message)
     };
     let message = cluster.until("who holds it", blocked).await;
     assert!(
@@ -337,16 +354,16 @@ async fn a_range_stays_while_ports_depend_on_it() {
             && message.contains("starting with 31004, to default/web"),
         "{message}"
     );
-    let told = async |_: &Client| {
+    let reported = async |_: &Client| {
         cluster.events().await.contains(&("NodePortRangeInUse".to_owned(), "more".to_owned())).then_some(())
     };
-    cluster.until("the Event", told).await;
+    cluster.until("the Event", reported).await;
     cluster.services.delete("web", &DeleteParams::default()).await.unwrap();
     cluster.until("its end", async |_: &Client| get().await.is_none().then_some(())).await;
 }
 
 #[tokio::test]
-async fn a_range_that_is_full_says_so_once() {
+async fn a_full_range_gets_one_event() {
     let cluster = cluster(&[Controller::PortRanges], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     for (name, first, role) in [("more", 31000, "Dynamic"), ("fixed", 31010, "StaticOnly")] {
@@ -359,10 +376,10 @@ async fn a_range_that_is_full_says_so_once() {
             "ports": [{"port": 80, "nodePort": port}]});
         cluster.create(&format!("s{i}"), spec).await;
     }
-    let told = async |_: &Client| {
+    let reported = async |_: &Client| {
         cluster.events().await.contains(&("PortRangeFull".to_owned(), "more".to_owned())).then_some(())
     };
-    cluster.until("the Event", told).await;
+    cluster.until("the Event", reported).await;
     let full = async |_: &Client| {
         let ports = ranges.get("more").await.unwrap().status.and_then(|status| status.ports)?;
         (ports.upper.free + ports.lower.free == 0).then_some(())
@@ -372,7 +389,7 @@ async fn a_range_that_is_full_says_so_once() {
 }
 
 #[tokio::test]
-async fn ranges_that_overlap_say_so_and_absurd_ones_are_refused() {
+async fn overlapping_ranges_are_reported_and_invalid_ones_rejected() {
     let cluster = cluster(&[Controller::PortRanges], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = |name: &str, first: i32, last: i32| -> NodePortRange {
@@ -398,8 +415,8 @@ async fn ranges_that_overlap_say_so_and_absurd_ones_are_refused() {
     }
 }
 
-/// A server without our kinds, until it `has` them.
-fn without_our_kinds(lab: &Portless, has: &Arc<AtomicBool>) -> Client {
+/// A client that finds no CRDs until `has` is set.
+fn without_crds(lab: &Portless, has: &Arc<AtomicBool>) -> Client {
     let (router, has) = (lab.trusting(), Arc::clone(has));
     let service = tower::service_fn(move |mut request: http::Request<kube::client::Body>| {
         let (router, has) = (router.clone(), has.load(Ordering::Relaxed));
@@ -415,30 +432,25 @@ fn without_our_kinds(lab: &Portless, has: &Arc<AtomicBool>) -> Client {
 }
 
 #[tokio::test]
-async fn without_our_kinds_what_does_not_need_them_works_and_the_rest_when_they_come() {
+async fn audits_run_without_the_crds_and_use_them_once_installed() {
     let has = Arc::new(AtomicBool::new(false));
-    let cluster = started(
-        |lab| without_our_kinds(lab, &has),
+    let cluster = start_on(
+        lab_with_stray_service(node_port("10.96.0.5", 31000)).await,
+        |lab| without_crds(lab, &has),
         &[Controller::Addresses, Controller::NodePorts, Controller::Pools, Controller::PortRanges],
         (Repair::Safe, false),
         Gauges::default(),
     );
-    cluster
-        .create(
-            "a",
-            json!({"type": "NodePort", "clusterIP": "10.96.0.5", "ports": [{"port": 80, "nodePort": 31000}]}),
-        )
-        .await;
     let in_order =
         json!({"type": "NodePort", "clusterIP": "10.96.0.6", "ports": [{"port": 80, "nodePort": 30005}]});
     cluster.create("b", in_order).await;
-    let made =
+    let created =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
-    cluster.until("the entry", made).await;
-    let told = async |_: &Client| {
+    cluster.until("the entry", created).await;
+    let reported = async |_: &Client| {
         cluster.events().await.contains(&("PortOutOfRange".to_owned(), "a".to_owned())).then_some(())
     };
-    cluster.until("the Event", told).await;
+    cluster.until("the Event", reported).await;
     // They are installed: what was there before gets its entry, too.
     has.store(true, Ordering::Relaxed);
     cluster
@@ -461,7 +473,7 @@ async fn message(cluster: &Cluster, reason: &str, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_pool_says_how_full_it_is_and_who_fills_it() {
+async fn a_pool_reports_its_usage_and_largest_users() {
     let cluster = cluster(&[Controller::Pools], Repair::Safe);
     let pools: Api<ServicePool> = Api::all(cluster.client.clone());
     let pool = json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
@@ -512,14 +524,17 @@ async fn a_pool_says_how_full_it_is_and_who_fills_it() {
         })
         .await;
         assert_eq!(message(&cluster, reason, "gold").await, fills);
-        let said = async |_: &Client| condition("gold", "Filling").await.filter(|c| c.reason == reason);
-        let said = cluster.until(reason, said).await;
-        assert_eq!((said.status.as_str(), said.message.as_str()), ("True", fills.split(';').next().unwrap()));
+        let condition = async |_: &Client| condition("gold", "Filling").await.filter(|c| c.reason == reason);
+        let condition = cluster.until(reason, condition).await;
+        assert_eq!(
+            (condition.status.as_str(), condition.message.as_str()),
+            ("True", fills.split(';').next().unwrap())
+        );
     }
     let status = pools.get("gold").await.unwrap().status.unwrap();
     let largest: Vec<(&str, i64)> =
         status.largest_users.iter().map(|user| (user.namespace.as_str(), user.values)).collect();
     assert_eq!(largest, [("default", 13), ("kube-system", 3)]);
     let of_gold = cluster.events().await.iter().filter(|(_, name)| name == "gold").count();
-    assert_eq!(of_gold, 3, "each level is told once");
+    assert_eq!(of_gold, 3, "each level is reported once");
 }

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 
 use super::*;
-use crate::{lab, service};
+use crate::{client, lab, service};
 
 /// Serves a lab, and holds its DELETE requests.
 struct Gate {
@@ -57,8 +57,8 @@ async fn a_node_port_that_the_ledger_deleted_is_recreated_without_an_event() {
     command.args(["--bind-address=127.0.0.1", "--kubeconfig"]).arg(kubeconfig);
     let _ledger = start_controllers(command, &dir.path().join("log")).await.unwrap();
 
-    let services: Api<Service> = Api::namespaced(reached(&lab), "default");
-    let ports: Api<NodePort> = Api::all(reached(&lab));
+    let services: Api<Service> = Api::namespaced(client(&lab), "default");
+    let ports: Api<NodePort> = Api::all(client(&lab));
     let uid_of = async |port: u16| ports.get_opt(&port.to_string()).await.unwrap()?.uid();
     let create = async |name: &str, port: u16| {
         services.create(&PostParams::default(), &service(name, &requesting(port))).await.unwrap();
@@ -78,7 +78,7 @@ async fn a_node_port_that_the_ledger_deleted_is_recreated_without_an_event() {
 
     // Another client's deletion is still reported, and later than an Event about `web` would be.
     ports.delete("30006", &DeleteParams::default()).await.unwrap();
-    let events: Api<Event> = Api::all(reached(&lab));
+    let events: Api<Event> = Api::all(client(&lab));
     let reported = eventually("the marker's Event", async || {
         let all = events.list(&ListParams::default()).await.unwrap();
         let names: Vec<String> = all.into_iter().filter_map(|event| event.involved_object.name).collect();

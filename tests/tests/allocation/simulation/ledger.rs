@@ -16,7 +16,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 use service_allocators::pools::Share;
 use service_controllers::controller::Controller;
-use service_controllers::ledger::{self, Wanted};
+use service_controllers::ledger::{self, WatchOptions};
 use service_controllers::report::metrics::WatchMetrics;
 use service_controllers::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
 use service_controllers::{allocation, runtime};
@@ -177,8 +177,9 @@ async fn run_webhook(start: Start, replicas: Replicas) {
     let mut registry = prometheus_client::registry::Registry::default();
     let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
     let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), share: Share::WHOLE };
-    let (webhook, wanted) = (Webhook::new(&settings, metrics), Wanted { pools: true });
-    let (_, feeding) = ledger::feed(&client, webhook.ledger(), wanted, watches, Arc::default(), shutdown);
+    let (webhook, wanted) = (Webhook::new(&settings, metrics), WatchOptions { pools: true });
+    let (_, feeding) =
+        ledger::watch_cluster(&client, webhook.ledger(), wanted, watches, Arc::default(), shutdown);
     let (replica, deciding) = Replica::new(webhook, client, "default", "webhook");
     replicas.lock().insert(name, replica);
     tokio::join!(feeding, deciding);

@@ -26,9 +26,9 @@ pub(super) async fn reused_node_port(cluster: &Cluster) {
     cluster.create(SERVICES, service("willow", &spec)).await;
     cluster.until_logged(&["willow", "wrote node ports"]).await;
     cluster.delete(SERVICES, "willow").await;
-    cluster.explains("30080", &["willow", "released node port", "service deleted"]).await;
+    cluster.explains("30080", &["willow", "released nodePort", "service deleted"]).await;
     cluster.create(SERVICES, service("aspen", &spec)).await;
-    cluster.explains("30080", &["aspen", "allocated node port", "service added"]).await;
+    cluster.explains("30080", &["aspen", "recorded nodePort", "service added"]).await;
 }
 
 /// The deletion of a ServiceCIDR does not finish, because a Service has one of its addresses.

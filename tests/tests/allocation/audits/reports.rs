@@ -1,19 +1,14 @@
-//! What the audits say: in Events, in gauges, or not at all, as `--repair` has it; and of what a change of ranges made wrong.
+//! How the audits report: in Events, in gauges or not at all, depending on `--repair`, and after a change of the ranges.
 
 #![allow(clippy::default_trait_access, reason = "the registry's crate is none of this one's dependencies")]
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::networking::v1::ServiceCIDR;
 use service_controllers::report::metrics::exposition;
 
 use super::*;
 
 const PAGE: &str = include_str!("../../../../docs/audits.md");
-
-fn node_port(ip: &str, port: u16) -> Value {
-    json!({"type": "NodePort", "clusterIP": ip, "ports": [{"port": 80, "nodePort": port}]})
-}
 
 /// The number behind a series in a text of metrics.
 fn value(text: &str, series: &str) -> Option<u64> {
@@ -22,12 +17,12 @@ fn value(text: &str, series: &str) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn who_repairs_nothing_counts_and_neither_tells_nor_writes() {
+async fn repair_off_counts_findings_without_events_or_writes() {
     let mut registry = Default::default();
     let gauges = Gauges::register(&mut registry);
     let controllers = [Controller::Addresses, Controller::NodePorts];
-    let cluster = started(reached, &controllers, (Repair::Off, false), gauges);
-    cluster.create("a", node_port("10.96.0.5", 31000)).await;
+    let lab = lab_with_stray_service(node_port("10.96.0.5", 31000)).await;
+    let cluster = start_on(lab, crate::client, &controllers, (Repair::Off, false), gauges);
     cluster.create("b", node_port("10.96.0.6", 30005)).await;
     let counted = async |_: &Client| {
         let of = |reason: &str| {
@@ -54,21 +49,20 @@ async fn who_repairs_nothing_counts_and_neither_tells_nor_writes() {
     };
     assert_eq!(addresses("used").unwrap() + addresses("free").unwrap(), 254);
     assert_eq!(value(&exposition(&registry).unwrap(), "service_ledger_services_without_values"), Some(0));
-    // What is mended is a finding no more.
+    // A resolved finding is no longer counted.
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
-    let mended = async |_: &Client| {
+    let resolved = async |_: &Client| {
         value(&exposition(&registry).unwrap(), "service_ledger_findings{reason=\"PortOutOfRange\"}")
             .is_none()
             .then_some(())
     };
-    cluster.until("that it is over", mended).await;
+    cluster.until("that it is over", resolved).await;
 }
 
 #[tokio::test]
-async fn every_series_of_the_page_is_shown() {
+async fn every_documented_series_is_exported() {
     let mut registry = Default::default();
-    let cluster =
-        started(reached, &[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
+    let cluster = started(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
     let of_page: BTreeSet<&str> = PAGE
         .split(|c: char| !(c.is_ascii_lowercase() || c == '_'))
         .filter(|word| word.starts_with("service_ledger_") || word.starts_with("service_pool_"))
@@ -81,11 +75,11 @@ async fn every_series_of_the_page_is_shown() {
     cluster.until("all of them", shown).await;
 }
 
-/// A Service in order comes to be in the wrong when its range goes, whoever took the finalizer off.
+/// A valid Service is left outside the ranges if its range is deleted without the finalizer.
 #[tokio::test]
-async fn a_range_that_goes_leaves_services_that_are_told_of() {
+async fn deleting_a_range_reports_the_services_left_outside() {
     let controllers = [Controller::Addresses, Controller::NodePorts];
-    let cluster = started(reached, &controllers, (Repair::Safe, false), Gauges::default());
+    let cluster = started(&controllers, (Repair::Safe, false), Gauges::default());
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = json!({"metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
     ranges.create(&PostParams::default(), &serde_json::from_value(range).unwrap()).await.unwrap();
@@ -103,12 +97,12 @@ async fn a_range_that_goes_leaves_services_that_are_told_of() {
     cluster.until("the other entry", in_order).await;
     ranges.delete("more", &DeleteParams::default()).await.unwrap();
     cidrs.delete("more", &DeleteParams::default()).await.unwrap();
-    let told = async |_: &Client| {
+    let reported = async |_: &Client| {
         let events = cluster.events().await;
         let of = |reason: &str| events.contains(&(reason.to_owned(), "a".to_owned()));
         (of("PortOutOfRange") && of("ClusterIPOutOfRange")).then_some(())
     };
-    cluster.until("the Events", told).await;
+    cluster.until("the Events", reported).await;
     let message = message(&cluster, "PortOutOfRange", "a").await;
     assert!(
         message.contains("Port 31004 is not within the port range") && message.contains("30000-30019"),
@@ -117,17 +111,17 @@ async fn a_range_that_goes_leaves_services_that_are_told_of() {
     assert!(message.contains("--service-node-port-range"), "{message}");
 }
 
-/// service-allocation-controller finds the same at once, and leaves it to the audit, which looks again before it tells.
+/// service-allocation-controller finds the problem immediately, but leaves it to the audit, which confirms it first.
 #[tokio::test]
-async fn what_two_controllers_find_is_told_once() {
+async fn a_problem_that_two_controllers_find_gets_one_event() {
     let controllers = [Controller::Allocation, Controller::Addresses];
-    let cluster = started(reached, &controllers, (Repair::Safe, false), Gauges::default());
-    cluster.create("a", address("10.97.0.5")).await;
-    let told = async |_: &Client| {
+    let lab = lab_with_stray_service(address("10.97.0.5")).await;
+    let cluster = start_on(lab, crate::client, &controllers, (Repair::Safe, false), Gauges::default());
+    let reported = async |_: &Client| {
         let events = cluster.events().await;
         events.contains(&("ClusterIPNotAllocated".to_owned(), "a".to_owned())).then_some(())
     };
-    cluster.until("the Event", told).await;
+    cluster.until("the Event", reported).await;
     message(&cluster, "ClusterIPOutOfRange", "a").await;
     let events = cluster.events().await;
     let of_range = events.iter().filter(|(reason, _)| reason == "ClusterIPOutOfRange").count();
@@ -137,8 +131,7 @@ async fn what_two_controllers_find_is_told_once() {
 #[tokio::test]
 async fn reserved_and_cooling_values_are_not_free_until_their_time_ends() {
     let mut registry = Default::default();
-    let cluster =
-        started(reached, &[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
+    let cluster = started(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
     let pools: Api<ServicePool> = Api::all(cluster.client.clone());
     let mut reservation = json!({"address": "10.96.0.128", "namespace": "default", "name": "absent"});
     let pool = json!({"metadata": {"name": "gold"},

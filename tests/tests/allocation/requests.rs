@@ -1,0 +1,98 @@
+//! A Service requests a value whose record still belongs to another Service, which does not have that value.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Method, Request};
+use k8s_openapi::api::core::v1::{Event, Service};
+use kube::api::{DeleteParams, ListParams, PostParams};
+use kube::client::Body;
+use kube::{Api, Client, ResourceExt as _};
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_lab_apiserver::server::Portless;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tower::ServiceExt as _;
+
+use crate::stored::{Stored, settled};
+use crate::{client, lab, lead, service};
+
+/// Time is paused, so it passes only while every task waits. This is shorter than any of the controller's retry timers.
+const WITHOUT_A_RETRY: Duration = Duration::from_millis(500);
+
+/// A client whose requests with this method wait until the semaphore is closed.
+fn holding(lab: &Portless, method: Method) -> (Client, Arc<Semaphore>) {
+    let gate = Arc::new(Semaphore::new(0));
+    let (router, held) = (lab.trusting(), Arc::clone(&gate));
+    let server = tower::service_fn(move |request: Request<Body>| {
+        let (router, held, is_held) = (router.clone(), Arc::clone(&held), request.method() == method);
+        async move {
+            if is_held {
+                held.acquire().await.unwrap_err();
+            }
+            router.oneshot(request).await
+        }
+    });
+    (Client::new(server, "default"), gate)
+}
+
+async fn create(client: &Client, name: &str, spec: &Value) {
+    let services: Api<Service> = Api::default_namespaced(client.clone());
+    services.create(&PostParams::default(), &service(name, spec)).await.unwrap();
+}
+
+fn automatic() -> Value {
+    json!({"type": "NodePort", "ports": [{"port": 80}]})
+}
+
+/// The cluster IP and the node port whose records name this Service.
+fn recorded_for(stored: &Stored, name: &str) -> (String, u16) {
+    let address = stored.addresses.iter().find(|address| address.spec.parent_ref.name == name).unwrap();
+    let port = stored.ports.iter().find(|port| port.spec.parent_ref.name == name).unwrap();
+    (address.name_any(), port.name_any().parse().unwrap())
+}
+
+/// Creates a Service that requests the values of `holder`, lets the held writes through, and checks that it gets them quietly.
+async fn request_values_of(holder: &str, client: &Client, gate: &Semaphore) {
+    sleep(WITHOUT_A_RETRY).await;
+    let (address, port) = recorded_for(&Stored::read(client).await, holder);
+    let spec = json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
+    create(client, "requester", &spec).await;
+    sleep(Duration::from_millis(100)).await;
+    gate.close();
+
+    let stored = timeout(WITHOUT_A_RETRY, settled(client)).await.unwrap();
+    assert_eq!(recorded_for(&stored, "requester"), (address, port));
+    sleep(Duration::from_secs(15)).await;
+    let events = Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap();
+    assert_eq!(events.items, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_wins_against_an_automatic_choice_that_is_not_yet_in_its_service() {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let (slow, gate) = holding(&lab, Method::PATCH);
+    let (client, leader) = (client(&lab), lead(slow));
+    create(&client, "loser", &automatic()).await;
+    request_values_of("loser", &client, &gate).await;
+    leader.abort();
+}
+
+#[rstest]
+#[case::deleted(false)]
+#[case::recreated(true)]
+#[tokio::test(start_paused = true)]
+async fn a_request_gets_the_values_of_a_deleted_service(#[case] is_recreated: bool) {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let (slow, gate) = holding(&lab, Method::DELETE);
+    let (client, leader) = (client(&lab), lead(slow));
+    create(&client, "old", &automatic()).await;
+    settled(&client).await;
+    Api::<Service>::default_namespaced(client.clone()).delete("old", &DeleteParams::default()).await.unwrap();
+    if is_recreated {
+        create(&client, "old", &json!({"clusterIP": "None"})).await;
+    }
+    request_values_of("old", &client, &gate).await;
+    leader.abort();
+}
