@@ -297,6 +297,12 @@ async fn team_pools_nest_in_a_cluster_pool(cluster: &Cluster) {
     assert_eq!(address_of(&cluster.create("nested", "a", &json!({})).await), "10.96.200.7");
     let warnings = cluster.post("nested", "b", &json!({})).await.warnings();
     assert!(warnings.concat().contains("ServicePool nested has no free IPv4 addresses"), "{warnings:?}");
+    for line in [
+        r#"allocated clusterIP 10.96.200.7 from ServicePool nested webhook=Mutate namespace="nested" service="a" servicepool="nested" objects="ipaddresses/10.96.200.7" rule="Pool""#,
+        "from the upper band of 10.96.0.0/16, because ServicePool nested is full",
+    ] {
+        eventually(line, async || cluster.replicas.lock()[0].output().contains(line).then_some(())).await;
+    }
     cluster.condition("servicepools/nested", "PoolFallback").await;
     cluster.create("kube-system", "kube-dns", &json!({"clusterIP": "10.96.0.10"})).await;
     the_api_server_service_is_admitted(cluster).await;
