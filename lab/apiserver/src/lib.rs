@@ -34,3 +34,4 @@ pub mod pod_annotations;
 pub mod registry;
 pub mod repair;
 pub mod server;
+mod unallocated;

@@ -31,7 +31,9 @@ use crate::namespace_defaults::Defaults;
 use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex, Registry, kinds};
 use crate::store::{Store, StoreError, StoreOptions};
-use crate::{address, event_ttl, gc, kubeconfig, namespace_defaults, namespace_lifecycle, repair};
+use crate::{
+    address, event_ttl, gc, kubeconfig, namespace_defaults, namespace_lifecycle, repair, unallocated,
+};
 
 /// How long a client may take to send the header of a request.
 const HEAD: Duration = Duration::from_secs(30);
@@ -393,6 +395,7 @@ impl Bound {
         tasks.spawn(bootstrap::keep(self.api(), own_objects, self.keeper, app.shared.closing.clone()));
         tasks.spawn(event_ttl::run(self.api(), self.event_ttl, app.shared.closing.clone()));
         tasks.spawn(repair::run(self.api(), app.shared.closing.clone()));
+        tasks.spawn(unallocated::run(self.api(), app.shared.closing.clone()));
         app.health.set_ready(true);
         tracing::info!(address = %self.address, "serving");
         let options = Options { idle_timeout: HEAD, ..Options::default() };
