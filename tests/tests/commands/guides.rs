@@ -110,8 +110,8 @@ fn the_lab_guide_and_the_pages_that_continue_it() {
 
 #[test]
 #[ignore = "needs root, kubectl, helm and curl"]
-fn the_allocation_example() {
-    Terminal::open().follow(guide::section(&guide::page("allocation.md"), "Example"));
+fn the_allocation_walkthrough() {
+    Terminal::open().follow(guide::section(&guide::page("allocation.md"), "Walkthrough"));
 }
 
 #[test]
