@@ -13,7 +13,7 @@ use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
 use super::claims::{Claims, MAX_OVERTAKEN};
 use super::decide::{Decision, Doubt, Input};
 use super::review::{Change, Stage};
-use crate::ledger::{Known, LONGEST_REQUEST, SLOW_RELEASE};
+use crate::ledger::{LONGEST_REQUEST, LedgerCache, SLOW_RELEASE};
 
 /// How long watches get to deliver a change that has already happened.
 const WATCH_LAG: Duration = Duration::from_millis(250);
@@ -48,8 +48,8 @@ impl Job {
     }
 
     /// The cached version of the Service, if that suggests that a create comes too late.
-    pub(super) fn unchecked_version(&self, known: &Known) -> Option<u64> {
-        let version = known.service(&self.change.key)?.version;
+    pub(super) fn unchecked_version(&self, cache: &LedgerCache) -> Option<u64> {
+        let version = cache.service(&self.change.key)?.version;
         (self.stage == Stage::Mutate
             && self.change.old.is_none()
             && !self.is_superseded
@@ -67,20 +67,20 @@ impl Job {
     }
 
     /// The claims of other requests for the same Service that may still be stored.
-    fn earlier_claims(&self, claims: &Claims, known: &Known, now: Millis) -> Vec<Claim> {
+    fn earlier_claims(&self, claims: &Claims, cache: &LedgerCache, now: Millis) -> Vec<Claim> {
         let Change { key, new, withdrawn, .. } = &*self.change;
         if self.is_superseded || !withdrawn.values.is_empty() {
             return Vec::new();
         }
         // A claim of requested values alone may be this request's own, from before a reinvocation.
         let requested = values_of(new);
-        let mut earlier = claims.open(key, known, now);
+        let mut earlier = claims.open(key, cache, now);
         earlier.retain(|claim| !claim.values.iter().all(|value| requested.contains(value)));
         earlier
     }
 
     /// The values of earlier claims that the request may use although they are held.
-    fn inherited(&self, earlier: &[Claim], known: &Known, now: Millis) -> Vec<Value> {
+    fn inherited(&self, earlier: &[Claim], cache: &LedgerCache, now: Millis) -> Vec<Value> {
         let mut inherited = Vec::new();
         // A Service with two current claims reuses the newer one's values, so that its retries cannot fill a pool.
         let current = earlier.iter().filter(|claim| claim.is_current(now));
@@ -88,13 +88,13 @@ impl Job {
             && self.deadline > self.arrived
             && let Some(newest) = current.max_by_key(|claim| claim.at)
         {
-            inherited.extend(newest.values.iter().copied().filter(|value| known.is_in_a_pool(*value)));
+            inherited.extend(newest.values.iter().copied().filter(|value| cache.is_in_a_pool(*value)));
         }
         // Otherwise ports are chosen again, because the API server may have rejected them for a reason that no watch shows.
         for claim in earlier.iter().filter(|claim| claim.is_valid_update() && claim.age(now) < LONGEST_WRITE)
         {
             let is_reusable = |address: &Value| {
-                !claim.is_current(now) || (claim.has_had_its_turn(now) && known.is_in_a_pool(*address))
+                !claim.is_current(now) || (claim.has_had_its_turn(now) && cache.is_in_a_pool(*address))
             };
             let addresses = claim.values.iter().copied().filter(|value| value.kind() != Kind::Port);
             inherited.extend(addresses.filter(is_reusable));
@@ -118,24 +118,24 @@ pub(super) struct Attempt {
 
 /// Decides jobs from the cache and claims their values in memory. Values in `share` are preferred.
 pub(super) fn attempt<'a>(
-    known: &mut Known,
+    cache: &mut LedgerCache,
     claims: &mut Claims,
     share: Share,
     jobs: impl IntoIterator<Item = &'a Job>,
 ) -> Vec<Attempt> {
     let time = Timestamp::now();
     let at = time.as_millisecond();
-    known.live.pools.advance(time.as_second(), &known.live.ledger);
-    known.releases.mark_used(claims.all().flat_map(|claim| claim.values.iter().copied()));
-    claims.expire(known, at);
-    let pending = claims.pending(known, at);
-    known.live.pools.set_pending(pending, &known.live.ledger);
+    cache.live.pools.advance(time.as_second(), &cache.live.ledger);
+    cache.releases.mark_used(claims.all().flat_map(|claim| claim.values.iter().copied()));
+    claims.expire(cache, at);
+    let pending = claims.pending(cache, at);
+    cache.live.pools.set_pending(pending, &cache.live.ledger);
 
     let mut hints = Hints::default();
-    hints.avoided = claims.overdue(known, at);
-    hints.avoided.extend(known.releases.ports_released_within(SLOW_RELEASE));
-    hints.leaked = claims.leaked(known, at);
-    hints.unconfirmed = known
+    hints.avoided = claims.overdue(cache, at);
+    hints.avoided.extend(cache.releases.ports_released_within(SLOW_RELEASE));
+    hints.leaked = claims.leaked(cache, at);
+    hints.unconfirmed = cache
         .unbound_addresses()
         .filter(|(_, since)| since.elapsed() < LONGEST_REQUEST)
         .map(|(address, _)| Value::Address(address))
@@ -143,12 +143,12 @@ pub(super) fn attempt<'a>(
         .collect();
 
     let decide_and_claim = |job| {
-        let attempt = Attempt::new(job, known, claims, hints.clone(), share, time);
+        let attempt = Attempt::new(job, cache, claims, hints.clone(), share, time);
         // A dry run claims nothing, but it fails if another request takes its values meanwhile.
-        known.releases.mark_used(attempt.decision.chosen.iter().copied());
+        cache.releases.mark_used(attempt.decision.chosen.iter().copied());
         if let Some(claim) = &attempt.claim {
             for value in &claim.values {
-                known.live.pools.hold(*value, Seconds::MAX);
+                cache.live.pools.hold(*value, Seconds::MAX);
             }
             claims.add(claim.clone());
         }
@@ -160,32 +160,32 @@ pub(super) fn attempt<'a>(
 impl Attempt {
     fn new(
         job: &Job,
-        known: &Known,
+        cache: &LedgerCache,
         claims: &Claims,
         mut hints: Hints,
         share: Share,
         time: Timestamp,
     ) -> Self {
         let (change, at) = (&*job.change, time.as_millisecond());
-        let earlier = job.earlier_claims(claims, known, at);
-        let overtaken = claims.overtaken(&change.key, known, at);
-        let mut rolled_back = claims.rolled_back(&change.key, known, at);
+        let earlier = job.earlier_claims(claims, cache, at);
+        let overtaken = claims.overtaken(&change.key, cache, at);
+        let mut rolled_back = claims.rolled_back(&change.key, cache, at);
         let is_repeated = !overtaken.is_empty() || !rolled_back.is_empty();
-        let is_contested = |value: &Value| claims.is_contested(*value, &change.key, known, at);
+        let is_contested = |value: &Value| claims.is_contested(*value, &change.key, cache, at);
         rolled_back.retain(|value| !hints.leaked.contains(value) && !is_contested(value));
-        let awaits_rollback = rolled_back.iter().any(|value| known.allocations().contains(*value));
-        let mut retried = retried_values(&change.key, &overtaken, known);
+        let awaits_rollback = rolled_back.iter().any(|value| cache.allocations().contains(*value));
+        let mut retried = retried_values(&change.key, &overtaken, cache);
         retried.retain(|value| !is_contested(value));
         // With new values for each attempt, an update that keeps conflicting would fill its pool.
-        let (in_pools, outside_pools) = rolled_back.into_iter().partition(|value| known.is_in_a_pool(*value));
+        let (in_pools, outside_pools) = rolled_back.into_iter().partition(|value| cache.is_in_a_pool(*value));
         hints.preferred =
-            [change.withdrawn.values.clone(), job.inherited(&earlier, known, at), in_pools, retried].concat();
+            [change.withdrawn.values.clone(), job.inherited(&earlier, cache, at), in_pools, retried].concat();
         hints.rolled_back = outside_pools;
         hints.disposable = job.is_superseded;
         let is_rejected = job.is_superseded && change.old.is_some();
         let namespace =
-            job.namespace.as_ref().unwrap_or_else(|| known.labels(change.key.namespace())).clone();
-        let input = Input { known, change, namespace: &namespace, hints: &hints, now: time.as_second() };
+            job.namespace.as_ref().unwrap_or_else(|| cache.labels(change.key.namespace())).clone();
+        let input = Input { cache, change, namespace: &namespace, hints: &hints, now: time.as_second() };
         let mut decision =
             if is_rejected && job.stage == Stage::Validate && Instant::now() + LAST_CALL > job.deadline {
                 // The API server may ignore so late a rejection. Its values would then leak, although the Lease calls them free.
@@ -200,22 +200,22 @@ impl Attempt {
         if is_repeated && !decision.rejects() {
             decision.doubt = decision.doubt.filter(|doubt| *doubt != Doubt::Cache);
         }
-        if awaits_rollback && chooses_from_a_pool(&decision, known) {
+        if awaits_rollback && chooses_from_a_pool(&decision, cache) {
             decision.doubt = decision.doubt.max(Some(Doubt::Cache));
         }
 
         // In a pool, requests for one Service take turns. Only one can be stored, so the others would leak or withhold values.
         let is_in_flight = |claim: &Claim| claim.age(at) <= claim.turn() + HEAD_START;
-        if chooses_from_a_pool(&decision, known) && !change.dry_run && earlier.iter().any(is_in_flight) {
+        if chooses_from_a_pool(&decision, cache) && !change.dry_run && earlier.iter().any(is_in_flight) {
             decision.doubt = Some(Doubt::Claims);
         }
         if !decision.chosen.is_empty() && change.withdrawn.values.is_empty() && !job.is_superseded {
-            decision.warnings.extend(wrong_range_warning(change, known, claims));
+            decision.warnings.extend(wrong_range_warning(change, cache, claims));
         }
         let waits = decision.doubt.is_some_and(|doubt| job.waits_for(doubt));
         let claim = (!waits && !decision.claim.is_empty()).then(|| Claim {
             at,
-            cursor: known.releases.cursor,
+            cursor: cache.releases.cursor,
             service: change.key.clone(),
             values: decision.claim.clone(),
             base: change.base(),
@@ -240,26 +240,26 @@ impl Attempt {
     /// Whether the exchange showed a claim that the decision should have taken into account.
     ///
     /// With a time earlier than `now`, this could find a value that the next attempt does not avoid, and so never end.
-    pub(super) fn is_contested(&self, job: &Job, known: &Known, claims: &Claims, now: Millis) -> bool {
+    pub(super) fn is_contested(&self, job: &Job, cache: &LedgerCache, claims: &Claims, now: Millis) -> bool {
         if self.waits || self.decision.chosen.is_empty() {
             return false;
         }
         let is_news = |claim: &Claim| !self.earlier.contains(claim);
         if job.waits_for(Doubt::Claims)
-            && chooses_from_a_pool(&self.decision, known)
-            && (job.earlier_claims(claims, known, now).iter().any(is_news)
-                || self.assumed_a_false_leak(known, claims))
+            && chooses_from_a_pool(&self.decision, cache)
+            && (job.earlier_claims(claims, cache, now).iter().any(is_news)
+                || self.assumed_a_false_leak(cache, claims))
         {
             return true;
         }
         let is_newly_contested = |value: &Value| {
             !self.despite_claims.contains(value)
-                && claims.is_contested(*value, &job.change.key, known, self.at)
+                && claims.is_contested(*value, &job.change.key, cache, self.at)
         };
         if self.decision.chosen.iter().any(is_newly_contested) {
             return true;
         }
-        let (overdue, leaked) = (claims.overdue(known, now), claims.leaked(known, now));
+        let (overdue, leaked) = (claims.overdue(cache, now), claims.leaked(cache, now));
         let is_reused =
             |value: &Value| self.hints.preferred.contains(value) || self.hints.rolled_back.contains(value);
         let mut drawn = self.decision.chosen.iter().filter(|value| !is_reused(value));
@@ -271,39 +271,43 @@ impl Attempt {
 
     /// Whether a value that the decision avoided had not leaked after all. A leak that has merely expired since does not count,
     /// because another one could expire during every attempt.
-    fn assumed_a_false_leak(&self, known: &Known, claims: &Claims) -> bool {
-        let leaked = claims.leaked(known, self.at);
+    fn assumed_a_false_leak(&self, cache: &LedgerCache, claims: &Claims) -> bool {
+        let leaked = claims.leaked(cache, self.at);
         self.hints.leaked.iter().any(|value| leaked.binary_search(value).is_err())
     }
 }
 
 /// Whether the decision gives the Service a pool's value, or falls back from a pool.
-fn chooses_from_a_pool(decision: &Decision, known: &Known) -> bool {
+fn chooses_from_a_pool(decision: &Decision, cache: &LedgerCache) -> bool {
     let falls_back = !decision.chosen.is_empty() && !decision.exhausted.is_empty();
-    falls_back || decision.chosen.iter().any(|value| known.is_in_a_pool(*value))
+    falls_back || decision.chosen.iter().any(|value| cache.is_in_a_pool(*value))
 }
 
 /// The values to choose again for a Service whose updates keep being denied. With new ones each time, its claims would fill a pool.
-fn retried_values(service: &ServiceKey, overtaken: &BTreeMap<u64, Vec<Value>>, known: &Known) -> Vec<Value> {
+fn retried_values(
+    service: &ServiceKey,
+    overtaken: &BTreeMap<u64, Vec<Value>>,
+    cache: &LedgerCache,
+) -> Vec<Value> {
     if overtaken.len() < MAX_OVERTAKEN {
         return Vec::new();
     }
-    let pools = known.pool_state();
+    let pools = cache.pool_state();
     let mut values: Vec<Value> = overtaken.values().flatten().copied().collect();
-    values.retain(|value| known.is_in_a_pool(*value));
+    values.retain(|value| cache.is_in_a_pool(*value));
     values.sort_by_key(|value| (pools.last_owner(*value) != Some(service), *value));
     values.dedup();
     values
 }
 
 /// No API shows the server's range of node ports, so a wrong flag shows only in valid requests that fail.
-fn wrong_range_warning(change: &Change, known: &Known, claims: &Claims) -> Option<String> {
+fn wrong_range_warning(change: &Change, cache: &LedgerCache, claims: &Claims) -> Option<String> {
     let is_retried = |claim: &&Claim| claim.base == change.base() && claim.outcome == Outcome::Unknown;
-    let mut lost = claims.of(&change.key).filter(is_retried).flat_map(|claim| claim.never_stored(known));
-    let port = lost.find(|value| value.kind() == Kind::Port && !known.is_in_a_pool(*value))?;
+    let mut lost = claims.of(&change.key).filter(is_retried).flat_map(|claim| claim.never_stored(cache));
+    let port = lost.find(|value| value.kind() == Kind::Port && !cache.is_in_a_pool(*value))?;
     Some(format!(
         "an earlier request for this Service got node port {port} and was not stored; if that port was out of range, the webhook's \
          --service-node-port-range ({}) must be set to the API server's",
-        known.flag_ports()
+        cache.flag_ports()
     ))
 }

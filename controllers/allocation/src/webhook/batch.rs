@@ -80,9 +80,9 @@ impl Batcher {
         let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
         let deadline = call_deadline(jobs.iter().map(|job| job.deadline).min().unwrap_or_else(Instant::now));
         let share = if self.isolated { self.share } else { Share::WHOLE };
-        let (attempts, by_namespace) = self.ledger.with(|known| {
-            let attempts = attempt(known, &mut self.claims.lock(), share, jobs.iter().copied());
-            (attempts, known.pool_state().selects_namespaces())
+        let (attempts, by_namespace) = self.ledger.with(|cache| {
+            let attempts = attempt(cache, &mut self.claims.lock(), share, jobs.iter().copied());
+            (attempts, cache.pool_state().selects_namespaces())
         });
         let unread = jobs.iter().filter(|job| by_namespace && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
@@ -109,11 +109,11 @@ impl Batcher {
             if let Some(claim) = &attempt.claim {
                 self.claims.lock().withdraw(claim);
             }
-            let (may_be_superseded, is_contested) = self.ledger.with(|known| {
+            let (may_be_superseded, is_contested) = self.ledger.with(|cache| {
                 let now = Timestamp::now().as_millisecond();
                 (
-                    job.unchecked_version(known).is_some(),
-                    attempt.is_contested(&job, known, &self.claims.lock(), now),
+                    job.unchecked_version(cache).is_some(),
+                    attempt.is_contested(&job, cache, &self.claims.lock(), now),
                 )
             });
             // A reply fails if the API server has given up.

@@ -20,7 +20,7 @@ use std::time::Duration;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
-use crate::ledger::{Cursor, Known, LONGEST_REQUEST, RELEASE_DELAY, UNSETTLED};
+use crate::ledger::{Cursor, LONGEST_REQUEST, LedgerCache, RELEASE_DELAY, UNSETTLED};
 
 /// Milliseconds since 1970.
 pub(super) type Millis = i64;
@@ -160,17 +160,17 @@ impl Claim {
     }
 
     /// Whether the request may still be stored.
-    pub(super) fn is_open(&self, known: &Known) -> bool {
-        self.outcome != Outcome::Rejected && self.ended(known).is_none() && !self.is_superseded(known)
+    pub(super) fn is_open(&self, cache: &LedgerCache) -> bool {
+        self.outcome != Outcome::Rejected && self.ended(cache).is_none() && !self.is_superseded(cache)
     }
 
     /// The values that the claim keeps from other requests.
-    pub(super) fn held(&self, known: &Known, now: Millis) -> impl Iterator<Item = Value> {
-        let holds_all = self.is_current(now) && self.ended(known).is_none_or(|ago| ago < RELEASE_DELAY);
-        let holds_addresses = self.is_valid_update() && self.age(now) < LONGEST_WRITE && self.is_open(known);
+    pub(super) fn held(&self, cache: &LedgerCache, now: Millis) -> impl Iterator<Item = Value> {
+        let holds_all = self.is_current(now) && self.ended(cache).is_none_or(|ago| ago < RELEASE_DELAY);
+        let holds_addresses = self.is_valid_update() && self.age(now) < LONGEST_WRITE && self.is_open(cache);
         self.values.iter().copied().filter(move |value| match value {
             Value::Port(_) => holds_all,
-            Value::Address(_) => holds_addresses || (holds_all && !self.is_rolled_back(*value, known)),
+            Value::Address(_) => holds_addresses || (holds_all && !self.is_rolled_back(*value, cache)),
         })
     }
 
@@ -183,74 +183,74 @@ impl Claim {
     }
 
     /// Whether the claim has expired although its request may still be in flight.
-    pub(super) fn is_overdue(&self, known: &Known, now: Millis) -> bool {
+    pub(super) fn is_overdue(&self, cache: &LedgerCache, now: Millis) -> bool {
         // The end of a claim that is older than the last list may have been missed.
-        let watched = || known.releases.listed.map_or(Duration::MAX, |at| at.elapsed());
+        let watched = || cache.releases.listed.map_or(Duration::MAX, |at| at.elapsed());
         !self.is_current(now)
             && self.age(now) < LONGEST_REQUEST
             && self.age(now) < watched()
-            && self.ended(known).is_none()
-            && !self.values.iter().all(|value| known.is_stored(*value))
+            && self.ended(cache).is_none()
+            && !self.values.iter().all(|value| cache.is_stored(*value))
     }
 
     /// The values that the API server may have leaked, because the update conflicted with another write.
-    pub(super) fn leaked(&self, known: &Known, now: Millis) -> impl Iterator<Item = Value> {
-        self.may_have_conflicted(known, now).then(|| self.never_stored(known)).into_iter().flatten()
+    pub(super) fn leaked(&self, cache: &LedgerCache, now: Millis) -> impl Iterator<Item = Value> {
+        self.may_have_conflicted(cache, now).then(|| self.never_stored(cache)).into_iter().flatten()
     }
 
     /// The values that no Service has had since the claim.
-    pub(super) fn never_stored(&self, known: &Known) -> impl Iterator<Item = Value> {
+    pub(super) fn never_stored(&self, cache: &LedgerCache) -> impl Iterator<Item = Value> {
         self.values
             .iter()
             .copied()
-            .filter(|value| !known.is_stored(*value) && !self.was_stored_and_released(*value, known))
+            .filter(|value| !cache.is_stored(*value) && !self.was_stored_and_released(*value, cache))
     }
 
     /// Whether the claim can still affect a choice.
-    pub(super) fn matters(&self, known: &Known, now: Millis) -> bool {
+    pub(super) fn matters(&self, cache: &LedgerCache, now: Millis) -> bool {
         self.is_current(now)
-            || self.is_overdue(known, now)
-            || (self.age(now) < LONGEST_WRITE && self.is_valid_update() && self.is_open(known))
-            || self.leaked(known, now).next().is_some()
+            || self.is_overdue(cache, now)
+            || (self.age(now) < LONGEST_WRITE && self.is_valid_update() && self.is_open(cache))
+            || self.leaked(cache, now).next().is_some()
     }
 
     pub(super) const fn is_valid_update(&self) -> bool {
         self.base.is_some() && matches!(self.outcome, Outcome::Unknown | Outcome::Conflicted)
     }
 
-    fn may_have_conflicted(&self, known: &Known, now: Millis) -> bool {
+    fn may_have_conflicted(&self, cache: &LedgerCache, now: Millis) -> bool {
         let age = self.age(now);
-        if !self.is_valid_update() || age >= UNSETTLED || !self.is_superseded(known) {
+        if !self.is_valid_update() || age >= UNSETTLED || !self.is_superseded(cache) {
             return false;
         }
-        let superseded = self.base.and_then(|base| known.releases.superseded_ago(base));
+        let superseded = self.base.and_then(|base| cache.releases.superseded_ago(base));
         superseded
             .map_or(self.outcome == Outcome::Conflicted, |ago| age.saturating_sub(ago) < CONFLICT_WINDOW)
     }
 
     /// Whether the Service has been written since the request read it, by this request or by another.
-    fn is_superseded(&self, known: &Known) -> bool {
-        match known.service(&self.service) {
+    fn is_superseded(&self, cache: &LedgerCache) -> bool {
+        match cache.service(&self.service) {
             Some(cached) => cached.version > self.base.unwrap_or(0),
-            None => self.base.is_some_and(|base| base <= known.releases.cursor.services),
+            None => self.base.is_some_and(|base| base <= cache.releases.cursor.services),
         }
     }
 
     /// How long ago the create was rolled back or the Service released a value, if that has been seen.
-    fn ended(&self, known: &Known) -> Option<Duration> {
+    fn ended(&self, cache: &LedgerCache) -> Option<Duration> {
         let is_released = |value: &&Value| {
-            self.was_stored_and_released(**value, known) || self.is_rolled_back(**value, known)
+            self.was_stored_and_released(**value, cache) || self.is_rolled_back(**value, cache)
         };
-        let (_, at) = known.releases.recent.get(self.values.iter().find(is_released)?)?;
+        let (_, at) = cache.releases.recent.get(self.values.iter().find(is_released)?)?;
         Some(at.elapsed())
     }
 
-    fn was_stored_and_released(&self, value: Value, known: &Known) -> bool {
-        known.releases.recent.get(&value).is_some_and(|(by, _)| by.services > self.cursor.services)
+    fn was_stored_and_released(&self, value: Value, cache: &LedgerCache) -> bool {
+        cache.releases.recent.get(&value).is_some_and(|(by, _)| by.services > self.cursor.services)
     }
 
-    fn is_rolled_back(&self, value: Value, known: &Known) -> bool {
+    fn is_rolled_back(&self, value: Value, cache: &LedgerCache) -> bool {
         self.base.is_none()
-            && known.releases.recent.get(&value).is_some_and(|(by, _)| by.addresses > self.cursor.addresses)
+            && cache.releases.recent.get(&value).is_some_and(|(by, _)| by.addresses > self.cursor.addresses)
     }
 }

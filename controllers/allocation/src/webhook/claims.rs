@@ -11,7 +11,7 @@ use service_allocators::pools::Value;
 
 use super::annotation;
 use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
-use crate::ledger::{Known, RELEASE_DELAY};
+use crate::ledger::{LedgerCache, RELEASE_DELAY};
 
 /// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
@@ -92,17 +92,17 @@ impl Claims {
 
     /// Forgets the claims that no longer matter. A retry or a rejection is kept for as long as another replica publishes the claim
     /// that it overrides, because that one would otherwise look like a leak.
-    pub(super) fn expire(&mut self, known: &Known, now: Millis) {
+    pub(super) fn expire(&mut self, cache: &LedgerCache, now: Millis) {
         let mut kept = ByService::default();
         for claim in self.own.iter().filter(|claim| !self.is_cancelled(claim)) {
-            let is_needed = || claim.matters(known, now) || self.overrides_another(claim, known, now);
+            let is_needed = || claim.matters(cache, now) || self.overrides_another(claim, cache, now);
             if claim.is_current(now) || (is_needed() && !self.is_replaced(claim)) {
                 kept.push(claim.clone());
             }
         }
         // Every replica that has seen a conflict publishes it. Another replica may still withdraw a current claim.
         let mut conflicts = BTreeMap::new();
-        for claim in self.effective(known, now).filter(|claim| claim.leaked(known, now).next().is_some()) {
+        for claim in self.effective(cache, now).filter(|claim| claim.leaked(cache, now).next().is_some()) {
             if kept.contains(claim) || !claim.is_current(now) {
                 kept.remove(claim);
                 let newest = conflicts.entry((&claim.service, &claim.values)).or_insert(claim);
@@ -117,9 +117,9 @@ impl Claims {
         self.own = kept;
     }
 
-    fn overrides_another(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
+    fn overrides_another(&self, claim: &Claim, cache: &LedgerCache, now: Millis) -> bool {
         let mut others = self.others.related_to(claim).iter();
-        others.any(|other| (claim.replaces(other) || claim.cancels(other)) && other.matters(known, now))
+        others.any(|other| (claim.replaces(other) || claim.cancels(other)) && other.matters(cache, now))
     }
 
     fn is_replaced(&self, claim: &Claim) -> bool {
@@ -148,43 +148,43 @@ impl Claims {
     }
 
     /// Whether a claim matters, and has been neither replaced nor cancelled.
-    fn is_effective(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
-        (claim.is_current(now) || (claim.matters(known, now) && !self.is_replaced(claim)))
+    fn is_effective(&self, claim: &Claim, cache: &LedgerCache, now: Millis) -> bool {
+        (claim.is_current(now) || (claim.matters(cache, now) && !self.is_replaced(claim)))
             && !self.is_cancelled(claim)
     }
 
-    fn effective(&self, known: &Known, now: Millis) -> impl Iterator<Item = &Claim> {
-        self.all().filter(move |claim| self.is_effective(claim, known, now))
+    fn effective(&self, cache: &LedgerCache, now: Millis) -> impl Iterator<Item = &Claim> {
+        self.all().filter(move |claim| self.is_effective(claim, cache, now))
     }
 
     /// The values that automatic choice must not use.
-    pub(super) fn pending(&self, known: &Known, now: Millis) -> Vec<Value> {
+    pub(super) fn pending(&self, cache: &LedgerCache, now: Millis) -> Vec<Value> {
         let recent = self.all().filter(|claim| claim.age(now) < LONGEST_WRITE);
         let held = recent
-            .filter(|claim| self.is_effective(claim, known, now))
-            .flat_map(|claim| claim.held(known, now));
-        held.chain(known.releases.ports_released_within(RELEASE_DELAY)).collect()
+            .filter(|claim| self.is_effective(claim, cache, now))
+            .flat_map(|claim| claim.held(cache, now));
+        held.chain(cache.releases.ports_released_within(RELEASE_DELAY)).collect()
     }
 
     /// The values of expired claims whose requests may still be in flight.
-    pub(super) fn overdue(&self, known: &Known, now: Millis) -> Vec<Value> {
+    pub(super) fn overdue(&self, cache: &LedgerCache, now: Millis) -> Vec<Value> {
         let overdue =
-            self.all().filter(|claim| claim.is_overdue(known, now) && self.is_effective(claim, known, now));
+            self.all().filter(|claim| claim.is_overdue(cache, now) && self.is_effective(claim, cache, now));
         overdue.flat_map(|claim| claim.values.iter().copied()).collect()
     }
 
     /// The values that the API server may have leaked, in ascending order.
-    pub(super) fn leaked(&self, known: &Known, now: Millis) -> Vec<Value> {
+    pub(super) fn leaked(&self, cache: &LedgerCache, now: Millis) -> Vec<Value> {
         let mut overtaken_counts: HashMap<ServiceKey, usize> = HashMap::default();
         let mut was_denied = |claim: &Claim| {
-            let count = || self.overtaken(&claim.service, known, now).len();
-            claim.base.is_some_and(|base| known.releases.kept_values_since(&claim.service, base))
+            let count = || self.overtaken(&claim.service, cache, now).len();
+            claim.base.is_some_and(|base| cache.releases.kept_values_since(&claim.service, base))
                 && *overtaken_counts.entry(claim.service.clone()).or_insert_with(count) >= MAX_OVERTAKEN
         };
         let mut leaked = BTreeSet::new();
         for claim in self.all().filter(|claim| claim.is_valid_update()) {
-            let values: Vec<Value> = claim.leaked(known, now).collect();
-            if !values.is_empty() && self.is_effective(claim, known, now) && !was_denied(claim) {
+            let values: Vec<Value> = claim.leaked(cache, now).collect();
+            if !values.is_empty() && self.is_effective(claim, cache, now) && !was_denied(claim) {
                 leaked.extend(values);
             }
         }
@@ -192,16 +192,16 @@ impl Claims {
     }
 
     /// The claims of the requests for this Service that may still be stored.
-    pub(super) fn open(&self, service: &ServiceKey, known: &Known, now: Millis) -> Vec<Claim> {
-        let own = self.of(service).filter(|claim| self.is_effective(claim, known, now));
-        own.filter(|claim| claim.is_open(known)).cloned().collect()
+    pub(super) fn open(&self, service: &ServiceKey, cache: &LedgerCache, now: Millis) -> Vec<Claim> {
+        let own = self.of(service).filter(|claim| self.is_effective(claim, cache, now));
+        own.filter(|claim| claim.is_open(cache)).cloned().collect()
     }
 
     /// The values that the API server frees because an update of this Service has just been rejected.
-    pub(super) fn rolled_back(&self, service: &ServiceKey, known: &Known, now: Millis) -> Vec<Value> {
+    pub(super) fn rolled_back(&self, service: &ServiceKey, cache: &LedgerCache, now: Millis) -> Vec<Value> {
         self.of(service)
             .filter(|claim| claim.outcome == Outcome::Rejected && claim.is_current(now))
-            .flat_map(|claim| claim.never_stored(known))
+            .flat_map(|claim| claim.never_stored(cache))
             .collect()
     }
 
@@ -209,13 +209,13 @@ impl Claims {
     pub(super) fn overtaken(
         &self,
         service: &ServiceKey,
-        known: &Known,
+        cache: &LedgerCache,
         now: Millis,
     ) -> BTreeMap<u64, Vec<Value>> {
         self.of(service)
-            .filter(|claim| self.is_effective(claim, known, now))
-            .filter_map(|claim| Some((claim.base?, claim.leaked(known, now).collect::<Vec<_>>())))
-            .filter(|(base, values)| !values.is_empty() && known.releases.kept_values_since(service, *base))
+            .filter(|claim| self.is_effective(claim, cache, now))
+            .filter_map(|claim| Some((claim.base?, claim.leaked(cache, now).collect::<Vec<_>>())))
+            .filter(|(base, values)| !values.is_empty() && cache.releases.kept_values_since(service, *base))
             .collect()
     }
 
@@ -224,13 +224,13 @@ impl Claims {
         &self,
         value: Value,
         service: &ServiceKey,
-        known: &Known,
+        cache: &LedgerCache,
         now: Millis,
     ) -> bool {
         self.all()
             .filter(|claim| claim.values.contains(&value) && !claim.is_for(service))
             .filter(|claim| (claim.is_current(now) || !self.is_replaced(claim)) && !self.is_cancelled(claim))
-            .any(|claim| claim.held(known, now).any(|held| held == value))
+            .any(|claim| claim.held(cache, now).any(|held| held == value))
     }
 
     /// The annotations to merge into the Lease; `None` removes one.
@@ -288,7 +288,7 @@ mod tests {
 
     fn ledger() -> Ledger {
         let ledger = Ledger::new(NodePortRange::default(), PortSharing::WithinService, |_: Changes| {});
-        ledger.with(|known| known.set_mode(Mode::Admit));
+        ledger.with(|cache| cache.set_mode(Mode::Admit));
         ledger
     }
 
@@ -301,10 +301,10 @@ mod tests {
         Claim { base: Some(7), ..create(values) }
     }
 
-    fn store(known: &mut Known, version: u64, node_port: u16) {
+    fn store(cache: &mut LedgerCache, version: u64, node_port: u16) {
         let metadata = json!({"namespace": "shop", "name": "web", "resourceVersion": version.to_string()});
         let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": node_port}]});
-        known.set_service(&serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap(), 0);
+        cache.set_service(&serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap(), 0);
     }
 
     fn lease(claims: &Claims, now: Millis) -> BTreeMap<String, String> {
@@ -324,28 +324,28 @@ mod tests {
         let (address, ledger) = (Value::parse("fd00::5").unwrap(), ledger());
         let service = ServiceKey::new("shop", "web\n1 1");
         let second = reading(Claim { service, ..create(&[address, PORT]) }, NOW);
-        ledger.with(|known| {
-            assert!(second.is_contested(PORT, &ServiceKey::new("shop", "api"), known, NOW));
-            known.releases.record(address).addresses = 9;
-            assert_eq!(second.pending(known, NOW), [address, PORT], "a late event about the previous holder");
-            known.releases.record(address).addresses = 10;
-            assert_eq!(second.pending(known, NOW), [PORT]);
+        ledger.with(|cache| {
+            assert!(second.is_contested(PORT, &ServiceKey::new("shop", "api"), cache, NOW));
+            cache.releases.record(address).addresses = 9;
+            assert_eq!(second.pending(cache, NOW), [address, PORT], "a late event about the previous holder");
+            cache.releases.record(address).addresses = 10;
+            assert_eq!(second.pending(cache, NOW), [PORT]);
         });
         tokio::time::advance(RELEASE_DELAY).await;
-        assert_eq!(ledger.with(|known| second.pending(known, NOW)), []);
+        assert_eq!(ledger.with(|cache| second.pending(cache, NOW)), []);
     }
 
     #[test]
     fn another_replica_avoids_an_expired_claim_until_its_request_must_have_ended() {
         let second = reading(create(&[PORT]), EXPIRED);
-        ledger().with(|known| {
+        ledger().with(|cache| {
             assert_eq!(
-                (second.pending(known, EXPIRED), second.overdue(known, EXPIRED)),
+                (second.pending(cache, EXPIRED), second.overdue(cache, EXPIRED)),
                 (vec![], vec![PORT])
             );
-            assert_eq!(second.overdue(known, NOW + 60_000), []);
-            known.releases.record(PORT).services = 8;
-            assert_eq!(second.overdue(known, EXPIRED), [], "its Service was stored and deleted");
+            assert_eq!(second.overdue(cache, NOW + 60_000), []);
+            cache.releases.record(PORT).services = 8;
+            assert_eq!(second.overdue(cache, EXPIRED), [], "its Service was stored and deleted");
         });
     }
 
@@ -353,12 +353,12 @@ mod tests {
     fn an_update_holds_its_address_for_as_long_as_it_can_be_stored() {
         let address = Value::parse("10.96.0.5").unwrap();
         let second = reading(update(&[address, PORT]), NOW);
-        ledger().with(|known| {
-            store(known, 7, 30000);
-            known.releases.record(address).addresses = 10;
-            assert_eq!(second.pending(known, NOW), [address, PORT]);
-            assert_eq!(second.pending(known, NOW + 34_000), [address]);
-            assert_eq!(second.pending(known, NOW + 35_000), []);
+        ledger().with(|cache| {
+            store(cache, 7, 30000);
+            cache.releases.record(address).addresses = 10;
+            assert_eq!(second.pending(cache, NOW), [address, PORT]);
+            assert_eq!(second.pending(cache, NOW + 34_000), [address]);
+            assert_eq!(second.pending(cache, NOW + 35_000), []);
         });
     }
 
@@ -366,15 +366,15 @@ mod tests {
     fn only_a_valid_update_that_another_write_overtook_leaks() {
         let valid = reading(update(&[PORT]), NOW);
         let invalid = reading(Claim { outcome: Outcome::Failing, ..update(&[PORT]) }, NOW);
-        ledger().with(|known| {
-            store(known, 7, 30000);
-            assert_eq!(valid.leaked(known, NOW), [], "it may still be stored");
-            store(known, 8, 30000);
-            assert_eq!((valid.leaked(known, NOW), invalid.leaked(known, NOW)), (vec![PORT], vec![]));
-            assert_eq!(valid.leaked(known, NOW + 20_000), [], "the other write came long after it");
+        ledger().with(|cache| {
+            store(cache, 7, 30000);
+            assert_eq!(valid.leaked(cache, NOW), [], "it may still be stored");
+            store(cache, 8, 30000);
+            assert_eq!((valid.leaked(cache, NOW), invalid.leaked(cache, NOW)), (vec![PORT], vec![]));
+            assert_eq!(valid.leaked(cache, NOW + 20_000), [], "the other write came long after it");
             for (version, port) in [(9, 30001), (10, 30000)] {
-                store(known, version, port);
-                assert_eq!(valid.leaked(known, NOW), [], "the port has been allocated since");
+                store(cache, version, port);
+                assert_eq!(valid.leaked(cache, NOW), [], "the port has been allocated since");
             }
         });
     }
@@ -387,14 +387,14 @@ mod tests {
         let (mut second, ledger) = (reading(update(&[PORT]), NOW), ledger());
         second.add(Claim { at, ..update(&[Value::Port(30002)]) });
         let is_held =
-            ledger.with(|known| second.is_contested(PORT, &ServiceKey::new("shop", "api"), known, at));
+            ledger.with(|cache| second.is_contested(PORT, &ServiceKey::new("shop", "api"), cache, at));
         assert_eq!(is_held, at < EXPIRED, "the first update may only be slow");
-        ledger.with(|known| [(7, 30000), (8, 30002)].map(|(version, port)| store(known, version, port)));
+        ledger.with(|cache| [(7, 30000), (8, 30002)].map(|(version, port)| store(cache, version, port)));
         tokio::time::advance(Duration::from_secs(10)).await;
         let now = EXPIRED + 10_000;
-        ledger.with(|known| {
-            second.expire(known, now);
-            assert_eq!((second.leaked(known, now), second.overdue(known, now)), (vec![], vec![]));
+        ledger.with(|cache| {
+            second.expire(cache, now);
+            assert_eq!((second.leaked(cache, now), second.overdue(cache, now)), (vec![], vec![]));
         });
     }
 
@@ -402,12 +402,12 @@ mod tests {
     fn an_update_that_another_replica_rejected_has_not_leaked() {
         let mut second = reading(Claim { outcome: Outcome::Rejected, ..update(&[PORT]) }, NOW);
         second.add(update(&[PORT]));
-        ledger().with(|known| {
-            store(known, 7, 30000);
-            store(known, 8, 30000);
-            assert_eq!((second.leaked(known, NOW), second.pending(known, NOW)), (vec![], vec![PORT]));
-            assert_eq!(second.rolled_back(&ServiceKey::new("shop", "web"), known, NOW), [PORT]);
-            second.expire(known, NOW);
+        ledger().with(|cache| {
+            store(cache, 7, 30000);
+            store(cache, 8, 30000);
+            assert_eq!((second.leaked(cache, NOW), second.pending(cache, NOW)), (vec![], vec![PORT]));
+            assert_eq!(second.rolled_back(&ServiceKey::new("shop", "web"), cache, NOW), [PORT]);
+            second.expire(cache, NOW);
             assert_eq!(second.own.iter().next(), None);
         });
     }
@@ -416,10 +416,10 @@ mod tests {
     fn an_old_claim_does_not_replace_a_new_one() {
         let mut second = reading(create(&[PORT]), NOW);
         second.add(Claim { at: NOW - 100_000, ..create(&[Value::Port(30002)]) });
-        assert!(ledger().with(|known| second.is_contested(
+        assert!(ledger().with(|cache| second.is_contested(
             PORT,
             &ServiceKey::new("shop", "api"),
-            known,
+            cache,
             NOW
         )));
     }
@@ -429,17 +429,17 @@ mod tests {
         let address = Value::parse("10.96.0.5").unwrap();
         let mut second = reading(update(&[address]), NOW);
         second.add(Claim { at: EXPIRED, outcome: Outcome::Failing, ..update(&[address]) });
-        ledger().with(|known| {
-            store(known, 7, 30000);
-            assert_eq!(second.pending(known, NOW + 20_000), [address]);
+        ledger().with(|cache| {
+            store(cache, 7, 30000);
+            assert_eq!(second.pending(cache, NOW + 20_000), [address]);
         });
     }
 
     #[test]
     fn a_new_replica_does_not_take_a_finished_update_for_a_leak() {
-        ledger().with(|known| {
-            store(known, 9, 30000);
-            assert_eq!(reading(update(&[PORT]), EXPIRED).leaked(known, EXPIRED), []);
+        ledger().with(|cache| {
+            store(cache, 9, 30000);
+            assert_eq!(reading(update(&[PORT]), EXPIRED).leaked(cache, EXPIRED), []);
         });
     }
 
@@ -448,13 +448,13 @@ mod tests {
         let now = NOW + 5 * EPOCH;
         let (mut second, mut third) =
             (reading(Claim { outcome: Outcome::Conflicted, ..update(&[PORT]) }, now), Claims::new(3));
-        ledger().with(|known| {
-            store(known, 8, 30000);
-            second.expire(known, now);
+        ledger().with(|cache| {
+            store(cache, 8, 30000);
+            second.expire(cache, now);
             assert_eq!(second.encode(now)[&format!("{PREFIX}{:016x}-{}", 1, NOW / EPOCH)], None);
             third.decode(&lease(&second, now), now);
-            assert_eq!((third.pending(known, now), third.leaked(known, now)), (vec![], vec![PORT]));
-            second.expire(known, NOW + 600_000);
+            assert_eq!((third.pending(cache, now), third.leaked(cache, now)), (vec![], vec![PORT]));
+            second.expire(cache, NOW + 600_000);
             assert_eq!(second.own.iter().next(), None);
         });
     }
@@ -465,16 +465,16 @@ mod tests {
         let mut claims = Claims::new(1);
         let service = ServiceKey::new("shop", "api");
         claims.add(Claim { service, base: Some(3), outcome: Outcome::Conflicted, ..update(&[PORT]) });
-        ledger().with(|known| {
-            store(known, 99, 30000);
+        ledger().with(|cache| {
+            store(cache, 99, 30000);
             for attempt in 100..2600 {
-                store(known, attempt.into(), 30000);
+                store(cache, attempt.into(), 30000);
                 claims.add(Claim { base: Some(attempt.into()), ..update(&[Value::Port(30000 + attempt)]) });
             }
-            store(known, 2600, 30000);
-            claims.expire(known, EXPIRED);
-            assert_eq!(claims.overtaken(&ServiceKey::new("shop", "web"), known, EXPIRED).len(), 2500);
-            assert_eq!(claims.leaked(known, EXPIRED), [PORT]);
+            store(cache, 2600, 30000);
+            claims.expire(cache, EXPIRED);
+            assert_eq!(claims.overtaken(&ServiceKey::new("shop", "web"), cache, EXPIRED).len(), 2500);
+            assert_eq!(claims.leaked(cache, EXPIRED), [PORT]);
         });
     }
 
@@ -483,11 +483,11 @@ mod tests {
         let newest = Claim { at: NOW + 1, base: Some(8), ..update(&[PORT]) };
         let mut second = reading(update(&[PORT]), NOW);
         second.add(newest.clone());
-        ledger().with(|known| {
+        ledger().with(|cache| {
             for version in 7..=9 {
-                store(known, version, 30000);
+                store(cache, version, 30000);
             }
-            second.expire(known, EXPIRED);
+            second.expire(cache, EXPIRED);
         });
         let kept: Vec<&Claim> = second.own.iter().collect();
         assert_eq!(kept, [&Claim { outcome: Outcome::Conflicted, ..newest }]);
@@ -523,9 +523,9 @@ mod tests {
         claims.add(Claim { at: now, service: ServiceKey::new("shop", "new"), ..create(&[PORT]) });
 
         let reader = read_by_another_replica(&claims, now);
-        let pending = ledger().with(|known| {
-            store(known, 7, 30000);
-            reader.pending(known, now)
+        let pending = ledger().with(|cache| {
+            store(cache, 7, 30000);
+            reader.pending(cache, now)
         });
         assert_eq!(addresses.iter().find(|address| !pending.contains(address)), None);
         assert!(pending.contains(&PORT), "the addresses displace no new claim either");

@@ -15,7 +15,7 @@ use service_allocators::pools::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::ledger::{EntryKind, Ledger};
+use crate::ledger::{Ledger, RecordKind};
 use crate::objects::Stored;
 
 /// The most objects of a kind that are read for one pool.
@@ -67,41 +67,41 @@ impl Confirmer {
     }
 
     fn services_in(&self, pool: &str) -> Vec<ServiceKey> {
-        self.ledger.with(|known| {
-            let is_in_pool = |value| known.pool_state().pool_of(value) == Some(pool);
-            let holders = known.services().filter(|(_, facts)| facts.values().any(is_in_pool));
+        self.ledger.with(|cache| {
+            let is_in_pool = |value| cache.pool_state().pool_of(value) == Some(pool);
+            let holders = cache.services().filter(|(_, facts)| facts.values().any(is_in_pool));
             holders.map(|(key, _)| key.clone()).take(MAX_READS).collect()
         })
     }
 
     fn unbound_addresses_in(&self, pool: &str) -> Vec<String> {
-        self.ledger.with(|known| {
-            let unbound = known.unbound_addresses().map(|(address, _)| Value::Address(address));
-            let own = unbound.filter(|value| known.pool_state().pool_of(*value) == Some(pool));
+        self.ledger.with(|cache| {
+            let unbound = cache.unbound_addresses().map(|(address, _)| Value::Address(address));
+            let own = unbound.filter(|value| cache.pool_state().pool_of(*value) == Some(pool));
             own.map(|value| value.to_string()).take(MAX_READS).collect()
         })
     }
 
     /// Returns whether the read succeeded.
     async fn read_service(&self, key: ServiceKey) -> bool {
-        let mark = self.ledger.with(|known| known.mark_of_service(&key));
+        let mark = self.ledger.with(|cache| cache.service_version(&key));
         let services = Api::<Stored<Service>>::namespaced(self.client.clone(), key.namespace());
         let Ok(found) = services.get_opt(key.name()).await else { return false };
         let now = Timestamp::now().as_second();
-        self.ledger.with(|known| match found {
-            Some(Stored(service)) => known.answer_service(&service, now),
-            None => known.service_not_found(&key, &mark, now),
+        self.ledger.with(|cache| match found {
+            Some(Stored(service)) => cache.apply_service_response(&service, now),
+            None => cache.service_not_found(&key, &mark, now),
         });
         true
     }
 
     /// Returns whether the read succeeded.
     async fn read_address(&self, name: String) -> bool {
-        let mark = self.ledger.with(|known| known.mark_of_entry(EntryKind::Address, &name));
+        let mark = self.ledger.with(|cache| cache.record_version(RecordKind::Address, &name));
         let found = Api::<Stored<IPAddress>>::all(self.client.clone()).get_opt(&name).await;
         if let Ok(None) = found {
             let now = Timestamp::now().as_second();
-            self.ledger.with(|known| known.entry_not_found(EntryKind::Address, &name, &mark, now));
+            self.ledger.with(|cache| cache.record_not_found(RecordKind::Address, &name, &mark, now));
         }
         found.is_ok()
     }

@@ -81,10 +81,10 @@ impl std::fmt::Debug for Webhook {
 }
 
 impl Webhook {
-    /// A webhook with an empty cache, which [`crate::ledger::feed`] fills.
+    /// A webhook with an empty cache, which [`crate::ledger::watch_cluster`] fills.
     pub fn new(settings: &Settings, metrics: WebhookMetrics) -> Self {
         let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).muted();
-        ledger.with(|known| known.set_mode(Mode::Admit));
+        ledger.with(|cache| cache.set_mode(Mode::Admit));
         let claims = Arc::new(Mutex::new(Claims::new(rand::random())));
         Self { ledger, claims, answers: Arc::default(), share: settings.share, metrics }
     }
@@ -103,12 +103,12 @@ impl Webhook {
         let request = Request::read(stage, body)?;
         let decision = match (self.recall(&request), &request.subject) {
             (Some(decision), _) => decision,
-            (None, _) if !self.ledger.with(|known| known.is_complete()) => Decision::default(),
+            (None, _) if !self.ledger.with(|cache| cache.is_complete()) => Decision::default(),
             (None, Subject::Change(change)) if !self.is_trivial(stage, change) => {
                 let job = Job::new(stage, Arc::clone(change), request.arrived);
                 let mut attempts = self
                     .ledger
-                    .with(|known| attempt::attempt(known, &mut self.claims.lock(), self.share, [&job]));
+                    .with(|cache| attempt::attempt(cache, &mut self.claims.lock(), self.share, [&job]));
                 attempts.pop().map(|attempt| attempt.decision).unwrap_or_default()
             }
             (None, Subject::Undecodable { key, error }) => self.decide_undecodable(key, error),
@@ -119,7 +119,7 @@ impl Webhook {
 
     /// A Service that cannot be checked is rejected, unless there is no rule that it could break.
     fn decide_undecodable(&self, key: &ServiceKey, error: &str) -> Decision {
-        if is_system_service(key) || !self.ledger.with(|known| known.has_rules()) {
+        if is_system_service(key) || !self.ledger.with(|cache| cache.has_rules()) {
             return Decision::default();
         }
         let message = format!(
@@ -139,8 +139,8 @@ impl Webhook {
         let namespace = change.key.namespace();
         let now = Timestamp::now().as_second();
         !dns_label(namespace).is_empty()
-            || self.ledger.with(|known| {
-                Input { known, change, namespace: known.labels(namespace), hints: &Hints::default(), now }
+            || self.ledger.with(|cache| {
+                Input { cache, change, namespace: cache.labels(namespace), hints: &Hints::default(), now }
                     .is_trivial(stage)
             })
     }

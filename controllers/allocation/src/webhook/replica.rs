@@ -98,7 +98,7 @@ impl Replica {
     }
 
     async fn caches_filled(&self, deadline: Instant) -> Result<(), ReviewError> {
-        while !self.webhook.ledger.with(|known| known.is_complete()) {
+        while !self.webhook.ledger.with(|cache| cache.is_complete()) {
             timeout_at(deadline, sleep(RETRY)).await.map_err(|_| ReviewError::NotReady)?;
         }
         Ok(())
@@ -107,7 +107,7 @@ impl Replica {
     /// A stale kind that could make this rejection wrong. Those without rules matter only to a full pool that was not confirmed.
     fn stale_kind_behind(&self, rejection: &Decision) -> Option<&'static str> {
         let matters = |kind: &&str| rejection.is_unconfirmed || KINDS_WITH_RULES.contains(kind);
-        self.webhook.ledger.with(|known| known.stale_kinds().find(matters))
+        self.webhook.ledger.with(|cache| cache.stale_kinds().find(matters))
     }
 
     /// A stale cache still chooses values, but is no reason to reject: the pool may be gone, or have free values again.
@@ -119,7 +119,7 @@ impl Replica {
     ) -> Result<Decision, ReviewError> {
         let mut decision = self.decide(stage, change, deadline).await?;
         if !decision.rejects() {
-            let stale = self.webhook.ledger.with(|known| known.stale_kinds().next());
+            let stale = self.webhook.ledger.with(|cache| cache.stale_kinds().next());
             if let Some(kind) = stale.filter(|_| !decision.claim.is_empty()) {
                 decision.warnings.push(format!(
                     "the webhook's cache of {kind} is stale, so it may have chosen a value that is in use; its log names the cause"
@@ -183,13 +183,13 @@ impl Replica {
         change.old.is_some()
             && !change.dry_run
             && !is_system_service(&change.key)
-            && self.webhook.ledger.with(|known| added.iter().any(|value| known.is_in_a_pool(*value)))
+            && self.webhook.ledger.with(|cache| added.iter().any(|value| cache.is_in_a_pool(*value)))
     }
 
     /// Decides from the cache, but reads the Service if the request would create one that the cache has.
     async fn decide_job(&self, job: &mut Job) -> Result<Decision, ReviewError> {
         loop {
-            if let Some(version) = self.webhook.ledger.with(|known| job.unchecked_version(known)) {
+            if let Some(version) = self.webhook.ledger.with(|cache| job.unchecked_version(cache)) {
                 if let Some(decision) = self.decide_if_superseded(job).await? {
                     return Ok(decision);
                 }
@@ -216,12 +216,12 @@ impl Replica {
         if !dns_label(key.name()).is_empty() {
             return Ok(None);
         }
-        let mark = ledger.with(|known| known.mark_of_service(key));
+        let mark = ledger.with(|cache| cache.service_version(key));
         let Some(stored) = self.read(key, job.deadline).await else { return Ok(None) };
         match (job.change.base(), stored) {
             (None, None) => {
                 // The values of a deleted Service are released for its successor.
-                ledger.with(|known| known.service_not_found(key, &mark, Timestamp::now().as_second()));
+                ledger.with(|cache| cache.service_not_found(key, &mark, Timestamp::now().as_second()));
                 Ok(None)
             }
             (None, Some(existing)) => self.decide_duplicate(job, &existing).await.map(Some),

@@ -13,7 +13,7 @@ use service_allocators::pools::Value as PoolValue;
 
 use super::claim::{Claim, Outcome};
 use super::*;
-use crate::ledger::{Wanted, feed};
+use crate::ledger::{WatchOptions, watch_cluster};
 use crate::report::metrics::WatchMetrics;
 
 /// A webhook that knows a cluster of one range and one pool: 10.96.0.128/28 and the ports 31000 to 31009 for the
@@ -29,11 +29,11 @@ fn webhook(share: Share, pool: Value) -> Webhook {
     for (key, value) in pool.as_object().cloned().unwrap_or_default() {
         spec[key] = value;
     }
-    webhook.ledger.with(|known| {
+    webhook.ledger.with(|cache| {
         let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16"]}});
-        known.set_cidr(&serde_json::from_value(cidr).unwrap());
-        known.set_namespace("shop".into(), [("team".to_owned(), "gold".to_owned())].into());
-        known.set_pool(serde_json::from_value(json!({"metadata": {"name": "gold"}, "spec": spec})).unwrap());
+        cache.set_cidr(&serde_json::from_value(cidr).unwrap());
+        cache.set_namespace("shop".into(), [("team".to_owned(), "gold".to_owned())].into());
+        cache.set_pool(serde_json::from_value(json!({"metadata": {"name": "gold"}, "spec": spec})).unwrap());
     });
     webhook
 }
@@ -128,7 +128,7 @@ async fn a_recently_released_port_is_avoided_unless_it_is_the_last() {
         let webhook = webhook(Share::WHOLE, json!({"nodePorts": [{"firstPort": 31000, "lastPort": last}]}));
         webhook
             .ledger
-            .with(|known| known.releases.record(service_allocators::pools::Value::Port(31000)).services = 1);
+            .with(|cache| cache.releases.record(service_allocators::pools::Value::Port(31000)).services = 1);
         // A leaked port is still allocated.
         tokio::time::advance(Duration::from_mins(9)).await;
         let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
@@ -142,11 +142,11 @@ async fn a_recently_released_port_is_avoided_unless_it_is_the_last() {
 #[case::out_of_range("10.1.1.1", false)]
 fn a_second_address_is_chosen_only_if_the_first_is_available(#[case] first: &str, #[case] chosen: bool) {
     let webhook = webhook(Share::WHOLE, json!({"addresses": ["fd00::100/124"]}));
-    webhook.ledger.with(|known| {
+    webhook.ledger.with(|cache| {
         let cidr =
             json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}});
-        known.set_cidr(&serde_json::from_value(cidr).unwrap());
-        known.live.set_address("10.96.0.5", 0);
+        cache.set_cidr(&serde_json::from_value(cidr).unwrap());
+        cache.live.set_address("10.96.0.5", 0);
     });
     let new = service("shop", &json!({"clusterIP": first, "ipFamilyPolicy": "RequireDualStack"}));
     assert_eq!(ask(&webhook, Stage::Mutate, &question("1", &new, None))["patch"].is_array(), chosen);
@@ -157,7 +157,7 @@ fn the_flag_applies_while_the_default_range_is_terminating() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let metadata = json!({"name": "kubernetes", "deletionTimestamp": "2026-01-01T00:00:00Z"});
     let range = json!({"metadata": metadata, "spec": {"firstPort": 20000, "lastPort": 60000}});
-    webhook.ledger.with(|known| known.set_port_range(&serde_json::from_value(range).unwrap()));
+    webhook.ledger.with(|cache| cache.set_port_range(&serde_json::from_value(range).unwrap()));
     let new = service("other", &json!({"type": "NodePort"}));
     let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
     assert!((30000..=32767).contains(&after["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
@@ -196,7 +196,7 @@ fn an_undecodable_service_is_admitted_only_if_there_are_no_rules() {
         assert_eq!(response["allowed"], false);
         assert!(response["status"]["message"].as_str().unwrap().contains("cannot be decoded"), "{response}");
     }
-    webhook.ledger.with(|known| known.remove_pool("gold"));
+    webhook.ledger.with(|cache| cache.remove_pool("gold"));
     assert_eq!(ask(&webhook, Stage::Validate, &review), json!({"uid": "1", "allowed": true}));
 }
 
@@ -378,18 +378,18 @@ fn a_member_that_was_stored_before_dual_stack_gets_a_port_of_its_pool() {
 #[test]
 fn what_is_stored_meanwhile_is_not_chosen() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "addresses": ["10.96.0.128/30"]}));
-    webhook.ledger.with(|known| {
+    webhook.ledger.with(|cache| {
         for ip in ["10.96.0.128", "10.96.0.130"] {
-            known.live.set_address(ip, 0);
+            cache.live.set_address(ip, 0);
         }
         let stored =
             service("shop", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 31000}]}));
         let stored: Service = serde_json::from_value(stored).unwrap();
-        known.set_service(&stored, 0);
-        assert!(known.live.ledger.ports.contains(31000));
-        known.remove_service(&ServiceKey::new("shop", "web"), 0);
-        assert!(!known.live.ledger.ports.contains(31000));
-        known.live.pools.hold(PoolValue::Port(31001), i64::MAX);
+        cache.set_service(&stored, 0);
+        assert!(cache.live.ledger.ports.contains(31000));
+        cache.remove_service(&ServiceKey::new("shop", "web"), 0);
+        assert!(!cache.live.ledger.ports.contains(31000));
+        cache.live.pools.hold(PoolValue::Port(31001), i64::MAX);
     });
     for i in 0..2 {
         let new = service("shop", &json!({}));
@@ -443,10 +443,11 @@ async fn kinds_that_the_server_does_not_have_are_not_waited_for() {
     let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share: Share::WHOLE };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let shutdown = tokio_util::sync::CancellationToken::new();
-    let wanted = Wanted { pools: true };
+    let wanted = WatchOptions { pools: true };
     let (client, metrics) = (server_without_our_kinds(), WatchMetrics::default());
-    let (fed, work) = feed(&client, webhook.ledger(), wanted, metrics, Arc::default(), shutdown.clone());
-    assert!(!webhook.ledger.with(|known| known.is_complete()));
+    let (fed, work) =
+        watch_cluster(&client, webhook.ledger(), wanted, metrics, Arc::default(), shutdown.clone());
+    assert!(!webhook.ledger.with(|cache| cache.is_complete()));
     let work = tokio::spawn(work);
     fed.complete.cancelled().await;
     let new = service("shop", &json!({}));
@@ -461,7 +462,7 @@ async fn kinds_that_the_server_does_not_have_are_not_waited_for() {
 #[test]
 fn before_it_knows_the_cluster_it_leaves_everything_alone() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
-    webhook.ledger.with(|known| known.awaits("services"));
+    webhook.ledger.with(|cache| cache.awaits("services"));
     let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     assert_eq!(ask(&webhook, Stage::Mutate, &question("1", &outside, None))["allowed"], json!(true));
 }
@@ -479,9 +480,9 @@ async fn a_new_replica_claims_at_the_version_of_its_lists() {
     let (webhook, client) = (webhook(Share::WHOLE, json!({})), kube::Client::new(server, "default"));
     let (metrics, failures, shutdown) = Default::default();
     let (lists, watches) =
-        feed(&client, &webhook.ledger, Wanted { pools: false }, metrics, failures, shutdown);
+        watch_cluster(&client, &webhook.ledger, WatchOptions { pools: false }, metrics, failures, shutdown);
     lists.complete.run_until_cancelled(watches).await;
-    let cursor = webhook.ledger.with(|known| known.releases.cursor);
+    let cursor = webhook.ledger.with(|cache| cache.releases.cursor);
     assert_eq!((cursor.services, cursor.addresses), (50, 50));
 }
 
@@ -503,7 +504,7 @@ fn update_after(namespace: &str, earlier: &[(u16, i64)]) -> attempt::Attempt {
         let at = Timestamp::now().as_millisecond() - age;
         claims.add(Claim::parse(&format!("{at} 0 0 {namespace}/web {port} base=1")).unwrap());
     }
-    webhook.ledger.with(|known| attempt::attempt(known, &mut claims, Share::WHOLE, [&job]).remove(0))
+    webhook.ledger.with(|cache| attempt::attempt(cache, &mut claims, Share::WHOLE, [&job]).remove(0))
 }
 
 /// A claim from the near future has the age zero, however slowly the test runs.
@@ -536,21 +537,21 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
     let now = Timestamp::now().as_millisecond();
     let leak = Claim::parse(&format!("{} 1 1 shop/deleted 31000 base=1 conflicted", now - 300_000)).unwrap();
 
-    webhook.ledger.with(|known| {
-        known.releases.cursor.services = 2;
+    webhook.ledger.with(|cache| {
+        cache.releases.cursor.services = 2;
         let mut claims = Claims::new(1);
         claims.add(leak.clone());
-        let attempt = attempt::attempt(known, &mut claims, Share::WHOLE, [&job]).remove(0);
+        let attempt = attempt::attempt(cache, &mut claims, Share::WHOLE, [&job]).remove(0);
         claims.withdraw(attempt.claim.as_ref().unwrap());
 
         let expired = now + 300_000;
-        assert_eq!(claims.leaked(known, now), leak.values);
-        assert_eq!(claims.leaked(known, expired), []);
-        assert!(!attempt.is_contested(&job, known, &claims, expired));
+        assert_eq!(claims.leaked(cache, now), leak.values);
+        assert_eq!(claims.leaked(cache, expired), []);
+        assert!(!attempt.is_contested(&job, cache, &claims, expired));
 
         claims.add(Claim { outcome: Outcome::Rejected, ..leak });
-        assert!(attempt.is_contested(&job, known, &claims, now));
-        assert!(!attempt.is_contested(&late, known, &claims, now), "a request at its deadline is answered");
+        assert!(attempt.is_contested(&job, cache, &claims, now));
+        assert!(!attempt.is_contested(&late, cache, &claims, now), "a request at its deadline is answered");
     });
 }
 

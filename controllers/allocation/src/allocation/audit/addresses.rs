@@ -105,10 +105,10 @@ fn plan_finalizers(cache: &LedgerCache, key: &ServiceKey, protect: bool, plan: &
         let needs_finalizer = protect && record.address().is_some_and(is_in_use);
         match (needs_finalizer, record.has_finalizer()) {
             (true, false) if !record.is_being_deleted() && !record.is_assumed() => {
-                plan.add_finalizers.push(record.clone())
+                plan.add_finalizers.push(record.clone());
             }
             (false, true) if record.is_being_deleted() || !protect => {
-                plan.remove_finalizers.push(record.clone())
+                plan.remove_finalizers.push(record.clone());
             }
             _ => {}
         }

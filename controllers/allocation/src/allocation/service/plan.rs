@@ -108,7 +108,7 @@ impl Planner<'_> {
         match self.cache.record(desired.kind, &desired.name) {
             None => self.create(desired),
             Some(record) if record.parent.as_ref() == Some(self.key) => {
-                self.reclaim_if_needed(record, desired)
+                self.reclaim_if_needed(record, desired);
             }
             Some(record) if is_about_to_be_released(self.cache, record) => self.plan.awaits_release = true,
             Some(record) => _ = self.plan.problems.insert(Problem::already_allocated(record)),

@@ -33,7 +33,7 @@ impl Input<'_> {
     /// The API server does not know about the ports that users have taken by creating NodePorts.
     fn conflict_with_node_port(&self, value: Value) -> Option<(String, Reason)> {
         let Value::Port(port) = value else { return None };
-        let name = &self.known.manual_port(port, &self.change.key)?.name;
+        let name = &self.cache.manual_port(port, &self.change.key)?.name;
         let message = format!("node port {name} is already allocated (see `kubectl get nodeport {name}`)");
         Some((message, Reason { value: Some(value), pool: None, rule: "PortAlreadyAllocated" }))
     }
@@ -56,7 +56,7 @@ impl Input<'_> {
     fn violations(&self, labelled: &Service, values: &[Value]) -> Vec<Violation> {
         let no_labels = BTreeMap::new();
         let labels = labelled.metadata.labels.as_ref().unwrap_or(&no_labels);
-        self.known.policy(self.now).check(
+        self.cache.policy(self.now).check(
             &self.change.key,
             labels,
             Some(self.namespace),
@@ -67,7 +67,7 @@ impl Input<'_> {
     /// A warning that lists the ranges, if the Service requests an address outside them. The API server's rejection names none.
     pub(super) fn out_of_range(&self) -> Option<String> {
         let address = self.requested().into_iter().find_map(|value| match value {
-            Value::Address(address) if !self.known.allocations().addresses.is_usable(address) => {
+            Value::Address(address) if !self.cache.allocations().addresses.is_usable(address) => {
                 Some(address)
             }
             _ => None,

@@ -42,13 +42,13 @@ impl Input<'_> {
     /// Makes one random choice.
     pub(super) fn choose(&self, share: Share, rng: &mut impl Rng) -> Decision {
         let service = self.prepared();
-        let mut chooser = Chooser::new(self.known.pool_state(), &service, self.namespace, self.now, rng)
+        let mut chooser = Chooser::new(self.cache.pool_state(), &service, self.namespace, self.now, rng)
             .replacing(self.change.old.as_ref())
             .within(share)
             .with_hints(self.hints);
         let membership = chooser.membership();
         let may_reject = !is_system_service(&self.change.key) && !self.hints.disposable;
-        match self.fill_in(service, membership, &mut Settled { source: &mut chooser, known: self.known }) {
+        match self.fill_in(service, membership, &mut Settled { source: &mut chooser, cache: self.cache }) {
             Ok(choice) => self.admit(&choice, chooser.shortage()),
             Err(PlanError::Internal(message)) if may_reject => no_free_value(message, chooser.shortage()),
             // The API server reports an invalid Service in its own words.
@@ -82,7 +82,7 @@ impl Input<'_> {
         };
         let sets_ports = self.restricts(membership, Kind::Port);
         if sets_ports {
-            self.known.allocations().plan_ports(
+            self.cache.allocations().plan_ports(
                 &mut plan,
                 self.old_spec(),
                 spec,
@@ -101,7 +101,7 @@ impl Input<'_> {
         source: &mut impl Source,
     ) -> Result<Addresses, PlanError> {
         let requested = cluster_ips(spec).to_vec();
-        match self.known.allocations().plan_addresses(
+        match self.cache.allocations().plan_addresses(
             plan,
             self.old_spec(),
             spec,
@@ -124,7 +124,7 @@ impl Input<'_> {
             .iter()
             .filter(|text| !requested.contains(text))
             .filter_map(|text| Value::parse(text))
-            .any(|value| self.known.is_in_a_pool(value));
+            .any(|value| self.cache.is_in_a_pool(value));
         Ok(if has_chosen && is_from_a_pool && self.requests_unavailable_address() {
             Addresses::Withheld
         } else if has_chosen && !self.leaves_addresses_open() {
@@ -200,13 +200,13 @@ impl Input<'_> {
         let added = self.change.added(&choice.service);
         warnings.extend(self.check(&added).warnings);
         warnings.extend(added.iter().filter_map(|value| self.hints.leak_notice(*value)));
-        let (policy, old) = (self.known.policy(self.now), self.change.old.as_ref());
+        let (policy, old) = (self.cache.policy(self.now), self.change.old.as_ref());
         let unused = policy.unused_reservations(&choice.service, old);
         warnings.extend(unused.into_iter().map(|reservation| reservation.message));
         warnings.extend(policy.ambiguous_reservations(&choice.service, old, &values_of(&self.change.new)));
         let has_address_pool =
             [Kind::V4, Kind::V6].into_iter().any(|kind| choice.membership.pool(kind).is_some());
-        if self.change.old.is_none() && has_address_pool && !self.known.knows_addresses() {
+        if self.change.old.is_none() && has_address_pool && !self.cache.knows_addresses() {
             warnings.push(NO_ADDRESSES.to_owned());
         }
         warnings
@@ -214,7 +214,7 @@ impl Input<'_> {
 
     /// Describes the values that the response sets, for the log.
     fn describe(&self, service: &Service, chosen: &[Value]) -> Vec<ChosenValue> {
-        let policy = self.known.policy(self.now);
+        let policy = self.cache.policy(self.now);
         let stored = self.change.old.as_ref().map(values_of).unwrap_or_default();
         let with_pool = |mut description: Allocated| {
             let value = description.subject.value;
@@ -233,20 +233,20 @@ impl Input<'_> {
 
     /// Whether the API server's own choice of a value of this kind could break a rule.
     fn restricts(&self, membership: Membership, kind: Kind) -> bool {
-        let by_pools = self.known.pool_state().restricts(membership.pool(kind), kind);
+        let by_pools = self.cache.pool_state().restricts(membership.pool(kind), kind);
         match kind {
-            Kind::Port => by_pools || self.known.has_manual_ports() || self.ranges_restrict_ports(),
-            Kind::V4 | Kind::V6 => by_pools && self.known.knows_addresses(),
+            Kind::Port => by_pools || self.cache.has_manual_ports() || self.ranges_restrict_ports(),
+            Kind::V4 | Kind::V6 => by_pools && self.cache.knows_addresses(),
         }
     }
 
     /// Whether the API server might choose a port of a NodePortRange. It does not enter its lower band while the upper one has room.
     /// Leaving the choice to it then means that a wrong `--service-node-port-range` harms no Service.
     fn ranges_restrict_ports(&self) -> bool {
-        let server = self.known.flag_ports();
+        let server = self.cache.flag_ports();
         let upper_band = u64::from(server.first()) + port_band(server.size());
-        let is_crowded = self.known.allocations().ports.allocated() >= u64::from(server.size() / 2);
-        self.known.port_ranges().iter().any(|(name, range)| {
+        let is_crowded = self.cache.allocations().ports.allocated() >= u64::from(server.size() / 2);
+        self.cache.port_ranges().iter().any(|(name, range)| {
             is_crowded
                 || name == DEFAULT_RANGE
                 || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band)
@@ -254,7 +254,7 @@ impl Input<'_> {
     }
 
     fn requests_unavailable_address(&self) -> bool {
-        let addresses = &self.known.allocations().addresses;
+        let addresses = &self.cache.allocations().addresses;
         self.requested()
             .iter()
             .any(|value| matches!(value, Value::Address(address) if addresses.check(*address).is_err()))

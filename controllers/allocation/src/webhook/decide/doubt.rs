@@ -3,7 +3,7 @@
 use service_allocators::pools::Value;
 
 use super::Input;
-use crate::ledger::Entry;
+use crate::ledger::Record;
 
 /// Why deciding again shortly may give a better result. Later variants justify a longer wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,19 +28,19 @@ impl Input<'_> {
     fn requests_used_value(&self) -> bool {
         self.requested()
             .into_iter()
-            .any(|value| self.known.is_in_a_pool(value) && self.known.allocations().contains(value))
+            .any(|value| self.cache.is_in_a_pool(value) && self.cache.allocations().contains(value))
     }
 
     /// Whether the Service's predecessor left an IPAddress that blocks a pool's address which the Service requests or is entitled to.
     fn has_leftover(&self) -> bool {
         let key = &self.change.key;
-        let pools = self.known.pool_state();
+        let pools = self.cache.pool_state();
         let is_wanted = |value: Value| {
             pools.reserved_for(value) == Some(key)
                 || pools.last_owner(value) == Some(key)
-                || (self.known.is_in_a_pool(value) && self.requested().contains(&value))
+                || (self.cache.is_in_a_pool(value) && self.requested().contains(&value))
         };
         self.change.old.is_none()
-            && self.known.entries_of(key).filter_map(Entry::address).map(Value::Address).any(is_wanted)
+            && self.cache.records_of(key).filter_map(Record::address).map(Value::Address).any(is_wanted)
     }
 }

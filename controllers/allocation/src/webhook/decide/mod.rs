@@ -24,7 +24,7 @@ use service_allocators::{Family, RangeUsage};
 
 pub(super) use self::doubt::Doubt;
 use super::review::{Change, Stage, Verdict};
-use crate::ledger::Known;
+use crate::ledger::LedgerCache;
 
 /// The validating stage cannot distinguish a requested value from one that the API server chose.
 const RETRY_ADVICE: &str =
@@ -90,7 +90,7 @@ impl Decision {
 /// Everything that a decision depends on.
 #[derive(Debug)]
 pub(super) struct Input<'a> {
-    pub(super) known: &'a Known,
+    pub(super) cache: &'a LedgerCache,
     pub(super) change: &'a Change,
     /// The labels of the Service's namespace.
     pub(super) namespace: &'a BTreeMap<String, String>,
@@ -107,7 +107,7 @@ impl Input<'_> {
                 let keeps_spec = old.as_ref().is_some_and(|old| old.spec == new.spec);
                 keeps_spec
                     || self.change.has_failed_precondition()
-                    || (!self.known.has_rules() && self.out_of_range().is_none())
+                    || (!self.cache.has_rules() && self.out_of_range().is_none())
             }
             // The mutating stage has already warned of a fallback.
             Stage::Validate => {
@@ -166,7 +166,7 @@ impl Input<'_> {
         if self.change.dry_run {
             // kube-apiserver's placeholders for node ports are outside its range.
             requested.retain(
-                |value| !matches!(value, Value::Port(port) if !self.known.flag_ports().contains(*port)),
+                |value| !matches!(value, Value::Port(port) if !self.cache.flag_ports().contains(*port)),
             );
         }
         let mut decision = self.check(&requested);
@@ -193,6 +193,6 @@ impl Input<'_> {
     }
 
     fn ranges(&self, family: Family) -> impl Iterator<Item = RangeUsage> {
-        self.known.allocations().addresses.usage().filter(move |range| range.prefix.family() == family)
+        self.cache.allocations().addresses.usage().filter(move |range| range.prefix.family() == family)
     }
 }

@@ -15,7 +15,7 @@ const FILLED_IN: [&str; 4] =
 impl Input<'_> {
     pub(in crate::webhook) fn is_expected_to_fail(&self) -> bool {
         self.hints.disposable
-            || self.requested().into_iter().any(|value| self.known.is_stored(value))
+            || self.requested().into_iter().any(|value| self.cache.is_stored(value))
             || self.is_invalid()
     }
 

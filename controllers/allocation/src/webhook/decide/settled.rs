@@ -10,7 +10,7 @@ use service_allocators::pools::Value;
 use service_allocators::port::PortError;
 use service_allocators::{AddressError, AddressLedger, Family, PortLedger};
 
-use crate::ledger::Known;
+use crate::ledger::LedgerCache;
 
 /// How often a choice is repeated to avoid a recently used value.
 const REDRAWS: usize = 8;
@@ -18,7 +18,7 @@ const REDRAWS: usize = 8;
 /// A source that takes the least recently used of several draws from another source. It does not check requested values.
 pub(super) struct Settled<'a, S> {
     pub(super) source: &'a mut S,
-    pub(super) known: &'a Known,
+    pub(super) cache: &'a LedgerCache,
 }
 
 impl<S> Settled<'_, S> {
@@ -27,7 +27,7 @@ impl<S> Settled<'_, S> {
         value: fn(T) -> Value,
         draw: impl Fn(&mut S) -> Result<T, E>,
     ) -> Result<T, E> {
-        let risk = |drawn: &T| self.known.releases.unsettled_for(value(*drawn));
+        let risk = |drawn: &T| self.cache.releases.unsettled_for(value(*drawn));
         let mut best = draw(self.source)?;
         for _ in 0..REDRAWS {
             if risk(&best).is_zero() {
