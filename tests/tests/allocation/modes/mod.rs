@@ -3,6 +3,7 @@
 mod comparison;
 mod pending;
 mod requests;
+mod warning;
 
 use http::header::CONTENT_TYPE;
 use http::{Request as HttpRequest, StatusCode};
