@@ -10,8 +10,8 @@ use service_api::service::spec_of;
 
 use super::output::Namespaced;
 use super::{
-    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, Report,
-    ReportOptions, TruncatedList, overlap, preview,
+    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
+    Report, ReportOptions, TruncatedList, overlap,
 };
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
@@ -70,7 +70,7 @@ impl<'a> Inventory<'a> {
         Self { objects, options, allocations, address_holders, cidrs }
     }
 
-    pub(super) fn report(&self) -> Report {
+    pub(super) fn report(&self, previews: Vec<RangePreview>) -> Report {
         let port_ranges = self.allocations.ports.named_ranges();
         Report {
             service_cidrs: self.cidrs.iter().map(|cidr| self.cidr_report(cidr)).collect(),
@@ -79,7 +79,7 @@ impl<'a> Inventory<'a> {
                 .collect(),
             pools: self.pool_reports(),
             outside: self.list(self.objects.services.iter().flat_map(|service| self.out_of_range(service))),
-            outlook: preview::previews(self),
+            outlook: previews,
             notes: self.notes(),
         }
     }

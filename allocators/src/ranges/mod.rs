@@ -85,7 +85,8 @@ impl Default for ReportOptions {
 
 /// Builds the report for a cluster.
 pub fn report(objects: &Objects, options: &ReportOptions) -> Report {
-    Inventory::new(objects, options).report()
+    let inventory = Inventory::new(objects, options);
+    inventory.report(preview::previews(&inventory))
 }
 
 /// The values of Services that violate a pool, a reservation or an excluded range at `now`, and the fallbacks.
