@@ -242,8 +242,12 @@ function addressCells(family, base, size, pools) {
 }
 
 /** A range of node ports as a space of cells. `ranges` has all of them, because another may exclude some of its ports. */
-export function portSpace(range, holders, pools, ranges = []) {
+export function portSpace(range, holders, pools, ranges = [range]) {
   const [base, size] = [BigInt(range.first), BigInt(range.last - range.first + 1)];
+  const excluded = new Set();
+  for (const other of ranges.filter(({ role }) => role === "Excluded")) {
+    for (let port = Math.max(other.first, range.first); port <= Math.min(other.last, range.last); port += 1) excluded.add(port);
+  }
   const parts = [];
   pools.forEach((pool, n) => {
     for (const span of pool.spec.nodePorts ?? []) {
@@ -255,13 +259,12 @@ export function portSpace(range, holders, pools, ranges = []) {
   return {
     id: `${range.first}-${range.last}`, kind: range.name ? "nodeportranges" : null, object: range.name, title: `${range.first}–${range.last}`,
     state: rangeState(range), role: range.role, limit: 4096n, unit: "port", units: "ports",
-    base, size, usable: size, band: { from: 0n, to: BigInt(range.band) }, parts,
+    base, size, usable: range.role === "Excluded" ? size : size - BigInt(excluded.size), band: { from: 0n, to: BigInt(range.band) }, parts,
     kept: reservations(pools, (one) => (one.nodePort ? BigInt(one.nodePort) - base : null), size),
     holders: between(holders, base, base + size),
     nameOf: (offset) => String(base + offset),
     shortName: (offset) => String(base + offset),
-    isUsable: () => range.role !== "Excluded",
-    isExcluded: (offset) => ranges.some(({ role, first, last }) => role === "Excluded" && base + offset >= first && base + offset <= last),
+    isUsable: (offset) => !excluded.has(Number(base + offset)),
     find: (text) => {
       if (!/^\d{1,5}$/.test(text)) return null;
       const offset = BigInt(text) - base;
@@ -288,7 +291,7 @@ function vacancy(space, from, to, withheld = []) {
   const taken = new Set([...held, ...withheld]);
   let result = "unusable";
   for (let offset = from < 0n ? 0n : from; offset < to && offset < space.size; offset += 1n) {
-    if (!space.isUsable(offset) || space.isExcluded?.(offset)) continue;
+    if (!space.isUsable(offset)) continue;
     if (!taken.has(offset)) return "free";
     result = "full";
   }

@@ -207,6 +207,7 @@ async fn full_ranges_and_pools_are_called_full() {
     viewer
         .until(&format!("{STATES} === 'full,ready,ready' && {SUMMARY}.includes('28000–28002 is full')"))
         .await;
+    viewer.until("document.querySelector('.cards .fill').textContent === '2 of 2 allocated'").await;
     viewer.picture("full-range").await;
     viewer.end().await;
 }
