@@ -12,7 +12,8 @@ use super::{LoggingArgs, PlaceArgs, selector};
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct ExplainArgs {
     /// The object to explain: `service demo/hello`, `pod demo/hello-1`, `endpointslice demo/hello-x7k2p`, `ip 10.96.0.10`,
-    /// `node-port 30080` or `servicecidr kubernetes`. `svc/hello` works too. `services` with -n, -l or -A explains several.
+    /// `node-port 30080`, `servicecidr kubernetes`, `nodeportrange kubernetes` or `servicepool gold`. `svc/hello` works too.
+    /// `services` with -n, -l or -A explains several.
     #[arg(value_name = "KIND NAME", required = true, num_args = 1..=2)]
     pub target: Vec<String>,
     /// Namespace of the object, and of manifests that have none. Defaults to the context's namespace.
@@ -78,7 +79,7 @@ pub enum ColorMode {
 pub enum SubjectError {
     /// An unknown kind.
     #[error(
-        "unknown kind {0:?}: expected service, pod, endpointslice, ip, node-port or servicecidr before the name, as in `explain service NAME`"
+        "unknown kind {0:?}: expected service, pod, endpointslice, ip, node-port, servicecidr, nodeportrange or servicepool before the name, as in `explain service NAME`"
     )]
     Kind(String),
     /// A kind alone.
@@ -125,7 +126,8 @@ impl ExplainArgs {
             "pod" | "pods" | "po" => Kind::Pod,
             other if other.contains('/') => return Err(SubjectError::NameAndSelector),
             "endpointslice" | "endpointslices" | "ip" | "ipaddress" | "ipaddresses" | "node-port"
-            | "nodeport" | "nodeports" | "servicecidr" | "servicecidrs" => {
+            | "nodeport" | "nodeports" | "servicecidr" | "servicecidrs" | "nodeportrange"
+            | "nodeportranges" | "servicepool" | "servicepools" => {
                 return Err(SubjectError::Unlabelled(kind.clone()));
             }
             _ => return Err(SubjectError::Kind(kind.clone())),
@@ -189,7 +191,8 @@ impl ExplainArgs {
         let example = match kind.as_str() {
             "ip" | "ipaddress" | "ipaddresses" => "10.96.0.10",
             "node-port" | "nodeport" | "nodeports" => "30080",
-            "servicecidr" | "servicecidrs" => "kubernetes",
+            "servicecidr" | "servicecidrs" | "nodeportrange" | "nodeportranges" => "kubernetes",
+            "servicepool" | "servicepools" => "gold",
             "service" | "services" | "svc" | "pod" | "pods" | "po" | "endpointslice" | "endpointslices" => {
                 "NAMESPACE/NAME"
             }
@@ -201,7 +204,7 @@ impl ExplainArgs {
 
 /// Whether a word is one of the kinds that `explain` takes, or one that a user of kubectl may try.
 fn is_kind(word: &str) -> bool {
-    const KINDS: [&str; 22] = [
+    const KINDS: [&str; 24] = [
         "service",
         "svc",
         "pod",
@@ -213,6 +216,8 @@ fn is_kind(word: &str) -> bool {
         "node-port",
         "nodeport",
         "servicecidr",
+        "nodeportrange",
+        "servicepool",
         "deployment",
         "deploy",
         "statefulset",

@@ -13,8 +13,8 @@ pub struct LogsArgs {
     /// Logs to merge by time, in any log format and optionally gzipped; `-` is standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
-    /// Show only lines about this object, address or node port, such as `shop/web`, `node/a`, `10.1.0.5:80` or `30080`. A name alone
-    /// matches in every namespace.
+    /// Show only lines about this object, address or node port, such as `shop/web`, `node/a`, `servicepool/gold`, `10.1.0.5:80` or
+    /// `30080`. A name alone matches in every namespace.
     #[arg(long, env = "SCM_OBJECT", value_name = "[NAMESPACE/]NAME")]
     pub object: Option<ObjectName>,
     /// Show only lines about Services and pods that match this label selector. Queries the API server.

@@ -99,10 +99,10 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     has(
         &output,
         &[
-            "lower, 10.96.0.1-10.96.1.0",
-            "upper, 10.96.1.1-10.111.255.254",
-            "lower, 30000-30085",
-            "upper, 30086-32767",
+            "the lower band of 10.96.0.0/12",
+            "the upper band of 10.96.0.0/12",
+            "the lower band of 30000-32767",
+            "the upper band of 30000-32767",
         ],
     );
     let readme = guide::page("../README.md");

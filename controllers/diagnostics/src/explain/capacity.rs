@@ -177,7 +177,7 @@ impl Capacity {
             match chosen {
                 Some(Value::Address(_)) => {}
                 Some(Value::Port(port)) => {
-                    node_ports.insert(node_ports.partition_point(|own| *own < port), port)
+                    node_ports.insert(node_ports.partition_point(|own| *own < port), port);
                 }
                 // The chooser gives a cause only if a pool withholds values.
                 None => {
