@@ -27,7 +27,7 @@ const JSON: HeaderValue = HeaderValue::from_static(ContentType::Json.as_str());
 const ACCEPT_METADATA: HeaderValue = HeaderValue::from_static(PROTOBUF_METADATA);
 const USER_AGENT: HeaderValue = HeaderValue::from_static(keys::USER_AGENT);
 
-/// The response extension with which shadow mode says that it withholds all writes.
+/// The response extension with which shadow mode signals that it withholds all writes.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct WritesWithheld;
@@ -37,7 +37,7 @@ pub struct KubeApi {
     pub(crate) requests: RequestLayer,
     /// Whether the server has responded in protobuf.
     offers_protobuf: AtomicBool,
-    /// Whether the server or a gateway has rejected a protobuf body all the same.
+    /// Whether the server or a gateway has nevertheless rejected a protobuf body.
     rejects_protobuf: AtomicBool,
 }
 
@@ -69,7 +69,7 @@ impl KubeApi {
         self.offers_protobuf.store(true, Relaxed);
     }
 
-    /// The client, for watches. It is neither limited nor fenced.
+    /// The underlying client, for watches. It has no rate limit, and does not check the Lease.
     #[must_use]
     pub const fn client(&self) -> &kube::Client {
         &self.requests.client
@@ -215,7 +215,7 @@ impl ApiServer for KubeApi {
 
     fn write<'a>(&'a self, write: &'a Write) -> BoxFuture<'a, Answer<Reply>> {
         async move {
-            // Events describe what was done, and shadow mode does nothing.
+            // Events describe changes that were made, and shadow mode makes none.
             if write.resource == Resource::Events && self.writes_are_withheld() {
                 return Ok(Reply::default());
             }
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_does_not_say_what_was_stored_is_none() {
+    async fn a_write_fails_if_the_response_does_not_identify_the_stored_object() {
         let answer = |body: &'static str| {
             let service = tower::service_fn(move |_: Request<Body>| async move {
                 Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(body.as_bytes().to_vec())))
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_slice_is_asked_for_by_its_name() {
+    async fn a_single_slice_is_read_with_a_field_selector() {
         let asked = Arc::new(Mutex::new(Vec::new()));
         let noted = Arc::clone(&asked);
         let service = tower::service_fn(move |request: Request<Body>| {
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_without_an_answer_is_given_up_with_the_term() {
+    async fn a_write_without_a_response_is_abandoned_when_the_term_ends() {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
         let (api, begun) = (KubeApi::new(counting(&sent, false), 0.0, 0, leadership.clone()), Instant::now());
         leadership.begin(Moment::now(), Duration::from_secs(10));
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_server_says_when_to_come_back() {
+    fn error_responses_are_classified_and_retry_after_is_capped() {
         let body = br#"{"message":"too many","details":{"retryAfterSeconds":3}}"#;
         let refused = request_error(StatusCode::TOO_MANY_REQUESTS, None, body);
         assert_eq!(

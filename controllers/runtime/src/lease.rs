@@ -29,7 +29,7 @@ use crate::report::log::{About, Failure, FailureLog};
 
 /// How long a shutdown waits for a request in flight. An attempt that had less time than this is not reported as failed.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
-/// A wait that ends this much too late shows that the process did not run.
+/// If a sleep ends this much too late, the process must have been stalled.
 const STALL: Duration = Duration::from_secs(1);
 /// For this many retry periods, a replica with incomplete or stale caches leaves a free Lease to the others.
 const DEFERRED_PERIODS: u32 = 2;
@@ -97,7 +97,7 @@ pub struct Election {
     api: Api<Lease>,
     candidate: Candidate,
     leadership: Leadership,
-    /// The Lease as it was last read, and since when it has been so.
+    /// The Lease as it was last read, and when this replica first saw it in that state.
     seen: Option<(LeaseSpec, Instant)>,
     /// The Lease as this replica last stored it.
     stored: Option<Lease>,
@@ -111,7 +111,7 @@ pub struct Election {
     watches: WatchHealth,
     caches_filled: Option<CancellationToken>,
     readiness: Readiness,
-    /// Keeps the process unready until it has read the Lease, and whenever it is forbidden to.
+    /// Keeps the process unready until it has read the Lease, and whenever access to the Lease is forbidden.
     unready: Option<Pending>,
 }
 
@@ -150,7 +150,7 @@ impl Election {
         Self { watches, ..self }
     }
 
-    /// The same applies until `filled` is cancelled.
+    /// Until `filled` is cancelled, this replica takes only a Lease that no other replica takes.
     #[must_use]
     pub fn requiring_filled(self, filled: CancellationToken) -> Self {
         Self { caches_filled: Some(filled), ..self }
@@ -242,7 +242,7 @@ impl Election {
         }
     }
 
-    /// The Lease was not renewed, and the last wait ended `late`.
+    /// Describes why the Lease was not renewed in time. `late` is how much longer than planned the last wait took.
     fn overdue(&self, late: Duration) -> TermEnd {
         let cause = match &self.error {
             _ if late > STALL => {

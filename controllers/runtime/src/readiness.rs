@@ -61,7 +61,7 @@ impl Readiness {
             .collect()
     }
 
-    /// All checks in a line each, as Kubernetes' components write them.
+    /// Lists all checks, one per line, in the format of Kubernetes' components.
     #[must_use]
     pub fn verbose(&self) -> String {
         let checks = self.checks.lock();

@@ -363,7 +363,7 @@ impl std::fmt::Debug for Runtime {
 }
 
 impl Shared {
-    /// Sends a small request now and then during an outage, so that backoffs need not outlast it. Never returns.
+    /// Probes the server with a small request periodically during an outage, so that backoffs end when it returns. Never returns.
     async fn probe_during_outages(self: Arc<Self>) {
         let responds = || async {
             let response = self.reports.api.client().apiserver_version().await;
@@ -410,7 +410,7 @@ impl Watch {
         self.guard.request_list();
     }
 
-    /// Whether the kind has been listed and is still served. Otherwise its objects are unknown, which differs from none.
+    /// Whether the kind has been listed and is still served. Otherwise its objects are unknown, and the cache must not be taken as empty.
     #[must_use]
     pub fn has_objects(&self) -> bool {
         self.status.has_objects.load(Ordering::Relaxed)

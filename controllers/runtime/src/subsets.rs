@@ -1,7 +1,7 @@
 //! The subsets of an `Endpoints` object: addresses that share their ports (core/v1 API reference).
 //!
-//! Owns their canonical form, shared by the controller that writes Endpoints and the one that
-//! mirrors them; never which addresses there should be.
+//! This module defines their canonical form, which the Endpoints controller and the mirroring controller share. It does not decide which
+//! addresses an object should have.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash};
@@ -17,13 +17,13 @@ use crate::text::{Address, Text, Uid};
 /// An address of a subset.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SubsetAddress {
-    /// The address.
+    /// `ip`.
     pub ip: Address,
-    /// Host name.
+    /// `hostname`.
     pub hostname: Option<Text>,
-    /// Node.
+    /// `nodeName`.
     pub node: Option<Text>,
-    /// What it stands for.
+    /// `targetRef`, which is usually a pod.
     pub target: Option<Target>,
 }
 
@@ -37,7 +37,7 @@ impl SubsetAddress {
         }
     }
 
-    /// What makes two addresses the same: the address and the uid of the object behind it.
+    /// The identity of an address: its IP address and the UID in its `targetRef`.
     fn key(&self) -> (Address, Uid) {
         (self.ip.clone(), self.target.as_ref().map_or(Uid::Absent, Target::uid))
     }
@@ -90,9 +90,8 @@ fn port(wire: &PortWire, shared: &mut Interners) -> Port {
     }
 }
 
-/// Collects addresses by port and puts them together again, so that each port of each address is
-/// there once and ports with the same addresses share a subset. Of two readinesses of one address at
-/// one port "not ready" wins.
+/// Regroups addresses into canonical subsets. Each pair of an address and a port appears once, and ports with the same addresses share a
+/// subset. If an address is added as both ready and not ready for one port, it is not ready.
 #[derive(Debug, Default)]
 pub struct Repacker {
     addresses: Vec<SubsetAddress>,
@@ -101,7 +100,7 @@ pub struct Repacker {
 }
 
 impl Repacker {
-    /// Adds an address at these ports; at none, if there are none.
+    /// Adds an address with these ports. If `ports` is empty, the address goes into a subset without ports.
     pub fn add(&mut self, address: SubsetAddress, ready: bool, ports: &[Port]) {
         let fresh = self.addresses.len();
         let index = *self.known.entry(address.key()).or_insert(fresh);
@@ -145,8 +144,8 @@ impl Repacker {
     }
 }
 
-/// Puts addresses into the order of their spelling, then of the uid behind them. The order decides
-/// which of them are left out where there are too many.
+/// Sorts addresses by their text form, and then by the UID in `targetRef`. The order decides which addresses are dropped if there are too
+/// many.
 fn sort(addresses: &mut [SubsetAddress]) {
     addresses.sort_by_cached_key(|address| {
         let (_, uid) = address.key();
@@ -154,12 +153,11 @@ fn sort(addresses: &mut [SubsetAddress]) {
     });
 }
 
-/// Only compared within a process, but the same in all of its digests.
+/// The hasher of all digests. They are compared only within one process, but must all use the same seed.
 const DIGEST: FixedState = FixedState::with_seed(0);
 
-/// A number that is the same for all ways to write down the same addresses at the same ports,
-/// whatever the versions of the objects behind them, and in all likelihood another for everything
-/// else.
+/// Hashes the addresses and ports of the subsets. The result does not depend on their order or on the `resourceVersion` in a `targetRef`.
+/// Any other difference almost certainly changes it.
 #[must_use]
 pub fn digest(subsets: &[Subset]) -> u64 {
     let mut sum = 0_u64;
@@ -178,7 +176,7 @@ pub fn digest(subsets: &[Subset]) -> u64 {
     sum
 }
 
-/// Subsets in the form they have on the wire.
+/// Serializes subsets in the format of the API.
 pub struct SubsetsBody<'a> {
     /// The namespace of the Endpoints.
     pub namespace: &'a str,

@@ -10,7 +10,7 @@ use crate::text::Address;
 pub enum LeftOut {
     /// Its phase is Succeeded or Failed.
     TerminalPhase,
-    /// It has no address yet, or none any more.
+    /// It has no address yet, or no longer has one.
     NoAddress,
     /// It is not bound to a Node.
     NoNode,
@@ -111,7 +111,7 @@ pub fn in_endpoints(
     Ok(service.publish_not_ready || pod.ready)
 }
 
-/// The one family of a Service's `Endpoints`.
+/// The IP family of a Service's `Endpoints`, which is the Service's primary family.
 #[must_use]
 pub fn endpoints_family(service: &Service) -> AddressType {
     service.families.first().copied().unwrap_or(AddressType::IPv4)

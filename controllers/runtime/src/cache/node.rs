@@ -71,7 +71,7 @@ pub fn milli(quantity: &str) -> i64 {
         .find_map(|(suffix, factor)| quantity.strip_suffix(suffix).map(|number| (number, *factor)))
         .unwrap_or((quantity, 1.0));
     let value = number.parse::<f64>().unwrap_or(0.0) * factor * 1000.0;
-    #[allow(clippy::cast_possible_truncation)] // saturates, which is what a quantity should do
+    #[allow(clippy::cast_possible_truncation)] // the cast saturates, as a quantity should
     {
         (value - 1e-6).ceil().max(0.0) as i64
     }
@@ -90,7 +90,7 @@ mod tests {
     #[case("0", 0)]
     #[case("junk", 0)]
     #[case("1e1", 10_000)]
-    fn quantities_count_thousandths(#[case] quantity: &str, #[case] thousandths: i64) {
+    fn quantities_are_parsed_into_thousandths(#[case] quantity: &str, #[case] thousandths: i64) {
         assert_eq!(milli(quantity), thousandths);
     }
 }

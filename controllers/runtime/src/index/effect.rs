@@ -1,4 +1,4 @@
-//! How a change of a pod affects a Service that selects it. Pure.
+//! Classifies how a change of a pod affects a Service that selects it. This module does no I/O.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::cache::Pod;
 /// How a change of a pod affects a Service that selects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Not at all.
+    /// The Service is not affected.
     None,
     /// Only the transition time of its Ready condition changed. That needs no reconcile.
     Times,
@@ -21,7 +21,7 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// The effect on a Service that selects the pod as before.
+    /// The effect on a Service that selects the pod both before and after the change.
     #[must_use]
     pub fn of(change: &PodChange) -> Self {
         match (&change.old, &change.new) {

@@ -9,28 +9,28 @@ use crate::objects::{EndpointsWire, MetaWire};
 use crate::subsets::{Subset, digest};
 use crate::text::{Labels, Text, Uid};
 
-/// An `Endpoints` object as far as it is kept: its addresses only where they may have to be mirrored.
+/// The cached form of an `Endpoints` object. Its addresses are cached only if they may have to be mirrored.
 #[derive(Clone, Debug)]
 pub struct EndpointsObject {
-    /// Uid.
+    /// `metadata.uid`.
     pub uid: Uid,
-    /// Version of the object.
+    /// `metadata.resourceVersion`.
     pub version: u64,
-    /// Labels.
+    /// `metadata.labels`.
     pub labels: Labels,
-    /// Annotations.
+    /// `metadata.annotations`.
     pub annotations: Labels,
-    /// Owners.
+    /// `metadata.ownerReferences`.
     pub owners: Arc<[Owner]>,
-    /// Finalizers.
+    /// `metadata.finalizers`.
     pub finalizers: Arc<[Text]>,
-    /// Whether deletion has been asked for.
+    /// Whether it has a `deletionTimestamp`.
     pub deleting: bool,
-    /// Stands for the addresses; none if they have not been read.
+    /// A hash of the subsets, or `None` if they have not been read.
     pub digest: Option<u64>,
-    /// How many addresses are ready, if they have been read.
+    /// The number of ready addresses, or 0 if the subsets have not been read.
     pub ready: usize,
-    /// The addresses; none where this was written by the Endpoints controller, or they have not been read.
+    /// The subsets, or `None` if the Endpoints controller wrote the object or they have not been read.
     pub subsets: Option<Arc<Vec<Subset>>>,
 }
 
@@ -66,7 +66,7 @@ impl EndpointsObject {
         manager.is_some_and(|manager| &**manager == keys::ENDPOINTS_MANAGER)
     }
 
-    /// Whether the Endpoints controller wrote it, and nobody has asked for its deletion.
+    /// Whether the Endpoints controller wrote the object, and it is not being deleted.
     #[must_use]
     pub fn is_made_here(&self) -> bool {
         self.is_managed() && !self.deleting
@@ -79,23 +79,23 @@ impl EndpointsObject {
     }
 }
 
-/// What an event of an `Endpoints` object changed.
+/// A change of an `Endpoints` object.
 #[derive(Debug)]
 pub struct EndpointsChange {
-    /// Namespace.
+    /// The namespace of the object.
     pub namespace: Text,
-    /// Name.
+    /// The name of the object.
     pub name: Text,
-    /// Whether there was none before.
+    /// Whether no object of this name was cached before.
     pub first: bool,
-    /// Whether its addresses or labels changed, as far as is known.
+    /// Whether its addresses or labels changed. Addresses that have not been read count as changed.
     pub edited: bool,
-    /// Whether it is gone.
+    /// Whether it was deleted.
     pub gone: bool,
 }
 
 impl Index {
-    /// An object.
+    /// Returns the cached `Endpoints` object of this name.
     #[must_use]
     pub fn endpoints(&self, namespace: &str, name: &str) -> Option<&EndpointsObject> {
         self.namespaces.get(namespace)?.endpoints.get(name)
@@ -133,7 +133,7 @@ impl Index {
         EndpointsChange { namespace, name, first: known.is_none(), edited, gone: false }
     }
 
-    /// An object that is gone; nothing if it was not known.
+    /// Removes a deleted object. Returns `None` if it was not cached.
     pub fn endpoints_gone(&mut self, namespace: &str, name: &str) -> Option<EndpointsChange> {
         let (namespace, space) = self.open_namespace(namespace);
         let (name, _) = space.endpoints.remove_entry(name)?;

@@ -1,6 +1,6 @@
-//! What vanished while a watch was down: a list that starts anew ends in explicit deletions.
+//! Detects the objects that were deleted while a watch was down: a cached object that is missing from a relist counts as deleted.
 //!
-//! Owns the names seen in the list under way; never the objects.
+//! This module tracks only the names that the current list has returned, not the objects.
 
 use std::sync::Arc;
 
@@ -10,26 +10,26 @@ use super::Index;
 use crate::objects::ObjectKind;
 use crate::text::Text;
 
-/// The list of one kind that is under way, if one is.
+/// The progress of the current list of one kind, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     seen: Option<HashSet<(Text, Text)>>,
 }
 
 impl Listing {
-    /// A list begins.
+    /// Starts to track a new list.
     pub(crate) fn begin(&mut self) {
         self.seen = Some(HashSet::default());
     }
 
-    /// An object is in the list.
+    /// Records that the list contains an object.
     pub(crate) fn see(&mut self, namespace: &str, name: &Text) {
         if let Some(seen) = &mut self.seen {
             seen.insert((namespace.into(), Arc::clone(name)));
         }
     }
 
-    /// The list ends; gives which of the known objects it did not have.
+    /// Ends the list, and returns the `known` objects that it did not contain.
     fn missing(&mut self, known: impl Iterator<Item = (Text, Text)>) -> Vec<(Text, Text)> {
         let Some(seen) = self.seen.take() else { return Vec::new() };
         known.filter(|key| !seen.contains(key)).collect()
@@ -56,7 +56,7 @@ pub(crate) struct Listings {
 }
 
 impl Listings {
-    /// The list of a kind.
+    /// Returns the list of a kind.
     fn of(&mut self, kind: ObjectKind) -> &mut Listing {
         match kind {
             ObjectKind::Nodes => &mut self.nodes,
@@ -64,17 +64,17 @@ impl Listings {
             ObjectKind::Pods => &mut self.pods,
             ObjectKind::Slices => &mut self.slices,
             ObjectKind::Endpoints => &mut self.endpoints,
-            // Those that are no addresses are not in the index.
+            // IPAddresses are the only other kind in the index.
             _ => &mut self.addresses,
         }
     }
 }
 
-/// What a list did not have: namespace and name.
+/// The namespace and name of each cached object that was missing from a list.
 pub(crate) type Missing = Vec<(Text, Text)>;
 
 impl Index {
-    /// A list of this kind begins.
+    /// Records that a list of this kind has begun.
     #[allow(deprecated, reason = "the deprecated write records follow the lists")]
     pub fn list_begins(&mut self, kind: ObjectKind) {
         // With no pod cached, the list can miss none, and tracking their names would raise the peak memory.
@@ -88,7 +88,7 @@ impl Index {
         self.write_records.list_begins(kind);
     }
 
-    /// An object is there, though it could not be read: the list under way does not count it as deleted.
+    /// Records that an object exists although it could not be decoded, so that the current list does not count it as deleted.
     pub fn is_there(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
         let name = self.shared.texts.text(name);
         self.listings.of(kind).see(namespace, &name);
@@ -108,13 +108,14 @@ impl Index {
         }
     }
 
-    /// Whether an object exists even if the cache lacks it. What depends on it must not be deleted.
+    /// Whether an object is marked as undecodable. It exists even if it is not cached, so the objects that depend on it must not be
+    /// deleted.
     #[must_use]
     pub fn is_undecodable(&self, kind: ObjectKind, namespace: &Text, name: &Text) -> bool {
         self.listings.undecodable.contains(&(kind, (Arc::clone(namespace), Arc::clone(name))))
     }
 
-    /// The list of this kind is complete; gives the known objects that it did not have, which are gone.
+    /// Completes the list of this kind. Returns the cached objects that it did not contain, which have been deleted.
     #[must_use = "what is missing is gone"]
     #[allow(deprecated, reason = "the deprecated write records follow the lists")]
     pub fn list_ends(&mut self, kind: ObjectKind) -> Missing {

@@ -1,6 +1,6 @@
-//! The endpoint controllers' cache: small structs, and the indexes from which plans are made. Pure.
+//! The endpoint controllers' cache: compact objects, and the indexes that the planners read. This module does no I/O.
 //!
-//! Applying an event returns what changed and which Services that affects. The controllers decide what follows.
+//! Applying an event returns the change and the Services that it affects. The controllers decide how to react.
 
 pub mod addresses;
 pub mod effect;
@@ -41,7 +41,7 @@ pub struct Namespace {
     pub pod_details: HashMap<Text, PodDetails>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
-    /// Slices made from pods, by Service.
+    /// The slices that the EndpointSlice controller generates from pods, by Service.
     pub slices: HashMap<Text, SliceSet>,
     /// Mirrored slices, by Service.
     pub mirrors: HashMap<Text, SliceSet>,
@@ -63,7 +63,7 @@ impl Namespace {
         }
     }
 
-    /// The slices that a controller manages for a Service, in no order.
+    /// The slices that a controller manages for a Service, in no particular order.
     #[must_use]
     pub fn slices_of(&self, manager: SliceManager, service: &str) -> &[Arc<crate::cache::Slice>] {
         let sets = match manager {
@@ -81,9 +81,9 @@ pub struct ServiceChange {
     pub namespace: Text,
     /// Its name.
     pub name: Text,
-    /// The Service before; none if it is new.
+    /// The Service before the change, or `None` if it is new.
     pub old: Option<Arc<Service>>,
-    /// The Service after; none if it is gone.
+    /// The Service after the change, or `None` if it was deleted.
     pub new: Option<Arc<Service>>,
 }
 
@@ -92,24 +92,24 @@ pub struct ServiceChange {
 pub struct NodeChange {
     /// Its name.
     pub name: Text,
-    /// Services with a pod on a node that was added, deleted or changed its zone: namespace and name.
+    /// The namespace and name of each Service with a pod on the Node, if the Node was added, was deleted or changed its zone.
     pub services: Vec<(Text, Text)>,
-    /// Whether the node is gone.
+    /// Whether the Node was deleted.
     pub gone: bool,
-    /// Whether nothing but the zone changed of a node that was there.
+    /// Whether an existing Node was updated, rather than added or deleted.
     pub moved: bool,
-    /// Services whose zones' shares of the CPU changed: namespace and name.
+    /// The namespace and name of each Service with `topology-mode: Auto`, if the zones' shares of the CPU changed.
     pub shares: Vec<(Text, Text)>,
 }
 
 /// A change of a pod, with its name.
 #[derive(Debug)]
 pub struct PodFact {
-    /// Namespace.
+    /// The namespace of the pod.
     pub namespace: Text,
-    /// Name.
+    /// The name of the pod.
     pub name: Text,
-    /// The pod before and after, and the Services that it concerns.
+    /// The pod before and after the change, and the affected Services.
     pub change: PodChange,
 }
 
@@ -120,11 +120,11 @@ pub struct Index {
     pub namespaces: HashMap<Text, Namespace>,
     /// Nodes by name.
     pub nodes: HashMap<Text, Node>,
-    /// How many of them are in no zone.
+    /// The number of Nodes without a zone.
     zoneless: usize,
-    /// Those whose `Ready` condition is `False` or `Unknown`.
+    /// The Nodes whose `Ready` condition is `False` or `Unknown`.
     unready_nodes: BTreeSet<Text>,
-    /// Addresses allocated for Services, and for which.
+    /// The IP addresses that are allocated to Services, each with its Service.
     pub addresses: BTreeMap<IpAddr, Parent>,
     /// The zones' shares of the cluster's CPU; maintained only while a Service uses them.
     pub topology: Topology,

@@ -1,22 +1,22 @@
-//! What of the endpoints is not as a person would expect it, counted when somebody asks.
+//! Counts anomalies on demand: pods that are not endpoints, and Services whose slices and Endpoints disagree.
 
 use super::{Index, Namespace};
 use crate::cache::{Service, SliceManager};
 use crate::keys;
 use crate::verdict::{self, LeftOut};
 
-/// What is odd.
+/// The numbers of anomalies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Oddities {
-    /// Pods that a Service selects and that are none of its endpoints, by the reasons of [`LeftOut::OF_SLICES`]; a pod counts
-    /// for each Service.
+    /// The number of selected pods that are not endpoints, for each reason in [`LeftOut::OF_SLICES`]. A pod counts once for each Service
+    /// that leaves it out.
     pub left_out: [usize; LeftOut::OF_SLICES.len()],
     /// Services whose `Endpoints` and slices do not have the same number of ready addresses.
     pub disagreements: usize,
 }
 
 impl Index {
-    /// Counts what is odd in a namespace.
+    /// Adds the anomalies of a namespace to `all`.
     pub fn count_oddities(&self, namespace: &str, all: &mut Oddities) {
         let Some(space) = self.namespace(namespace) else { return };
         for service in space.services.values().filter(|service| service.selects_pods()) {
@@ -32,8 +32,10 @@ impl Index {
     }
 }
 
-/// Whether the `Endpoints` of a Service have another number of ready addresses than its slices. Only the first family is in
-/// `Endpoints`, and no pod that has none of the ports; those that have more than they may hold say nothing.
+/// Whether a Service's `Endpoints` object and its slices have different numbers of ready addresses.
+///
+/// The object has only the primary IP family and omits pods that have none of the target ports, so only the matching slices count. A
+/// truncated object is not compared.
 fn disagree(space: &Namespace, service: &Service) -> bool {
     let Some(object) = space.endpoints.get(&service.name) else { return false };
     let known = object.is_made_here() && object.digest.is_some();

@@ -1,7 +1,7 @@
 //! Which Services select a pod, and which pods a Service selects.
 //!
-//! Kept up by events. Pods of one workload carry the same labels, so they are kept by set of labels: a selector is
-//! matched once per set instead of once per pod. Nothing here is ever rebuilt for a key.
+//! Watch events update this index incrementally, and a reconcile never rebuilds it. The pods of one workload have the same labels, so pods
+//! are grouped by label set, and a selector is matched once per set instead of once per pod.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,19 +33,19 @@ struct Selection {
     sets: Vec<Labels>,
 }
 
-/// What an event did to the pod it names.
+/// A change of a pod.
 #[derive(Debug)]
 pub struct PodChange {
-    /// The pod before.
+    /// The pod before the change, or `None` if it is new.
     pub old: Option<Arc<Pod>>,
-    /// The pod after; none if it is gone.
+    /// The pod after the change, or `None` if it was deleted.
     pub new: Option<Arc<Pod>>,
-    /// Services that selected it before or select it now; the flag says that this changed.
+    /// The Services that selected the pod before or select it now. The flag is true if the pod joined or left that Service.
     pub services: SmallVec<[(Text, bool); 2]>,
 }
 
 impl PodIndex {
-    /// Puts in a pod, or its new state.
+    /// Adds or updates a pod.
     pub fn apply(&mut self, pod: Pod, labels: &Labels) -> PodChange {
         let name = Arc::clone(&pod.name);
         let before = self.home.get(&name).filter(|old| *old != labels).cloned();
@@ -74,7 +74,7 @@ impl PodIndex {
         change
     }
 
-    /// Takes out a pod.
+    /// Removes a pod.
     pub fn remove(&mut self, name: &str) -> PodChange {
         let mut change = PodChange { old: None, new: None, services: SmallVec::new() };
         let Some(labels) = self.home.remove(name) else { return change };
@@ -112,7 +112,7 @@ impl PodIndex {
         }
     }
 
-    /// Sets the selector of a Service; without one it selects nothing.
+    /// Sets the selector of a Service. A Service without one selects no pods.
     pub fn select(&mut self, service: &Text, selector: Option<&Labels>) {
         if self.services.get(service).map(|s| &s.selector) == selector {
             return;
@@ -138,7 +138,8 @@ impl PodIndex {
             sets.push(labels.clone());
         }
         self.services.insert(Arc::clone(service), Selection { selector: selector.clone(), sets });
-        // Any one pair finds the Service. The least used keeps lists short when selectors share a label, as Helm's do.
+        // A matching pod has every label of the selector, so it is enough to index the Service under one of them. Choosing the least used
+        // label keeps the lists short when selectors share a label, as Helm's do.
         if let Some(pair) = selector.iter().min_by_key(|pair| self.by_pair.get(*pair).map_or(0, Vec::len)) {
             self.by_pair.entry(pair.clone()).or_default().push(Arc::clone(service));
         }
@@ -171,7 +172,7 @@ impl PodIndex {
         sets.filter_map(|labels| self.sets.get(labels)).map(|set| set.pods.len()).sum()
     }
 
-    /// All Services with a pod for which `test` holds.
+    /// The Services that select a pod for which `test` returns true.
     #[must_use]
     pub fn services_with(&self, test: impl Fn(&Pod) -> bool) -> Vec<Text> {
         let hit =

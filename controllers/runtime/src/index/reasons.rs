@@ -1,4 +1,4 @@
-//! Why a pod gets no traffic, in words for the log. No plan depends on this.
+//! Describes for the log why a pod gets no traffic. No plan depends on this.
 
 use service_client::objects::{NodeWire, PodDetails};
 
@@ -8,7 +8,7 @@ use crate::controller::{Controller, Key};
 use crate::text::Text;
 
 impl Index {
-    /// Records whether a Node has failed. One without a `Ready` condition, as in the lab, has not.
+    /// Records whether a Node has failed. A Node without a `Ready` condition, as in the lab, does not count as failed.
     pub(super) fn record_node_readiness(&mut self, name: &Text, node: &NodeWire) {
         if node
             .status

@@ -1,4 +1,4 @@
-//! How large the caches are, counted when somebody asks.
+//! Computes the sizes of the caches on demand.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use super::slice_set::SliceSet;
 use crate::cache::{AddressType, Hinting, Ports, Service, Traffic};
 
 impl Index {
-    /// How many pods, Services and slices are known, and how many slices of at most `max_per_slice` endpoints, and mirrors
-    /// of at most `max_mirrored`, would do.
+    /// Counts the cached objects, and the slices that perfect packing would need. A slice holds at most `max_per_slice` endpoints, or
+    /// `max_mirrored` if it is mirrored.
     #[must_use]
     pub fn sizes(&self, max_per_slice: usize, max_mirrored: usize) -> Sizes {
         let mut sizes =
@@ -39,7 +39,7 @@ fn count_by_traffic(service: &Service, by_traffic: &mut [usize; Traffic::ALL.len
     }
 }
 
-/// How many slices would do for the endpoints on a set: one of each family, be it empty.
+/// The minimum number of slices for the endpoints of a set. Each IP family needs at least one, even if it has no endpoints.
 fn desired_slices(set: &SliceSet, max: usize) -> usize {
     let mut groups: Vec<(AddressType, &Ports, usize)> = Vec::new();
     for slice in set.slices() {
@@ -66,7 +66,7 @@ pub struct Sizes {
     pub services: usize,
     /// Services whose hints come from their field `trafficDistribution`, in the order of [`Traffic::ALL`].
     pub by_traffic: [usize; Traffic::ALL.len()],
-    /// Slices made from pods.
+    /// The slices that are generated from pods.
     pub slices: Slices,
     /// Slices that mirror Endpoints.
     pub mirrors: Slices,
@@ -74,14 +74,14 @@ pub struct Sizes {
     pub strings: usize,
 }
 
-/// Slices of one controller.
+/// The totals of one controller's slices.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slices {
-    /// How many there are.
+    /// The number of existing slices.
     pub slices: usize,
-    /// How many would do for their endpoints.
+    /// The number of slices that perfect packing would need.
     pub desired: usize,
-    /// Endpoints in them.
+    /// The number of endpoints in the slices.
     pub endpoints: usize,
 }
 

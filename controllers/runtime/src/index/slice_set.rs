@@ -1,6 +1,6 @@
-//! The slices that one controller keeps for one Service, and which of them holds a pod's endpoint.
+//! The slices that one controller manages for one Service, with an index from each pod to the slice that has its endpoint.
 //!
-//! Each watch event updates it. It is rebuilt only while a pod is in several slices.
+//! Each watch event updates the index. It is rebuilt only while a pod is in several slices.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use foldhash::HashMap;
 use crate::cache::{AddressType, Slice};
 use crate::text::Text;
 
-/// The slices one controller keeps for one Service, and which of them holds a pod's endpoint.
+/// The slices that one controller manages for one Service, indexed by pod.
 #[derive(Debug, Default)]
 pub struct SliceSet {
     pub(crate) slices: Vec<Arc<Slice>>,
     by_pod: [HashMap<Text, u32>; 2],
     doubled: bool,
-    /// Whether the pods are indexed; the mirroring controller has no use for it.
+    /// Whether the pods are indexed. The mirroring controller does not need the index.
     indexed: bool,
 }
 
@@ -30,7 +30,7 @@ impl SliceSet {
         Self { indexed: true, ..Self::default() }
     }
 
-    /// The slices, in no order.
+    /// The slices, in no particular order.
     #[must_use]
     pub fn slices(&self) -> &[Arc<Slice>] {
         &self.slices
@@ -42,7 +42,7 @@ impl SliceSet {
         self.slices.iter().find(|s| &*s.name == name)
     }
 
-    /// Puts in a slice in place of the one of the same name.
+    /// Adds a slice, or replaces and returns the one of the same name.
     pub fn put(&mut self, slice: Arc<Slice>) -> Option<Arc<Slice>> {
         let position = self.slices.iter().position(|s| s.name == slice.name);
         if let Some(position) = position {
@@ -56,7 +56,7 @@ impl SliceSet {
         None
     }
 
-    /// Takes out a slice.
+    /// Removes a slice.
     pub fn remove(&mut self, name: &str) -> Option<Arc<Slice>> {
         let position = self.slices.iter().position(|s| &*s.name == name)?;
         let last = self.slices.len() - 1;
@@ -100,8 +100,8 @@ impl SliceSet {
         }
     }
 
-    /// Positions of the slices that hold endpoints of these pods; none if some pod is in several, so
-    /// that only a look at all of them helps.
+    /// Returns the positions of the slices that have endpoints of these pods. Returns `None` if any pod is in several slices, in which case
+    /// the caller has to check all slices.
     #[must_use]
     pub fn holding<'a>(&self, pods: impl Iterator<Item = &'a Text>) -> Option<Vec<usize>> {
         if self.doubled {
@@ -126,7 +126,7 @@ impl SliceSet {
         self.by_pod.iter().any(|index| index.contains_key(pod))
     }
 
-    /// Checks again whether a pod is in several slices, if one was.
+    /// If a pod was in several slices, rebuilds the index to check whether that is still the case.
     pub fn settle(&mut self) {
         if self.doubled {
             self.doubled = false;

@@ -8,47 +8,47 @@ use crate::keys;
 use crate::objects::{MetaWire, SliceWire};
 use crate::text::Text;
 
-/// A slice that is no longer kept for a Service, though it is still there.
+/// A slice that still exists, but whose labels no longer name the same controller and Service.
 #[derive(Debug)]
 pub struct SliceLeft {
-    /// Who kept it, and for which Service.
+    /// Its previous controller and Service.
     pub home: Home,
-    /// What it was.
+    /// The slice as it was cached before.
     pub old: Option<Arc<Slice>>,
-    /// Whether the same controller is still named as its manager.
+    /// Whether its `managed-by` label still names the same controller.
     pub still_kept: bool,
 }
 
-/// A slice that is kept for a Service and is not what it was.
+/// A new or updated slice that one of our controllers manages for a Service.
 #[derive(Debug)]
 pub struct SliceKept {
-    /// Who keeps it, and for which Service.
+    /// Its controller and Service.
     pub home: Home,
     /// Its name.
     pub name: Text,
-    /// What it was, if it is the same object.
+    /// The slice as it was cached before, if that had the same UID.
     pub old: Option<Arc<Slice>>,
-    /// What it is; none if only its metadata came, so that the rest has to be read.
+    /// The current slice, or `None` if only its metadata was received and the rest has to be read.
     pub new: Option<Arc<Slice>>,
 }
 
-/// What an event of a slice changed.
+/// A change of a slice.
 #[derive(Debug, Default)]
 pub struct SliceChange {
-    /// Whose it was.
+    /// The controller and Service that the slice has left, if any.
     pub left: Option<SliceLeft>,
-    /// Whose it is.
+    /// The controller and Service to which the slice belongs now, if any.
     pub kept: Option<SliceKept>,
 }
 
-/// Who keeps a slice with this metadata, and for which Service.
+/// The controller and the Service that a slice's labels name.
 pub(crate) fn home(meta: &MetaWire) -> Option<(SliceManager, &str)> {
     let service = cache::label(meta, keys::SERVICE_NAME).filter(|s| !s.is_empty())?;
     Some((cache::manager(meta)?, service))
 }
 
 impl Index {
-    /// Who keeps the slice of this name, and for which Service.
+    /// The controller and the Service of the cached slice with this name.
     #[must_use]
     pub fn home_of(&self, namespace: &str, name: &str) -> Option<Home> {
         self.namespaces.get(namespace)?.homes.get(name).cloned()
@@ -61,7 +61,8 @@ impl Index {
         SliceChange { left, kept }
     }
 
-    /// Takes the slice out of its old home if that has changed; gives both. Nothing if the slice is nobody's here.
+    /// Removes a slice from its previous controller and Service if its labels have changed them. Returns what was removed, and the current
+    /// controller and Service. Returns `None` if none of our controllers manages the slice, either before or now.
     pub(crate) fn slice_moves(&mut self, meta: &MetaWire) -> Option<(Option<SliceLeft>, Option<Home>)> {
         let before = self.home_of(&meta.namespace, &meta.name);
         let now = home(meta);
@@ -72,7 +73,7 @@ impl Index {
         self.listings.slices.see(&namespace, &name);
         let now = now.map(|(manager, service)| (manager, self.shared.texts.text(service)));
         let left = before.filter(|before| now.as_ref() != Some(before)).map(|home| {
-            // Another Service's now, or nobody's, but still this controller's: nobody asked it to stop.
+            // If only the Service label was changed or removed, the slice has not been handed over to another controller.
             let still_kept = cache::manager(meta) == Some(home.0);
             let old = self.forget_slice(&namespace, &name, &home);
             SliceLeft { home, old, still_kept }
@@ -104,7 +105,7 @@ impl Index {
         old
     }
 
-    /// Takes out a slice that is gone; gives whose it was and what it was.
+    /// Removes a deleted slice. Returns its controller and Service, and the slice as it was cached.
     pub fn slice_gone(&mut self, namespace: &str, name: &str) -> Option<(Home, Option<Arc<Slice>>)> {
         let home = self.home_of(namespace, name)?;
         let old = self.forget_slice(namespace, name, &home);

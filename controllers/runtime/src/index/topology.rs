@@ -1,6 +1,6 @@
 //! The zones' shares of the cluster's CPU.
 //!
-//! Pure: nodes in, shares or the reason why there are none out.
+//! A pure function computes the shares from the Nodes, or returns the reason why they are unknown.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use foldhash::HashMap;
 use crate::cache::Node;
 use crate::text::Text;
 
-/// The zones' shares of the allocatable CPU of the nodes that count.
+/// The zones' shares of the allocatable CPU of the ready Nodes, without those of the control plane.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Topology {
-    /// Shares by zone; they add up to 1.
+    /// The share of each zone. They add up to 1.
     Shares(BTreeMap<Text, f64>),
-    /// Not known.
+    /// The shares cannot be computed.
     Unknown {
-        /// Why, naming the node at fault.
+        /// The reason, with the name of the Node that causes it, if any.
         why: String,
     },
 }
@@ -29,8 +29,8 @@ impl Default for Topology {
 }
 
 impl Topology {
-    /// The account of these nodes. One ready node without zone or CPU leaves all shares unknown, and
-    /// so does a cluster within one zone (KEP-2433).
+    /// Computes the shares for these Nodes. They are unknown if any ready Node has no zone or no CPU, or if the cluster has only one zone
+    /// (KEP-2433).
     #[must_use]
     pub fn of(nodes: &HashMap<Text, Node>) -> Self {
         let mut cpu: BTreeMap<Text, i64> = BTreeMap::new();

@@ -45,7 +45,7 @@ struct Record {
     trigger: Trigger,
     /// The time until the first write was sent.
     planning: Option<Duration>,
-    /// Each decision in words, with the number of writes that were stored before it.
+    /// The description of each decision, with the number of writes that were stored before it.
     decisions: Vec<(usize, String)>,
     /// The decision of an endpoint controller.
     summary: Option<Decision<'static>>,
@@ -247,7 +247,7 @@ impl<K> Attempt<K> {
         response
     }
 
-    /// Sends a write and records it. `complete` adds what the response says, such as the new resource version.
+    /// Sends a write and records it. `complete` adds details from the response, such as the new resource version.
     pub async fn write<T>(
         &self,
         target: WriteTarget<'_>,
@@ -281,7 +281,7 @@ impl<K> Attempt<K> {
         response
     }
 
-    /// Asks for another reconcile even if no event follows.
+    /// Requests another reconcile even if no event follows.
     pub(super) fn request_recheck(&self) {
         self.record.lock().needs_recheck = true;
     }

@@ -12,7 +12,7 @@ use service_client::text::Text;
 
 use crate::controller::ObjectName;
 
-/// Which line a key waits in. Of several events, the lowest variant counts.
+/// Selects the queue (a [`Line`]) in which a key waits. If a key has several events, the lowest variant applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     Removal,
@@ -89,7 +89,7 @@ impl Limiter {
         let may_run = |namespace: &Text| *free > 1 || namespace.is_empty() || !held.contains_key(namespace);
         let mut turns = (*turn..*turn + TURNS.len()).map(|turn| turn % TURNS.len());
         let (served, key) = turns.find_map(|turn| Some((turn, lines[TURNS[turn] as usize].pop(may_run)?)))?;
-        // A turn counts only if it was taken from another line.
+        // The turn advances only if keys are waiting in another line.
         let is_contended = lines
             .iter()
             .enumerate()
@@ -100,7 +100,7 @@ impl Limiter {
         Some(key)
     }
 
-    /// Takes back the permit of a key.
+    /// Releases the permit of a key.
     pub(super) fn release(&mut self, key: &ObjectName) {
         self.free += 1;
         match self.held.get_mut(&key.namespace) {

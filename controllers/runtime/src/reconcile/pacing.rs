@@ -1,6 +1,6 @@
 //! Spaces the writes of one Service. Pure.
 //!
-//! Every write of a slice reaches every node, so writes are what a rollout costs. For each key:
+//! Every write of a slice reaches every node, so the cost of a rollout is its number of writes. For each key:
 //!
 //! * A removal is written immediately, but at least [`BURST`] after the last write.
 //! * An addition is written immediately if the key was idle. Otherwise it waits for one [`STEP`] for each write of the last
@@ -59,7 +59,7 @@ impl Recent {
 #[derive(Debug, Default)]
 pub(crate) struct WriteHistory {
     recent: HashMap<ObjectName, Recent>,
-    /// The order in which they can be forgotten.
+    /// The keys, in the order in which their records can expire.
     order: VecDeque<(Instant, ObjectName)>,
 }
 
@@ -128,7 +128,7 @@ mod tests {
         ObjectName::new("ns", "a")
     }
 
-    /// Writes whenever something is due; returns the number of writes and the longest wait.
+    /// Simulates a write whenever the key is due. Returns the number of writes and the longest wait.
     fn play(events: &[(u64, Urgency)]) -> (usize, Duration) {
         let (mut pacing, begun) = (WriteHistory::default(), Instant::now());
         let (mut due, mut since): (Option<Instant>, Option<Instant>) = (None, None);
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_roll_out_costs_four_writes_a_second() {
-        // 350 pods over 8 s, each with an address and, a little later, ready.
+        // In 8 s, 350 pods each get an address and become ready a little later.
         let roll_out: Vec<_> = (0..700).map(|n| (n * 8000 / 700, Urgency::In)).collect();
         let (writes, longest) = play(&roll_out);
         assert!((32..=40).contains(&writes), "{writes} writes");
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_forgotten() {
+    fn old_writes_expire_from_the_history() {
         let (mut pacing, begun) = (WriteHistory::default(), Instant::now());
         for n in 0..1000_u64 {
             let key = ObjectName::new("ns", n.to_string());

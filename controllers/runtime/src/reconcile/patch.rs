@@ -28,8 +28,8 @@ struct Stored {
 impl Patcher {
     /// Patches an object or its `subresource`, and records the write. `resource` names the kind in the log.
     ///
-    /// It is no error if the object has changed or is gone: the watch delivers that, which leads to another reconcile. The
-    /// result says whether the patch was stored.
+    /// It is not an error if the object has changed or was deleted, because the watch delivers that and triggers another reconcile. Returns
+    /// whether the patch was stored.
     pub async fn merge<K, O: kube::Resource<DynamicType = ()>>(
         &self,
         attempt: &Attempt<K>,

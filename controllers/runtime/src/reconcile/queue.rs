@@ -1,4 +1,4 @@
-//! Where the keys of a controller are enqueued: the lock around its schedule, and the input of kube's `Controller`.
+//! The work queue of a controller. It holds the lock around the schedule, and feeds keys to kube's `Controller`.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl WorkQueue {
         }
     }
 
-    /// How many keys are due and not running, and how often a key was enqueued in all.
+    /// The number of keys that are due and not running, and the total number of enqueues.
     #[must_use]
     pub fn depth(&self) -> (usize, u64) {
         let (schedule, _) = &*self.state.lock();

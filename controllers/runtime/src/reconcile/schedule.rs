@@ -92,7 +92,7 @@ struct Entry {
     trigger: Trigger,
     priority: Priority,
     lane: Lane,
-    /// When the last reconcile asked for the next one.
+    /// The time for which the last reconcile requested the next one.
     retry_at: Option<Instant>,
     /// Whether the end of an outage, or new credentials, end that wait.
     awaits_server: bool,
@@ -162,9 +162,9 @@ pub(super) struct Waits {
 pub(super) enum Pause {
     #[default]
     None,
-    /// For this time, or until the key has an event.
+    /// The key keeps it for this time, or until it has an event.
     UntilEvent(Duration),
-    /// For this time, because the API server asked for it.
+    /// The key keeps it for this time, because the API server sent `Retry-After`.
     Fixed(Duration),
 }
 
@@ -223,7 +223,7 @@ impl Schedule {
         for_events.into_iter().chain(entry.retry_at).min().map(|due| self.pacing.rested(key, due))
     }
 
-    /// A key was woken.
+    /// Decides whether a key that was woken may be reconciled now.
     pub(super) fn start(&mut self, key: &ObjectName, now: Instant) -> Turn {
         let Some(due) = self.entries.get(key).and_then(|entry| self.due(key, entry)) else {
             return Turn::Wait;

@@ -15,7 +15,7 @@ use super::lines::{self, Named, line_of};
 /// The message for an incident that ends without a successful request.
 const MOOT: &str = "the failed request is no longer needed";
 
-/// What a failed request was about; what does not apply is left out of the line.
+/// The details of a failed request. Fields that are `None` are omitted from the log line.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct About<'a> {
     /// What triggered it.
@@ -85,7 +85,7 @@ impl FailureLog {
         over.iter().for_each(end);
     }
 
-    /// A subject has nothing more to do.
+    /// Records that a subject has no more requests to send.
     pub fn rests(&self, subject: &Subject) {
         self.record_idle(&subject.into());
     }
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_short() {
+    fn durations_are_rounded() {
         let text = |micros| format!("{:?}", rounded(Duration::from_micros(micros)));
         assert_eq!(text(49_137), "49ms");
         assert_eq!(text(15_427_508), "15.4s");

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_differ_and_are_spread_evenly() {
+    fn ids_are_unique_and_uniformly_distributed() {
         let ids = LookIds::default();
         let numbers: HashSet<u64> = (0..10_000).map(|_| ids.next().number()).collect();
         assert_eq!(numbers.len(), 10_000);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_has_sixteen_digits() {
+    fn an_id_is_printed_with_sixteen_digits() {
         assert_eq!(LookId(NonZeroU64::MIN).to_string(), "0000000000000001");
     }
 

@@ -11,17 +11,17 @@ pub struct Note {
     pub kind: &'static str,
     /// API version of the object.
     pub api_version: &'static str,
-    /// Namespace.
+    /// The namespace of the object.
     pub namespace: Text,
-    /// Name.
+    /// The name of the object.
     pub name: Text,
-    /// Uid.
+    /// The UID of the object.
     pub uid: Uid,
-    /// Whether it needs attention.
+    /// Whether the Event has the type `Warning`.
     pub warning: bool,
-    /// A stable word for what happened.
+    /// The Event's `reason`, a stable identifier.
     pub reason: &'static str,
-    /// What happened, with numbers.
+    /// The Event's `message`, with the details.
     pub message: String,
     /// The controller that emits it.
     pub controller: Controller,

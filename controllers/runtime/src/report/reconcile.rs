@@ -26,7 +26,7 @@ const NAMES_PER_LINE: usize = 20;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct EndpointChanges {
-    /// How many endpoints of the Service are ready now, in words.
+    /// A description of how many endpoints of the Service are ready now.
     pub readiness: Option<String>,
     /// Those that began to get traffic.
     pub joined: BTreeSet<String>,
@@ -127,7 +127,7 @@ impl Reconcile<'_> {
         })
     }
 
-    /// The decision in words, as `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
+    /// Describes the decision, as in `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
     #[must_use]
     pub fn decision(&self) -> String {
         self.decision.describe(&self.written)
@@ -177,7 +177,7 @@ pub struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// The decision in words.
+    /// Describes the decision.
     #[must_use]
     pub fn decision(&self) -> String {
         self.decision.describe(self.written)
@@ -244,7 +244,7 @@ impl Report<'_> {
 enum Objects {
     Slices,
     OfSeveralKinds,
-    /// None, because they have the name of the key.
+    /// There is no such field, because the object has the name of the key.
     Key,
 }
 

@@ -71,7 +71,7 @@ pub enum Event {
     RangesOrPools,
     /// Addresses or ports were allocated or released.
     Fill,
-    /// The last reconcile asked for another at this time.
+    /// The last reconcile requested another one at this time.
     Time,
 }
 

@@ -1,4 +1,4 @@
-//! What reconciles changed, in words: pure.
+//! Pure functions that describe the changes of a reconcile for the log.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use super::metrics::Planned;
 use super::written::Written;
 use crate::api::Verb;
 
-/// So many objects are named; of more there is a number.
+/// How many objects are named. The rest are only counted.
 const NAMED: usize = 3;
 
-/// The first of some texts, and how many more there are.
+/// Joins the first few texts and counts the rest, as in `a, b, c and 1 more`.
 #[must_use]
 pub fn few(texts: impl ExactSizeIterator<Item = String>) -> String {
     let more = texts.len().saturating_sub(NAMED);
@@ -18,7 +18,7 @@ pub fn few(texts: impl ExactSizeIterator<Item = String>) -> String {
     if more == 0 { named } else { format!("{named} and {more} more") }
 }
 
-/// The versions of what was written, before and after: `new` before there was one, `gone` after its end.
+/// Formats the resource versions before and after a write, as in `7->9`. A create starts with `new`, and a delete ends with `gone`.
 #[must_use]
 pub(super) fn versions(written: &Written) -> String {
     let version = |version: Option<u64>, otherwise: &str| {
@@ -32,7 +32,7 @@ pub(super) fn versions(written: &Written) -> String {
     format!("{}->{}", version(written.before, before), version(written.after, after))
 }
 
-/// What became of endpoints and slices, as `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
+/// Describes the changes of endpoints and slices, as in `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
 #[must_use]
 pub(crate) fn of_slices(planned: &Planned, written: &[Written], max: usize) -> String {
     let moved = moved(planned);
@@ -44,7 +44,7 @@ pub(crate) fn of_slices(planned: &Planned, written: &[Written], max: usize) -> S
     parts.join("; ")
 }
 
-/// What became of endpoints.
+/// Describes the changes of endpoints, as in `+2 endpoints, 1 no longer ready`.
 fn moved(planned: &Planned) -> String {
     let &Planned { added, updated, removed, readied, unready, .. } = planned;
     let changed = updated.saturating_sub(readied + unready);
@@ -66,7 +66,7 @@ fn moved(planned: &Planned) -> String {
     parts.join(", ")
 }
 
-/// What became of slices, as `1 slice updated, 2 created`.
+/// Describes the writes of slices, as in `1 slice updated, 2 created`.
 fn slices(written: &[Written]) -> String {
     let verbs = [Verb::Update, Verb::Create, Verb::Delete];
     let counted = verbs.map(|verb| (written.iter().filter(|written| written.verb == verb).count(), verb));
@@ -81,7 +81,7 @@ fn slices(written: &[Written]) -> String {
     parts.join(", ")
 }
 
-/// What became of an `Endpoints` object, as `updated: 3 addresses, 1 not ready`.
+/// Describes the write of an `Endpoints` object, as in `updated: 3 addresses, 1 not ready`.
 #[must_use]
 pub(super) fn of_addresses(written: &[Written], ready: usize, not_ready: usize) -> String {
     let verb = written.first().map_or("not written", |written| past(written.verb));
@@ -96,7 +96,7 @@ pub(super) fn of_addresses(written: &[Written], ready: usize, not_ready: usize) 
     if not_ready == 0 { format!("{verb}: {all}") } else { format!("{verb}: {all}, {not_ready} not ready") }
 }
 
-/// What was done, when it has been done.
+/// The past tense of a verb.
 const fn past(verb: Verb) -> &'static str {
     match verb {
         Verb::Create => "created",
@@ -106,7 +106,7 @@ const fn past(verb: Verb) -> &'static str {
     }
 }
 
-/// A time as people read it: microseconds below a millisecond, three digits or so above.
+/// Rounds a duration down for the log: to microseconds below a millisecond, and to about three significant digits above.
 #[must_use]
 pub(super) fn short(time: Duration) -> Duration {
     let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_became_of_endpoints_is_put_into_words() {
+    fn endpoint_changes_are_described() {
         let none = Planned::default();
         let one = [written(Verb::Update, Some(99))];
         for (planned, expected) in [
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_became_of_many_slices_is_short() {
+    fn the_description_of_many_slices_is_abbreviated() {
         let mut all = vec![written(Verb::Delete, None)];
         all.extend((0..5).map(|_| written(Verb::Create, Some(100))));
         let planned = Planned { added: 500, removed: 3, ..Planned::default() };
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_say_what_is_new_and_what_is_gone() {
+    fn versions_mark_created_and_deleted_objects() {
         let of = |verb, before, after| versions(&Written { before, after, ..written(verb, None) });
         assert_eq!(of(Verb::Update, Some(7), Some(9)), "7->9");
         assert_eq!(of(Verb::Create, None, Some(9)), "new->9");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_became_of_addresses_is_put_into_words() {
+    fn writes_of_an_endpoints_object_are_described() {
         let of = |verb, ready, not_ready| of_addresses(&[written(verb, None)], ready, not_ready);
         assert_eq!(of(Verb::Create, 0, 0), "created: no addresses");
         assert_eq!(of(Verb::Update, 2, 1), "updated: 3 addresses, 1 not ready");
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_short() {
+    fn durations_are_rounded() {
         let said = |micros| format!("{:?}", short(Duration::from_micros(micros)));
         assert_eq!(said(87), "87µs");
         assert_eq!(said(1_234), "1.23ms");

@@ -1,28 +1,28 @@
-//! A write that was carried out, as it is told.
+//! The record of a successful write, for the log and the traces.
 
 use std::time::Duration;
 
 use crate::api::{Resource, Verb};
 
-/// A write that was carried out.
+/// A successful write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// What was done.
+    /// The API verb.
     pub verb: Verb,
-    /// To an object of this kind.
+    /// The resource of the written object.
     pub resource: Resource,
-    /// And of this name.
+    /// The name of the written object.
     pub name: String,
-    /// The version of the object before, if there was one that is known.
+    /// The resource version before the write, if the object existed and its version is known.
     pub before: Option<u64>,
-    /// Its version now, if the server said it.
+    /// The resource version after the write, if the response included it.
     pub after: Option<u64>,
-    /// For a slice: the endpoints that are in it now.
+    /// For a slice, the number of its endpoints after the write.
     pub endpoints: Option<usize>,
-    /// Its place among the writes of the look, from 0.
+    /// The position among the writes of the reconcile, starting at 0.
     pub place: u64,
-    /// How long after the start of the look it was sent.
+    /// How long after the start of the reconcile it was sent.
     pub sent: Duration,
-    /// How long its answer took.
+    /// How long the response took.
     pub took: Duration,
 }

@@ -24,7 +24,7 @@ const CALM: Duration = Duration::from_mins(1);
 /// Such a recurrence is logged if it lasts this long.
 const AGAIN: Duration = Duration::from_secs(10);
 
-/// What fails.
+/// The operation that fails.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Subject {
     /// The watch of a kind.
@@ -66,9 +66,9 @@ impl From<&Subject> for Origin {
 pub(crate) enum Line {
     /// An incident begins.
     Begins,
-    /// It is already known, so it is logged only for debugging.
+    /// The incident is already known, so the failure is logged only at the debug level.
     Quiet,
-    /// It lasts.
+    /// The incident continues, and a reminder is due.
     Lasts(Span),
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct Over {
 pub(crate) struct FailureReport {
     /// The incidents that these failures end. For example, a server that rejects a request is reachable.
     pub over: Vec<Over>,
-    /// For each failure, in their order.
+    /// How to log each failure, in the order of the failures.
     pub lines: Vec<Line>,
     /// Whether the subject needs an Event, because the incident is new to it or its last Event is old.
     pub news: bool,
@@ -120,7 +120,7 @@ struct Incident {
     logged: Option<Instant>,
     /// Whether it was logged since it recurred. Then its end is logged too.
     open: bool,
-    /// Since when no subject is affected.
+    /// When the incident ended, or `None` while it lasts.
     rests: Option<Instant>,
     /// The affected subjects, and the time of each one's last Event.
     affected: HashMap<Origin, Instant>,
@@ -217,7 +217,7 @@ pub(crate) struct Failures {
 }
 
 impl Failures {
-    /// A subject has failed, for one cause or, where it sends several requests at a time, for several.
+    /// Records that a subject has failed. There are several causes if it sent several requests concurrently.
     pub(crate) fn failed(&mut self, subject: &Origin, causes: &[Cause], now: Instant) -> FailureReport {
         let mut report = FailureReport::default();
         if causes.iter().any(|cause| !cause.is_silence()) {
@@ -283,10 +283,10 @@ impl Failures {
         })
     }
 
-    /// A subject has nothing more to do.
+    /// Records that a subject has no more requests to send.
     #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn rests(&mut self, subject: &Origin, now: Instant) -> Vec<Over> {
-        // An outage goes on, even if this subject no longer notices it.
+        // An outage continues, even if this subject no longer notices it.
         self.end(Some(subject), now, |cause, incident| incident.leaves(subject) && !cause.is_silence())
     }
 

@@ -12,7 +12,7 @@ fn denied() -> Cause {
     Cause::Denied("create endpointslices.discovery.k8s.io".into())
 }
 
-/// Failures at seconds since the beginning.
+/// A failure tracker whose times are given in seconds since the start of the test.
 struct Story {
     failures: Failures,
     begun: Instant,
@@ -45,7 +45,7 @@ impl Story {
 }
 
 #[test]
-fn an_outage_is_told_once_for_all_and_its_end_with_how_long_it_was() {
+fn an_outage_is_logged_once_for_all_subjects_and_its_end_has_the_duration() {
     let mut story = Story::new();
     assert_eq!(story.says(0, &PODS, Cause::Unreachable), Line::Begins);
     for seconds in 1..40 {
@@ -61,7 +61,7 @@ fn an_outage_is_told_once_for_all_and_its_end_with_how_long_it_was() {
 }
 
 #[test]
-fn what_comes_and_goes_is_told_once_and_then_summed_up() {
+fn an_intermittent_failure_is_logged_once_and_then_summarized() {
     let mut story = Story::new();
     let unwell = || Cause::Unwell("etcdserver: request timed out".into());
     assert_eq!(story.says(0, &key("a"), unwell()), Line::Begins);
@@ -76,7 +76,7 @@ fn what_comes_and_goes_is_told_once_and_then_summed_up() {
 }
 
 #[test]
-fn an_outage_soon_after_another_is_told_when_it_stays() {
+fn an_outage_soon_after_another_is_logged_if_it_lasts() {
     let mut story = Story::new();
     story.says(0, &PODS, Cause::Unreachable);
     assert_eq!(story.works(5, &PODS).len(), 1);
@@ -100,7 +100,7 @@ fn a_denial_ends_an_outage_and_is_logged_if_it_lasts() {
 }
 
 #[test]
-fn a_connection_that_breaks_off_once_is_not_worth_a_line() {
+fn a_single_broken_connection_is_not_logged() {
     let mut story = Story::new();
     for seconds in [0, 60, 120] {
         assert_eq!(story.says(seconds, &PODS, Cause::Broken), Line::Quiet);
@@ -111,7 +111,7 @@ fn a_connection_that_breaks_off_once_is_not_worth_a_line() {
 }
 
 #[test]
-fn what_is_usual_has_no_end_to_tell_unless_it_lasted() {
+fn the_end_of_a_routine_failure_is_logged_only_if_it_lasted() {
     let mut story = Story::new();
     assert_eq!(story.says(0, &PODS, Cause::Expired), Line::Begins);
     assert_eq!(story.works(1, &PODS), []);
@@ -121,7 +121,7 @@ fn what_is_usual_has_no_end_to_tell_unless_it_lasted() {
 }
 
 #[test]
-fn what_lasts_is_told_again_with_what_it_came_to() {
+fn a_lasting_incident_is_logged_again_with_its_totals() {
     let mut story = Story::new();
     assert_eq!(story.says(0, &key("a"), denied()), Line::Begins);
     assert_eq!(story.says(1, &key("b"), denied()), Line::Quiet);
@@ -134,7 +134,7 @@ fn what_lasts_is_told_again_with_what_it_came_to() {
 }
 
 #[test]
-fn another_cause_is_told_at_once_and_each_subject_has_its_own() {
+fn a_new_cause_is_logged_immediately_for_each_subject() {
     let mut story = Story::new();
     let rejected = |text: &str| Cause::Rejected(text.into());
     assert_eq!(story.says(0, &key("a"), rejected("port")), Line::Begins);
@@ -148,7 +148,7 @@ fn another_cause_is_told_at_once_and_each_subject_has_its_own() {
 }
 
 #[test]
-fn an_outage_does_not_end_what_was_there_before() {
+fn an_outage_does_not_end_an_earlier_incident() {
     let mut story = Story::new();
     assert_eq!(story.says(0, &key("a"), denied()), Line::Begins);
     assert_eq!(story.says(10, &key("a"), Cause::Unreachable), Line::Begins);
@@ -157,7 +157,7 @@ fn an_outage_does_not_end_what_was_there_before() {
 }
 
 #[test]
-fn several_writes_at_a_time_are_one_round() {
+fn concurrent_writes_count_as_one_round() {
     let mut story = Story::new();
     let now = story.begun;
     let causes = [denied(), Cause::Overtaken, denied(), Cause::Overtaken];
@@ -174,14 +174,14 @@ fn several_writes_at_a_time_are_one_round() {
 }
 
 #[test]
-fn a_person_is_told_before_the_last_event_is_forgotten() {
+fn an_event_is_repeated_before_the_previous_one_expires() {
     let mut story = Story::new();
     let mut told = (0..=60).filter(|minute| story.failed(minute * 60, &key("a"), denied()).news);
     assert_eq!((told.next(), told.next(), told.next()), (Some(0), Some(30), Some(60)));
 }
 
 #[test]
-fn a_service_that_is_deleted_is_no_recovery() {
+fn deleting_a_service_does_not_count_as_a_recovery() {
     let mut story = Story::new();
     story.says(0, &key("a"), denied());
     story.says(0, &key("b"), denied());
@@ -195,7 +195,7 @@ fn a_service_that_is_deleted_is_no_recovery() {
 }
 
 #[test]
-fn who_fails_alone_is_not_looked_at_for_another_and_is_forgotten_when_gone() {
+fn incidents_of_one_subject_are_not_scanned_for_others_and_are_dropped_with_it() {
     const MANY: usize = 1000;
     let mut story = Story::new();
     let names: Vec<String> = (0..MANY).map(|i| format!("web-{i}")).collect();
@@ -217,7 +217,7 @@ fn who_fails_alone_is_not_looked_at_for_another_and_is_forgotten_when_gone() {
 }
 
 #[test]
-fn a_trouble_that_is_over_because_the_last_one_fails_for_something_else_has_its_end_told() {
+fn an_incident_is_logged_as_ended_when_its_last_subject_fails_for_another_cause() {
     let mut story = Story::new();
     assert_eq!(story.says(0, &key("a"), denied()), Line::Begins);
     assert_eq!(story.says(0, &key("b"), denied()), Line::Quiet);
@@ -229,7 +229,7 @@ fn a_trouble_that_is_over_because_the_last_one_fails_for_something_else_has_its_
 }
 
 #[test]
-fn who_is_gone_is_forgotten_while_nothing_is_answered() {
+fn deleted_subjects_are_dropped_during_an_outage() {
     let mut story = Story::new();
     for i in 0..100 {
         let (subject, now) = (key(&format!("web-{i}")), story.at(i));

@@ -41,7 +41,7 @@ struct Moved {
     removed: Histogram,
 }
 
-/// The metrics that only one of those has.
+/// The metrics that are specific to the EndpointSlice controller or to the mirroring controller.
 #[derive(Clone, Debug)]
 enum Mirrored {
     No(Family<HintingLabels, Histogram, fn() -> Histogram>),

@@ -7,7 +7,7 @@ use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEn
 use crate::cache::Hinting;
 use crate::controller::{Controller, ControllerId};
 
-/// A label value out of a fixed list.
+/// A label value from a fixed list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Word(pub(super) &'static str);
 
@@ -56,7 +56,7 @@ impl QueueLabel {
                 ControllerId::Original(Controller::Endpoints) => "endpoint",
                 ControllerId::Original(Controller::Mirrors) => "endpoint_slice_mirroring",
                 ControllerId::Original(Controller::Cidrs) => "ipaddresses",
-                // Not upstream's.
+                // The other controllers have no upstream counterpart.
                 other => other.name(),
             }),
         }

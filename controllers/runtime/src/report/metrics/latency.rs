@@ -1,18 +1,19 @@
-//! How long changes of pods take to be in a slice.
+//! Measures how long it takes until a change of a pod is stored in a slice.
 
 use std::time::Duration;
 
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// Both ways to count it: exact, from when the event came; and from the change itself, which is in whole seconds.
+/// Two measurements of that latency. The one from the arrival of the watch event is exact. The one from the change itself has a resolution
+/// of one second.
 #[derive(Clone, Debug)]
 pub(super) struct Latency {
     since_event: Histogram,
     since_change: Histogram,
 }
 
-/// From a millisecond to half a minute.
+/// A histogram with buckets from a millisecond to half a minute.
 fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 16))
 }

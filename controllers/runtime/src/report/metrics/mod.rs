@@ -64,20 +64,20 @@ impl SyncResult {
     }
 }
 
-/// What a plan changes, in endpoints.
+/// The numbers of endpoints that a plan changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planned {
-    /// Endpoints that are new in their slices.
+    /// Endpoints that are added to a slice.
     pub added: usize,
-    /// Endpoints that stay, and change.
+    /// Endpoints that are updated in place.
     pub updated: usize,
-    /// Of these, how many are ready now and were not.
+    /// How many of the updated endpoints become ready.
     pub readied: usize,
-    /// Of these, how many are not ready any more.
+    /// How many of the updated endpoints stop being ready.
     pub unready: usize,
-    /// Endpoints that leave their slices.
+    /// Endpoints that are removed from a slice.
     pub removed: usize,
-    /// Addresses that are left out, being invalid or too many.
+    /// Addresses that are skipped because they are invalid or exceed the limit.
     pub skipped: usize,
     /// The source of their hints.
     pub hinting: Hinting,
@@ -205,7 +205,7 @@ impl Metrics {
         self.of(controller).planned(planned, writes);
     }
 
-    /// Records how many writes of slices some changes of endpoints took.
+    /// Records how many slice writes were needed for this number of endpoint changes.
     #[allow(clippy::cast_precision_loss)] // counts of endpoints
     pub fn wrote_for(&self, changes: usize, writes: usize) {
         if changes > 0 {
@@ -213,7 +213,7 @@ impl Metrics {
         }
     }
 
-    /// Changes of endpoints were stored this long after the first event, and after the change of a pod if there was one.
+    /// Records how long endpoint changes took to be stored: since the first event, and since the change of a pod if there was one.
     pub fn in_slices(&self, since_event: Duration, since_change: Option<Duration>) {
         self.0.latency.observe(since_event, since_change);
     }

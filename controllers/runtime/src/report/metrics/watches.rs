@@ -34,7 +34,7 @@ impl LastLogged {
     }
 }
 
-/// What is counted of watches.
+/// The metrics of the watches.
 #[derive(Clone, Debug, Default)]
 pub struct WatchMetrics {
     lists: Family<WatchLabel, Counter>,
@@ -48,7 +48,7 @@ pub struct WatchMetrics {
 }
 
 impl WatchMetrics {
-    /// Registers them.
+    /// Registers the metrics.
     #[must_use]
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self::default();
@@ -126,7 +126,7 @@ impl WatchMetrics {
         }
     }
 
-    /// An object of a kind could not be read.
+    /// Counts an object of this kind that could not be decoded.
     pub fn unreadable(&self, kind: ObjectKind) {
         self.count_undecodable(kind.resource());
     }
