@@ -36,37 +36,38 @@ const OTHER_MANAGER: &str = "C14: Slice's managed-by label is changed";
 const EDITED: &str = "C12: Managed Endpoints are edited or replaced";
 const HELD_RANGE: &str = "C24: Deleted ServiceCIDR is still in use";
 
-/// Managers of the fields of an `Endpoints` object that keep it, upstream's and ours.
+/// The field managers of upstream's Endpoints controller and of ours.
 const KEEPERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];
 
-/// A write that was not made.
+/// A write that shadow mode withheld.
 #[derive(Debug, Clone, Copy)]
 pub struct Difference<'a> {
     /// `POST`, `PUT`, `PATCH` or `DELETE`.
     pub method: &'a str,
     /// The path of the object, or of the collection for a create.
     pub path: &'a str,
-    /// What would be written.
+    /// The body of the request.
     pub body: &'a Value,
-    /// The object as it is, if it is there.
+    /// The live object, if it exists.
     pub live: Option<&'a Value>,
 }
 
-/// What is known of a difference.
+/// The result of classifying a difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Named {
-    /// The row that explains it, as [`ROWS`] has it.
+    /// The row of [`ROWS`] that explains it.
     Known(&'static str),
     /// No row explains it.
     New,
-    /// What this path gives has to be read first.
+    /// The caller has to read this API path first.
     Read(String),
 }
 
-/// What was read, by path; `None` for what is not there.
+/// The objects that have been read, by API path. `None` means that the object does not exist.
 pub type Around = BTreeMap<String, Option<Value>>;
 
-/// The row that explains a difference. Whatever it asks for is to be added to `around`, and it asked again.
+/// Finds the row that explains a difference. If the result is [`Named::Read`], the caller adds that path to `around` and calls this
+/// function again.
 pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
     let words: Vec<&str> = difference.path.trim_matches('/').split('/').collect();
     let named = match words[..] {
@@ -108,7 +109,7 @@ impl<'a> Evidence<'a> {
         self.read(format!("/api/v1/namespaces/{}/{plural}/{name}", self.namespace))
     }
 
-    /// What became of the Service explains that its endpoints go.
+    /// The row that explains the removal of a Service's endpoints, if the Service is an ExternalName or has no selector.
     fn of_service(&self, service: &str) -> Result<Option<&'static str>, Missing> {
         let Some(service) = self.of_namespace("services", service)? else { return Ok(None) };
         let spec = &service["spec"];
@@ -155,7 +156,7 @@ impl<'a> Evidence<'a> {
         Ok(foreign.then_some(EDITED))
     }
 
-    /// Why a Service has no `Endpoints` object: the API server rejected upstream's, for a pod without a node.
+    /// Explains a missing `Endpoints` object: the API server rejects the one that upstream creates if a selected pod has no Node.
     fn never_made(&self) -> Result<Option<&'static str>, Missing> {
         let name = self.difference.body["metadata"]["name"].as_str().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{}/pods?fieldSelector=spec.nodeName%3D", self.namespace);
@@ -170,7 +171,8 @@ impl<'a> Evidence<'a> {
         Ok(None)
     }
 
-    /// The row that explains each endpoint that goes or changes; none when there is one that none explains, or one comes.
+    /// Returns the first row if every removed or changed endpoint is explained by one. Returns `None` if an endpoint is unexplained or was
+    /// added.
     fn explain(
         &self,
         before: &Endpoints<'_>,
@@ -194,7 +196,7 @@ impl<'a> Evidence<'a> {
         Ok(row)
     }
 
-    /// Why an endpoint is none any more.
+    /// The row that explains why an endpoint is removed.
     fn gone(&self, endpoint: &Value) -> Result<Option<&'static str>, Missing> {
         let Some(name) = endpoint["targetRef"]["name"].as_str() else { return Ok(None) };
         let Some(pod) = self.of_namespace("pods", name)? else { return Ok(None) };
@@ -212,7 +214,7 @@ fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
     list.and_then(|list| list["items"].as_array()).into_iter().flatten()
 }
 
-/// Why a slice of a Service is left to itself and another one is made.
+/// The row that explains why the controller ignores a slice of a Service and creates another one.
 fn out_of_reach(slice: &Value) -> Option<&'static str> {
     let meta = &slice["metadata"];
     let by = meta["labels"][keys::MANAGED_BY].as_str().unwrap_or_default();
@@ -223,7 +225,7 @@ fn out_of_reach(slice: &Value) -> Option<&'static str> {
     (is_owned && by != keys::SLICE_MANAGER).then_some(OTHER_MANAGER)
 }
 
-/// Endpoints by their address and what they lead to.
+/// Endpoints by their address and the name in their `targetRef`.
 type Endpoints<'a> = BTreeMap<(String, String), &'a Value>;
 
 fn keyed<'a>(endpoint: &'a Value, address: &Value) -> ((String, String), &'a Value) {
@@ -247,7 +249,7 @@ fn addresses_of(endpoints: &Value) -> Endpoints<'_> {
     all.map(|address| keyed(address, &address["ip"])).collect()
 }
 
-/// Why an endpoint is somewhere else.
+/// The row that explains a change of only the Node, the zone or the hints of an endpoint.
 fn moved(old: &Value, new: &Value) -> Option<&'static str> {
     let rest = |endpoint: &Value| {
         let mut rest = endpoint.clone();
@@ -266,7 +268,7 @@ fn moved(old: &Value, new: &Value) -> Option<&'static str> {
     (old["nodeName"] == new["nodeName"] && zone_came).then_some(ZONE_LATER)
 }
 
-/// Whether all that the patch of a range changes is that a condition's message goes on.
+/// Whether the patch of a ServiceCIDR only appends text to the messages of its conditions.
 fn says_more(difference: &Difference<'_>) -> bool {
     let Some(live) = difference.live else { return false };
     let conditions = |object: &Value| object["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -286,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_row_is_there() {
+    fn every_row_is_in_the_documentation() {
         let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/differences.md"))
             .unwrap();
         for row in ROWS {
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_that_is_held_says_more() {
+    fn a_longer_message_on_a_terminating_service_cidr_is_intended() {
         let condition = |message: &str| {
             json!({"status": {"conditions": [{"type": "Ready", "status": "False", "reason": "Terminating",
                 "message": message}]}})
@@ -320,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_row_explains_in_part_is_new() {
+    fn a_partly_explained_difference_is_new() {
         let endpoint = |ip: &str, pod: &str| json!({"addresses": [ip], "targetRef": {"name": pod}});
         let slice = |endpoints: Value| json!({"metadata": {"labels": {"kubernetes.io/service-name": "web"}}, "endpoints": endpoints});
         let live = slice(json!([endpoint("10.0.0.1", "a"), endpoint("10.0.0.2", "b")]));

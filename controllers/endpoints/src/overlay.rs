@@ -1,7 +1,7 @@
 //! Our own writes, laid over the cache until the watch delivers them. Pure.
 //!
-//! Only the watch writes to the cache, and it may lag. Without the overlay, the next plan would create a slice twice, or
-//! update an outdated version. The overlay also tells the events of our own writes from those of other clients.
+//! Only the watch writes to the cache, and it may lag. Without the overlay, the next plan would create a slice twice, or update an outdated
+//! version. The overlay also distinguishes the events of our own writes from those of other clients.
 
 use std::sync::Arc;
 
@@ -41,11 +41,11 @@ pub(crate) struct Observed {
     pub(crate) is_changed: bool,
 }
 
-/// What the API server has told us about one Service's objects, and the watch has not.
+/// The state of one Service's objects that is known from responses of the API server, but that the watch has not delivered yet.
 #[derive(Debug)]
 pub(crate) struct Overlay<T> {
     entries: Vec<Entry<T>>,
-    /// Present while requests are in flight. An event may overtake its response, so it is judged afterwards.
+    /// The watch events that arrive while requests are in flight. An event may overtake its response, so it is classified afterwards.
     deferred: Option<Vec<Observed>>,
     needs_read: bool,
 }
@@ -66,12 +66,12 @@ impl<T> Default for Overlay<T> {
 }
 
 impl<T: Managed> Overlay<T> {
-    /// Whether the cache alone is as current as our knowledge.
+    /// Whether the overlay adds nothing to the cache, and no request is in flight or required.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.deferred.is_none() && !self.needs_read
     }
 
-    /// The objects as we know them: those of the cache, with our writes applied.
+    /// Returns the cached objects with our writes applied.
     pub(crate) fn over<'a>(
         &'a self,
         cached: impl Iterator<Item = (&'a Text, &'a T)>,
@@ -101,13 +101,13 @@ impl<T: Managed> Overlay<T> {
         self.deferred.get_or_insert_default();
     }
 
-    /// A response showed this object.
+    /// Records an object that a response returned.
     pub(crate) fn stored(&mut self, name: &Text, object: T) {
         let (uid, version) = object.identity();
         self.put(Entry { name: name.clone(), uid: uid.clone(), version, object: Some(object) });
     }
 
-    /// A response showed that this object no longer exists.
+    /// Records that an object no longer exists, according to a response.
     pub(crate) fn deleted(&mut self, name: &Text, object: &T) {
         let (uid, version) = object.identity();
         self.put(Entry { name: name.clone(), uid: uid.clone(), version, object: None });
@@ -133,7 +133,7 @@ impl<T: Managed> Overlay<T> {
         deferred
     }
 
-    /// Takes a watch event. Returns whether it shows a change by another client that the last plan did not know.
+    /// Processes a watch event. Returns whether it shows a change by another client that the last plan did not include.
     pub(crate) fn observe(&mut self, event: &Observed) -> bool {
         if let Some(deferred) = &mut self.deferred {
             deferred.push(event.clone());
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_object_stays_hidden_while_the_watch_replays_its_life() {
+    fn a_deleted_object_stays_hidden_while_the_watch_delivers_its_earlier_events() {
         let (mut overlay, name, cached) = (Overlay::default(), "a".into(), ("u".into(), 6));
         overlay.deleted(&name, &("u".into(), 5));
         assert!(!overlay.observe(&event("u", 6, false)));

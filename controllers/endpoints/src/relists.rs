@@ -83,7 +83,7 @@ impl Relists {
         self.advance(kind, Stage::Requested);
     }
 
-    /// The first page of a relist has arrived. A list that fails raises no suspicion, because it shows nothing new.
+    /// Handles the first page of a relist. A list that fails does not make the other caches suspect, because it delivers no newer data.
     pub(crate) fn relist_arrived(&mut self, kind: ObjectKind, shows_restore: bool) {
         match self.awaited.get(&kind).map(|awaited| awaited.stage) {
             // The other watches may have resumed at resource versions that the server has used again.

@@ -1,4 +1,4 @@
-//! What the three controllers know: the cache, and what each remembers about each Service. It does no I/O.
+//! The state of the three controllers: the cache, and what each remembers about each Service. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -276,12 +276,12 @@ impl KeyState {
         self.is_synced && self.trigger_times.is_known()
     }
 
-    /// Whether anything has happened that no plan has seen.
+    /// Whether there are changes that no plan has covered yet.
     pub(crate) fn has_changes(&self) -> bool {
         self.changed_pods.as_ref().is_none_or(|pods| !pods.is_empty())
     }
 
-    /// Forgets what was seen of a deleted Service, so that a new one of its name starts afresh.
+    /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
         (self.trigger_times, self.slice_events) = Default::default();
         self.is_orphaned = true;

@@ -6,8 +6,8 @@ use service_controllers_runtime::controller::Controller;
 
 use crate::cache::{NamedPort, Pod, Port, Ports, Service, ServicePort, TargetPort};
 
-/// The number of a Service's port on a pod with these named ports: a target by number is itself, one
-/// by name is the first container port of that name and protocol.
+/// Resolves the `targetPort` of a Service's port on a pod with these named ports. A number is used as it is, and a name resolves to the
+/// first container port with that name and protocol.
 #[must_use]
 pub fn number(port: &ServicePort, named: &[NamedPort]) -> Option<i32> {
     match &port.target {
@@ -18,7 +18,7 @@ pub fn number(port: &ServicePort, named: &[NamedPort]) -> Option<i32> {
     }
 }
 
-/// The ports at which a pod serves; those it does not have are left out.
+/// Resolves all ports of a Service on a pod. Named target ports that the pod does not have are omitted.
 #[must_use]
 pub fn resolve(service: &Service, pod: &Pod) -> Ports {
     service
@@ -35,13 +35,13 @@ pub fn resolve(service: &Service, pod: &Pod) -> Ports {
         .collect()
 }
 
-/// Whether all pods serve at the same numbers.
+/// Whether every `targetPort` is a number, so that all pods have the same ports.
 #[must_use]
 pub(crate) fn all_by_number(service: &Service) -> bool {
     service.ports.iter().all(|port| matches!(port.target, TargetPort::Number(_)))
 }
 
-/// Logs one warning for each named target port that some of these pods lack. They are ready endpoints all the same.
+/// Logs one warning for each named target port that some of these pods do not have. Such pods can still be ready endpoints.
 pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
     for port in &service.ports {
         let TargetPort::Name(name) = &port.target else { continue };

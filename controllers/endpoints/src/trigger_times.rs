@@ -73,7 +73,7 @@ impl TriggerTimes {
     }
 }
 
-/// The earlier of a time that may be missing and another.
+/// Returns the earlier of two times, or `other` if `time` is `None`.
 #[must_use]
 pub(crate) fn sooner(time: Option<Seconds>, other: Seconds) -> Seconds {
     time.map_or(other, |time| time.min(other))

@@ -1,4 +1,4 @@
-//! From watch events to keys: each event updates the cache and enqueues the Services that it affects.
+//! Handles watch events. Each event updates the cache and enqueues the Services that it affects.
 
 use std::sync::Arc;
 
@@ -192,7 +192,7 @@ impl State {
         let old = self.index.endpoints(&namespace, &name).cloned();
         self.index.apply_endpoints(endpoints);
         let Some(new) = self.index.endpoints(&namespace, &name) else { return false };
-        // After a restore, the same resource version can stand for other content.
+        // After a restore, the same resource version can have different content.
         let is_changed = old.as_ref().is_none_or(|old| {
             (&old.uid, old.version, old.digest, &old.labels)
                 != (&new.uid, new.version, new.digest, &new.labels)

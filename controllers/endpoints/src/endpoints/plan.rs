@@ -1,4 +1,4 @@
-//! From a Service's pods to its `Endpoints` object: pure functions.
+//! Pure functions that plan the `Endpoints` object of a Service from its pods.
 
 use std::sync::Arc;
 
@@ -10,22 +10,22 @@ use crate::target_ports;
 use crate::text::{Labels, Text, Uid};
 use crate::verdict;
 
-/// An `Endpoints` object holds no more addresses than this.
+/// The maximum number of addresses in an `Endpoints` object.
 pub const CAPACITY: usize = 1000;
 
-/// What a Service's `Endpoints` should be.
+/// The desired state of a Service's `Endpoints` object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Desired {
     /// The subsets.
     pub subsets: Vec<Subset>,
-    /// Whether addresses had to be left out.
+    /// Whether addresses were dropped because there are more than [`CAPACITY`].
     pub truncated: bool,
-    /// Labels.
+    /// The labels.
     pub labels: Labels,
 }
 
 impl Desired {
-    /// How many addresses it has that are ready, and how many that are not.
+    /// The numbers of ready and unready addresses.
     #[must_use]
     pub fn addresses(&self) -> (usize, usize) {
         let counts = self.subsets.iter().map(|subset| (subset.ready.len(), subset.not_ready.len()));
@@ -33,9 +33,10 @@ impl Desired {
     }
 }
 
-/// The `Endpoints` that a Service with these pods should have. Terminating pods are left out unless
-/// the Service publishes pods whatever they say, and so are pods that are bound to no node or to one that does not
-/// exist; only its first family counts.
+/// Returns the desired `Endpoints` of a Service with these pods. Only the Service's primary IP family is included.
+///
+/// Unless the Service has `publishNotReadyAddresses`, pods are left out if they are terminating, have no Node, or have a Node that does not
+/// exist.
 #[must_use]
 pub fn desired<'a>(
     service: &Service,
@@ -60,7 +61,7 @@ pub fn desired<'a>(
     }
     let mut subsets = packer.finish();
     let truncated = truncate(&mut subsets);
-    // The API refuses a subset without addresses, and with it the whole object.
+    // The API server rejects the whole object if a subset has no addresses.
     subsets.retain(|subset| !subset.is_empty());
     Desired { subsets, truncated, labels: labels(service) }
 }
@@ -83,7 +84,8 @@ pub fn labels(service: &Service) -> Labels {
     labels.with(keys::ENDPOINTS_MANAGED_BY, keys::ENDPOINTS_MANAGER)
 }
 
-/// Cuts the addresses to [`CAPACITY`], ready ones before the others, each subset in proportion.
+/// Truncates the addresses to [`CAPACITY`], and returns whether any were dropped. Ready addresses have priority, and each subset is
+/// truncated in proportion to its size.
 fn truncate(subsets: &mut [Subset]) -> bool {
     let ready: usize = subsets.iter().map(|s| s.ready.len()).sum();
     let others: usize = subsets.iter().map(|s| s.not_ready.len()).sum();
@@ -105,10 +107,10 @@ fn truncate(subsets: &mut [Subset]) -> bool {
     true
 }
 
-/// What the annotation of an object says that has more addresses than it lists.
+/// The value of the annotation `over-capacity` on a truncated object.
 const TRUNCATED: &str = "truncated";
 
-/// The object as it has to be written, with the time of the change behind that; none if it is right as it is.
+/// Returns the object to write, annotated with the `trigger` time, or `None` if the `known` object is already up to date.
 #[must_use]
 pub fn after(
     known: Option<&EndpointsObject>,

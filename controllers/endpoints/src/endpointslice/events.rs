@@ -18,9 +18,9 @@ use crate::text::Text;
 /// The state of an IP family's hints in the last Event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HintState {
-    /// They are given.
+    /// The endpoints have hints.
     Given,
-    /// They are withheld.
+    /// The hints are withheld for this cause.
     Withheld(WithheldCause),
 }
 

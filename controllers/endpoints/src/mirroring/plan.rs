@@ -1,4 +1,4 @@
-//! From an `Endpoints` object to its mirror: pure functions.
+//! Pure functions that plan the slices that mirror an `Endpoints` object.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use crate::requests::slices::SliceWrite;
 use crate::subsets::{Repacker, Subset, SubsetAddress};
 use crate::text::{Address, Labels, Text, Uid};
 
-/// What to write for an `Endpoints` object, and what is worth telling.
+/// The writes for an `Endpoints` object, and the counts that its metrics and Events report.
 #[derive(Clone, Debug, Default)]
 pub struct MirrorPlan {
     /// The writes.
     pub writes: Vec<SliceWrite>,
-    /// Addresses left out because a subset has too many.
+    /// The number of addresses that are skipped because their subset has too many.
     pub skipped: usize,
-    /// Addresses left out because they are none.
+    /// The number of addresses that are skipped because they are not valid IP addresses.
     pub invalid: usize,
-    /// Endpoints that are new in their slices.
+    /// The number of endpoints that are added to a slice.
     pub added: usize,
-    /// Endpoints that stay, and change.
+    /// The number of endpoints that are updated in place.
     pub updated: usize,
-    /// Endpoints that leave their slices.
+    /// The number of endpoints that are removed from a slice.
     pub removed: usize,
 }
 
-/// Whether an `Endpoints` object is mirrored at all: not the lock of a leader election, not marked.
+/// Whether an `Endpoints` object is mirrored. It is not if it has the label `skip-mirror` or is the lock of a leader election.
 #[must_use]
 pub fn is_mirrored(object: &EndpointsObject) -> bool {
     object.labels.get(keys::SKIP_MIRROR).is_none_or(|v| &**v != "true")
         && object.annotations.get(keys::LEADER).is_none()
 }
 
-/// The endpoints of one slice: the addresses of one family at one set of ports.
+/// The desired endpoints of one slice, which share an IP family and a set of ports.
 struct MirroredSlice {
     family: AddressType,
     ports: Ports,
@@ -44,7 +44,7 @@ struct MirroredSlice {
     places: HashMap<Identity, usize>,
 }
 
-/// What an endpoint is there once for: address, host name, namespace and name of the object.
+/// The identity of an endpoint: its address, its hostname, and the namespace and name in its `targetRef`.
 type Identity = (Address, Option<Text>, Option<Text>, Option<Text>);
 
 impl MirroredSlice {
@@ -54,8 +54,7 @@ impl MirroredSlice {
         wanted
     }
 
-    /// Adds an endpoint, in place of the one that stands for the same thing: one address may be
-    /// spelt in several ways.
+    /// Adds an endpoint, or replaces the one with the same identity. Duplicates occur because one address can have several text forms.
     fn add(&mut self, endpoint: Endpoint) {
         let place = *self.places.entry(identity(&endpoint)).or_insert(self.endpoints.len());
         match self.endpoints.get_mut(place) {
@@ -76,8 +75,8 @@ fn identity(endpoint: &Endpoint) -> Identity {
     (address, endpoint.hostname.clone(), namespace, name)
 }
 
-/// Plans the mirror of `object`: one slice for each family and set of ports, cut to `max`
-/// addresses of each subset.
+/// Plans the mirror of `object`, which has one slice for each IP family and set of ports. At most `max` addresses of each subset are
+/// mirrored.
 #[must_use]
 pub fn plan(
     name: &Text,
@@ -133,13 +132,12 @@ pub fn plan(
     out
 }
 
-/// Whether a slice is owned by an `Endpoints` object of this name that is gone: the garbage collector
-/// would take it away.
+/// Whether a slice is owned by a deleted `Endpoints` object of the same name, so that the garbage collector would delete it.
 fn is_of_a_former(name: &Text, object: &EndpointsObject, slice: &Slice) -> bool {
     slice.owners.iter().any(|o| &*o.kind == "Endpoints" && o.name == *name && o.uid != object.uid)
 }
 
-/// The writes that take a mirror away.
+/// Returns the writes that delete a mirror.
 #[must_use]
 pub fn remove(slices: &[Arc<Slice>]) -> Vec<SliceWrite> {
     slices.iter().filter(|s| !s.deleting).map(|s| SliceWrite::Delete(Arc::clone(s))).collect()
@@ -198,7 +196,7 @@ fn endpoint(address: &SubsetAddress, ready: bool) -> Endpoint {
     }
 }
 
-/// Whether both lists hold the same endpoints, in whatever order.
+/// Whether both lists have the same endpoints, in any order.
 fn same_endpoints(old: &[Endpoint], new: &[Endpoint]) -> bool {
     if old.len() != new.len() {
         return false;
@@ -218,7 +216,7 @@ fn same_endpoints(old: &[Endpoint], new: &[Endpoint]) -> bool {
     })
 }
 
-/// The update that makes `new` of a slice.
+/// Returns the update that stores `new` in the object `old`.
 fn rewrite(old: &Arc<Slice>, new: Slice) -> SliceWrite {
     let new = Slice {
         name: Arc::clone(&old.name),

@@ -44,7 +44,7 @@ impl Job {
 }
 
 impl Reconciler for EndpointsController {
-    /// Also enqueues Endpoints without a Service. As upstream, the start takes them for leftovers.
+    /// Also enqueues Endpoints without a Service. As in upstream, those that exist at start-up are treated as leftovers.
     fn enqueue_all(&self) {
         self.0.update(|state| {
             state.start(Controller::Endpoints, |namespace| {
@@ -121,7 +121,7 @@ impl EndpointsController {
         state.is_orphaned = false;
         if !service.selects_pods() {
             state.begin_plan_without_pods();
-            // An ExternalName keeps nothing that was made from pods. Otherwise the object now belongs to the user.
+            // An ExternalName Service loses the object that was generated from its pods. Otherwise the object now belongs to the user.
             return old.filter(|old| service.external_name && old.is_made_here()).map(Job::Delete);
         }
 

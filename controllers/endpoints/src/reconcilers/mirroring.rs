@@ -17,11 +17,11 @@ use crate::state::KeyState;
 
 pub(crate) struct MirrorController(pub(crate) Arc<Context>);
 
-/// What a mirror is made from.
+/// The source of a mirror.
 enum Source {
     /// An object that could not be decoded. The mirror stays as it is.
     Unknown,
-    /// Nothing, so the mirror is deleted.
+    /// There is no source, so the mirror is deleted.
     None,
     /// The Service has a selector, and slices from its pods replace the mirror.
     Pods,

@@ -29,10 +29,10 @@ fn request(verb: Verb, namespace: &Text, name: Option<&Text>, body: Vec<u8>) -> 
     }
 }
 
-/// The request that puts these labels, annotations and addresses into the object `known`, or into a new one.
+/// Returns the request that updates the `known` object, or creates one, with these labels, annotations and addresses.
 ///
 /// # Errors
-/// If they cannot be written as JSON, which does not happen to what was read from it.
+/// If the object cannot be serialized as JSON. That does not happen with data that was decoded from JSON.
 pub fn put(
     namespace: &Text,
     name: &Text,

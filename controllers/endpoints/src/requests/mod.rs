@@ -1,6 +1,6 @@
-//! What is written to the API server: bodies and preconditions, one shape for each kind.
+//! Builds the bodies and preconditions of write requests, with one module for each kind.
 //!
-//! Owns the form on the wire; never what is to be written.
+//! These modules only encode a write. The planners decide its content.
 
 pub mod endpoints;
 mod protobuf;
@@ -11,7 +11,8 @@ use serde::Serialize;
 use crate::cache::Owner;
 use crate::text::{Labels, Text, Uid};
 
-/// The metadata of an object that is written. With uid and version it must hit what was read.
+/// The metadata of a written object. With a UID and a resource version, the write succeeds only if the object has not changed since it was
+/// read.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Meta<'a> {
@@ -33,7 +34,7 @@ struct Meta<'a> {
     finalizers: &'a [Text],
 }
 
-/// The body of a deletion that must hit the object with this uid.
+/// The body of a delete request, with the precondition that the object has this UID.
 fn delete_body(uid: &Uid) -> Result<Vec<u8>, serde_json::Error> {
     serde_json::to_vec(&serde_json::json!({
         "apiVersion": "v1",

@@ -1,4 +1,4 @@
-//! Writes of slices: what is done, and the request for it.
+//! The planned writes of slices, and their requests.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use crate::text::{Address, Text};
 /// A write of a slice.
 #[derive(Clone, Debug)]
 pub enum SliceWrite {
-    /// Make this slice; the server chooses its name.
+    /// Creates this slice. The API server generates its name.
     Create(Slice),
-    /// Replace `old` by `new`.
+    /// Replaces `old` with `new`.
     Update {
-        /// The slice as it is.
+        /// The current slice.
         old: Arc<Slice>,
-        /// The slice as it should be.
+        /// The desired slice.
         new: Slice,
     },
-    /// Delete this slice.
+    /// Deletes this slice.
     Delete(Arc<Slice>),
 }
 
@@ -40,7 +40,7 @@ impl SliceWrite {
 /// The request for a write in `namespace`.
 ///
 /// # Errors
-/// If the slice cannot be written as JSON, which does not happen to one that was read from it.
+/// If the slice cannot be serialized as JSON. That does not happen with data that was decoded from JSON.
 pub fn request(namespace: &Text, write: &SliceWrite) -> Result<Write, serde_json::Error> {
     request_as(ContentType::Json, namespace, write)
 }

@@ -1,4 +1,4 @@
-//! Details of Kubernetes v1.36's controllers that no recorded case shows: hints, and which change a trigger time stands for.
+//! Behaviour of Kubernetes v1.36's controllers that no recorded case covers: hints, and which change determines the trigger time.
 
 use service_client::keys;
 use service_client::objects::{HintsWire, IpWire, NamedWire, Pairs, SliceWire};
@@ -7,7 +7,7 @@ use super::objects::{only_slice, ready_since, touch, triggers};
 use super::server::{Sim, node, pod, service};
 
 #[test]
-fn the_node_is_hinted_even_if_there_is_no_such_object() {
+fn the_node_is_hinted_even_if_the_node_object_does_not_exist() {
     let mut sim = Sim::new(100);
     let mut lost = pod("p1", "web", "10.1.0.1");
     lost.spec.node_name = "gone".into();
@@ -27,7 +27,7 @@ fn the_node_is_hinted_even_if_there_is_no_such_object() {
 fn a_change_that_was_seen_is_not_the_trigger_of_a_later_write() {
     let third = [Some("2031-01-01T00:00:03Z".to_owned()), Some("2031-01-01T00:00:03Z".to_owned())];
 
-    // Only the time of a readiness changed; the next look is for the Service's sake.
+    // Only the transition time of a Ready condition changes. The next reconcile is triggered by the Service.
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.pod(pod("p2", "web", "10.1.0.2"));
@@ -41,7 +41,7 @@ fn a_change_that_was_seen_is_not_the_trigger_of_a_later_write() {
     sim.settle();
     assert_eq!(triggers(&sim, "web"), third);
 
-    // A pod without address changes its readiness.
+    // A pod without an address changes its readiness.
     let mut sim = Sim::new(100);
     let mut waiting = pod("p1", "web", "");
     (waiting.status.pod_ip, waiting.status.pod_ips) = (String::new(), Vec::new());
@@ -58,7 +58,7 @@ fn a_change_that_was_seen_is_not_the_trigger_of_a_later_write() {
 }
 
 #[test]
-fn hints_of_endpoints_that_are_not_ready_are_left_alone() {
+fn hints_of_unready_endpoints_are_not_changed() {
     let hinted = |slice: &mut SliceWire| {
         let endpoint = slice.endpoints.iter_mut().find(|e| e.conditions.ready == Some(false)).unwrap();
         endpoint.hints =
@@ -96,7 +96,7 @@ fn hints_of_endpoints_that_are_not_ready_are_left_alone() {
 }
 
 #[test]
-fn the_placeholder_of_a_former_service_will_do() {
+fn the_placeholder_of_a_deleted_service_of_the_same_name_is_kept() {
     let mut sim = Sim::new(100);
     sim.service(service("web", "web"));
     sim.settle();
@@ -144,7 +144,7 @@ fn two_families_get_their_hints_with_one_event() {
     assert_eq!(first[0].0, "TopologyAwareHintsEnabled");
     assert!(sim.slices_of("web").flat_map(|s| &s.endpoints).all(|e| e.hints.is_some()));
 
-    // One family is short of an endpoint: that one is told of, going and coming.
+    // One IP family loses an endpoint and then regains it. Each change emits an Event for that family only.
     sim.change_pod("p2", |p| p.status.pod_ips.truncate(1));
     let lost = told(&mut sim);
     assert_eq!(lost.len(), 1, "{lost:?}");
@@ -154,7 +154,7 @@ fn two_families_get_their_hints_with_one_event() {
     assert_eq!(back.len(), 1, "{back:?}");
     assert!(back[0].0 == "TopologyAwareHintsEnabled" && back[0].1.contains("IPv6"), "{back:?}");
 
-    // A family that the Service gives up is no news.
+    // Removing an IP family from the Service emits no Event.
     sim.change_service("web", |s| s.spec.ip_families.truncate(1));
     assert_eq!(told(&mut sim), []);
     sim.change_service("web", |s| s.metadata.annotations.0.clear());

@@ -132,7 +132,7 @@ impl Sim {
         thread_local!(static METRICS: Metrics = Metrics::default());
         let attempt =
             METRICS.with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Told::default()));
-        // No time passes in these tests, so a series of edits by hand would look like another controller.
+        // No time passes in these tests, so a series of manual edits would be mistaken for a conflicting controller.
         if let Some(state) = self.context.state.lock().keys.get_mut(key) {
             state.repairs = Repairs::default();
         }

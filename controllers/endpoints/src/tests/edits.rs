@@ -1,4 +1,4 @@
-//! What somebody else's edits of slices call for, and what they do not.
+//! Which edits by other clients trigger a repair, and which do not.
 
 use rstest::rstest;
 use service_client::keys;
@@ -7,7 +7,7 @@ use service_client::objects::{EndpointWire, RefWire, SliceWire};
 use super::objects::{annotation, bare, endpoints, only_slice, served, touch};
 use super::server::{Sim, named_port, pod, service, with_ports};
 
-/// Somebody edits the only slice of a Service; `content` says whether the server counts a generation.
+/// Edits the only slice of a Service as another client. If `content` is true, the slice's generation is incremented.
 fn edit(sim: &mut Sim, service: &str, content: bool, change: impl FnOnce(&mut SliceWire)) -> String {
     let mut slice = only_slice(sim, service).clone();
     slice.metadata.generation += i64::from(content);
@@ -33,7 +33,7 @@ fn a_slice_without_owner_is_replaced() {
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
-    // A slice that was found and not written is looked at whatever was changed.
+    // A slice that this process has only listed, and never written, is also reconciled after a change of its metadata alone.
     let mut sim = served();
     sim.restart();
     assert_eq!(sim.settle(), 0);
@@ -43,7 +43,7 @@ fn a_slice_without_owner_is_replaced() {
 }
 
 #[test]
-fn a_slice_that_is_given_away_is_replaced_whoever_wrote_it() {
+fn a_slice_with_another_manager_is_replaced_even_after_a_restart() {
     let give = |sim: &mut Sim| {
         edit(sim, "web", true, |slice| {
             for (key, value) in &mut slice.metadata.labels.0 {
@@ -66,7 +66,7 @@ fn a_slice_that_is_given_away_is_replaced_whoever_wrote_it() {
 }
 
 #[test]
-fn a_slice_that_is_deleted_is_made_again_whoever_wrote_it() {
+fn a_deleted_slice_is_recreated_even_after_a_restart() {
     for restarted in [false, true] {
         let mut sim = served();
         if restarted {
@@ -81,7 +81,7 @@ fn a_slice_that_is_deleted_is_made_again_whoever_wrote_it() {
 }
 
 #[test]
-fn a_slice_that_is_only_filled_up_keeps_its_labels() {
+fn a_slice_that_only_gains_endpoints_keeps_its_labels() {
     let mut sim = served();
     sim.change_service("web", |service| service.spec.cluster_ip = "None".into());
     sim.settle();
@@ -99,13 +99,13 @@ fn a_slice_that_is_only_filled_up_keeps_its_labels() {
     assert_eq!(headless(&sim).as_deref(), Some(""), "an endpoint of it changed");
 }
 
-/// A label of a slice.
+/// Returns the value of a slice's label.
 fn label_of(slice: &SliceWire, key: &str) -> Option<String> {
     slice.metadata.labels.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.clone())
 }
 
 #[test]
-fn where_only_hints_change_nothing_else_is_touched() {
+fn an_update_of_hints_changes_no_other_field() {
     let mut sim = served();
     let version = |slice: &SliceWire, ip: &str| {
         let is_there = |endpoint: &&EndpointWire| endpoint.addresses == [ip.to_owned()];
@@ -127,7 +127,7 @@ fn where_only_hints_change_nothing_else_is_touched() {
 }
 
 #[test]
-fn an_empty_slice_goes_with_the_pods_it_stood_for() {
+fn an_empty_slice_is_deleted_with_the_last_pod_that_has_its_ports() {
     let mut sim = Sim::new(100);
     let mut lost = pod("lost", "web", "10.1.0.1");
     lost.spec.node_name = "gone".into();
@@ -150,7 +150,7 @@ fn an_empty_slice_goes_with_the_pods_it_stood_for() {
 }
 
 #[test]
-fn endpoints_edited_by_hand_are_put_right() {
+fn manually_edited_endpoints_are_repaired() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service("web", "web"));
@@ -167,7 +167,7 @@ fn endpoints_edited_by_hand_are_put_right() {
 }
 
 #[test]
-fn the_version_of_a_pod_in_a_reference_does_not_count() {
+fn the_resource_version_in_a_target_ref_is_ignored() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service("web", "web"));
@@ -203,7 +203,7 @@ fn the_version_of_a_pod_in_a_reference_does_not_count() {
 #[rstest]
 #[case::to_another_service(Some("other"))]
 #[case::to_none(None)]
-fn a_service_whose_slice_was_given_another_service_gets_a_new_one(#[case] given: Option<&str>) {
+fn a_slice_is_replaced_if_its_service_label_changes(#[case] given: Option<&str>) {
     let mut sim = Sim::new(100);
     sim.service(service("web", "web"));
     sim.pod(pod("p1", "web", "10.1.0.1"));
@@ -223,7 +223,7 @@ fn a_service_whose_slice_was_given_another_service_gets_a_new_one(#[case] given:
 }
 
 #[test]
-fn a_slice_that_is_held_while_it_is_deleted_holds_up_nobody() {
+fn a_deleted_slice_with_a_finalizer_does_not_block_updates() {
     let deleted = |sim: &mut Sim, service: &str| {
         let mut slice = only_slice(sim, service).clone();
         slice.metadata.finalizers = vec!["example.test/hold".into()];
@@ -262,7 +262,7 @@ fn a_slice_that_is_held_while_it_is_deleted_holds_up_nobody() {
 }
 
 #[test]
-fn what_others_put_on_a_slice_stays_when_the_last_pod_goes() {
+fn foreign_annotations_and_finalizers_survive_the_removal_of_the_last_pod() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service("web", "web"));

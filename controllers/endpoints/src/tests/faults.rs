@@ -1,5 +1,4 @@
-//! Whatever the server does to writes and watches, in the end the slices are right and nothing is
-//! there twice.
+//! The slices converge to the correct state without duplicates, whichever faults affect writes and watches.
 
 use proptest::prelude::*;
 use service_client::api::Verb;
@@ -23,7 +22,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn failures_leave_no_trace(
+    fn slices_converge_after_failed_writes_and_interrupted_watches(
         fates in prop::collection::vec(fate(), 0..30),
         slow in any::<bool>(),
         cuts in prop::collection::vec(any::<bool>(), 6),
@@ -60,7 +59,7 @@ proptest! {
 }
 
 #[test]
-fn a_slow_watch_does_not_double_slices() {
+fn a_slow_watch_does_not_duplicate_slices() {
     let mut sim = Sim::new(100);
     sim.slow_watch = true;
     sim.service(service("web", "web"));
@@ -77,7 +76,7 @@ fn a_slow_watch_does_not_double_slices() {
 }
 
 #[test]
-fn a_slice_that_was_made_without_an_answer_is_found_again() {
+fn a_create_whose_response_was_lost_is_not_repeated() {
     let mut sim = Sim::new(100);
     sim.slow_watch = true;
     sim.fates = vec![Fate::Done, Fate::Lost];
@@ -89,7 +88,7 @@ fn a_slice_that_was_made_without_an_answer_is_found_again() {
 }
 
 #[test]
-fn a_server_that_was_put_back_is_put_right() {
+fn slices_are_repaired_after_an_etcd_restore() {
     for writes_after in [false, true] {
         put_back(writes_after);
     }
@@ -117,14 +116,14 @@ fn put_back(writes_after: bool) {
     assert_eq!(sim.settle(), 0);
 }
 
-/// A read is under way when the watch shows what happened after it was answered.
+/// While a read is in flight, the watch delivers a change that happened after the server computed the response.
 #[test]
-fn what_the_watch_shows_during_a_read_counts_more() {
+fn a_watch_event_during_a_read_overrides_the_response() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p", "web", "10.0.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
-    // The writes are done, so that the reads find all as it should be.
+    // The writes are stored but their responses are lost, so the reads that follow find the objects up to date.
     sim.fates = vec![Fate::Lost, Fate::Lost];
     sim.vanish_during_read = true;
     sim.set_ready("p", false);
@@ -136,7 +135,7 @@ fn what_the_watch_shows_during_a_read_counts_more() {
 }
 
 #[test]
-fn the_late_end_of_earlier_endpoints_is_not_that_of_those_made_since() {
+fn a_late_delete_event_does_not_affect_recreated_endpoints() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p", "web", "10.0.0.1"));
     sim.service(service("web", "web"));
@@ -153,7 +152,7 @@ fn the_late_end_of_earlier_endpoints_is_not_that_of_those_made_since() {
 }
 
 #[test]
-fn a_deletion_that_did_not_last_is_done_again() {
+fn a_deleted_slice_that_reappears_is_deleted_again() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p", "web", "10.0.0.1"));
     sim.service(service("web", "web"));
@@ -173,12 +172,12 @@ fn a_deletion_that_did_not_last_is_done_again() {
 }
 
 #[test]
-fn endless_conflicts_are_ended_by_a_read() {
+fn a_read_resolves_conflicts_that_the_watch_cannot() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p", "web", "10.0.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
-    // The watch never shows the versions these have now.
+    // The watch never delivers the resource versions that these objects have now.
     sim.slow_watch = true;
     for slice in sim.slices.values_mut() {
         slice.metadata.resource_version = "2".into();
@@ -298,7 +297,7 @@ fn a_mirror_outlives_an_added_selector_until_the_slices_are_stored() {
 }
 
 #[rstest::rstest]
-fn nothing_is_remembered_of_a_deleted_service(#[values(false, true)] slow_watch: bool) {
+fn the_state_of_a_deleted_service_is_dropped(#[values(false, true)] slow_watch: bool) {
     let mut sim = served();
     sim.slow_watch = slow_watch;
     sim.set_ready("p1", false);

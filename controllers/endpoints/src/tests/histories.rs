@@ -1,5 +1,5 @@
-//! Random histories of a Service and its pods: after each step the slices are right, small enough,
-//! and were not written more than needed.
+//! Random histories of a Service and its pods. Whenever the controllers settle, the slices must be correct and within the size limit, and
+//! no more writes than necessary may have been sent.
 
 use proptest::prelude::*;
 
@@ -112,7 +112,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn slices_are_right_after_any_history(max in 1..6_usize, ops in prop::collection::vec(op(), 1..60)) {
+    fn slices_are_correct_after_any_history(max in 1..6_usize, ops in prop::collection::vec(op(), 1..60)) {
         let mut sim = Sim::new(max);
         sim.service(service("web", "web"));
         sim.settle();
@@ -126,14 +126,14 @@ proptest! {
     }
 
     #[test]
-    fn a_pod_costs_one_write(max in 1..6_usize, pods in 1..40_u8, which in 0..40_u8) {
+    fn a_change_of_one_pod_writes_one_slice(max in 1..6_usize, pods in 1..40_u8, which in 0..40_u8) {
         let mut sim = Sim::new(max);
         for i in 0..pods {
             sim.pod(pod(&name(i), "web", &format!("10.0.0.{i}")));
         }
         sim.service(service("web", "web"));
         let slices = sim.settle();
-        // One for the Endpoints object.
+        // One of the writes is for the Endpoints object.
         prop_assert_eq!(slices - 1, usize::from(pods).div_ceil(max), "no more slices than needed");
         sim.set_ready(&name(which % pods), false);
         prop_assert_eq!(sim.settle(), 2);

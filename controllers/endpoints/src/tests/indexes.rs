@@ -1,4 +1,4 @@
-//! Each index against the plain way to find the same.
+//! Compares each index with a linear search for the same result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ fn op() -> impl Strategy<Value = Op> {
 
 proptest! {
     #[test]
-    fn selectors_find_what_a_walk_finds(ops in prop::collection::vec(op(), 1..60)) {
+    fn the_pod_index_matches_a_linear_search(ops in prop::collection::vec(op(), 1..60)) {
         let mut shared = Interners::default();
         let mut population = PodIndex::default();
         let mut pods: Vec<Option<Labels>> = vec![None; 8];
@@ -91,7 +91,7 @@ fn walk(pods: &[Option<Labels>], selectors: &[Option<Labels>]) -> Vec<BTreeSet<S
 
 #[derive(Clone, Debug)]
 enum SliceOp {
-    /// A slice is there, of this family, with endpoints of these pods.
+    /// Stores a slice: its number, whether it is IPv6, and the pods of its endpoints.
     Put(u8, bool, BTreeSet<u8>),
     Remove(u8),
 }

@@ -1,4 +1,4 @@
-//! Pods that have an address and are no endpoints: somebody is told why.
+//! Pods that have an address but are not endpoints, and the Events that report why.
 
 use service_client::objects::PodWire;
 
@@ -22,7 +22,7 @@ fn told(sim: &mut Sim) -> Vec<String> {
 }
 
 #[test]
-fn a_pod_whose_node_does_not_exist_is_told_of_once() {
+fn a_pod_whose_node_does_not_exist_is_reported_once() {
     let mut sim = Sim::new(100);
     sim.pod(pod("here", "web", "10.1.0.1"));
     sim.pod(on("gone", pod("lost", "web", "10.1.0.2")));
@@ -36,19 +36,19 @@ fn a_pod_whose_node_does_not_exist_is_told_of_once() {
     );
     assert_eq!(sim.in_slices("web"), ["10.1.0.1"]);
 
-    // Neither another look nor a change of another pod is news.
+    // Neither a change of another pod nor another reconcile repeats the Event.
     sim.set_ready("here", false);
     assert_eq!(told(&mut sim), Vec::<String>::new());
     sim.change_service("web", |s| s.metadata.generation += 1);
     assert_eq!(told(&mut sim), Vec::<String>::new());
 
-    // One more is, and it alone is told of.
+    // A second such pod gets a new Event, which names only that pod.
     sim.pod(on("gone", pod("lost-too", "web", "10.1.0.3")));
     let news = told(&mut sim);
     assert_eq!(news.len(), 1);
     assert!(news[0].contains("skipping Pod lost-too for"), "{news:?}");
 
-    // The node comes; when it goes again, that is news again.
+    // The Node is created. When it is deleted again, a new Event is emitted.
     sim.node(node("gone", None));
     assert_eq!(told(&mut sim), Vec::<String>::new());
     assert_eq!(sim.in_slices("web"), ["10.1.0.1", "10.1.0.2", "10.1.0.3"]);
@@ -64,7 +64,7 @@ fn a_pod_whose_node_does_not_exist_is_told_of_once() {
 }
 
 #[test]
-fn a_pod_without_a_node_is_told_of() {
+fn a_pod_without_a_node_is_reported() {
     let mut sim = Sim::new(100);
     sim.pod(on("", pod("unbound", "web", "10.1.0.1")));
     sim.service(service("web", "web"));
@@ -77,7 +77,7 @@ fn a_pod_without_a_node_is_told_of() {
 }
 
 #[test]
-fn pods_that_are_published_whatever_they_say_are_not_left_out() {
+fn publish_not_ready_addresses_includes_pods_whose_node_does_not_exist() {
     let mut sim = Sim::new(100);
     sim.pod(on("gone", pod("lost", "web", "10.1.0.2")));
     let mut all = service("web", "web");
@@ -88,7 +88,7 @@ fn pods_that_are_published_whatever_they_say_are_not_left_out() {
 }
 
 #[test]
-fn a_pod_without_a_node_is_left_out_and_keeps_nobody_from_being_listed() {
+fn a_pod_without_a_node_is_left_out_and_does_not_block_other_pods() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service("web", "web"));
@@ -132,7 +132,7 @@ fn a_pod_of_a_node_that_does_not_exist_is_in_neither_object() {
 }
 
 #[test]
-fn hints_that_readers_ignore_are_told_of_once() {
+fn hints_that_proxies_ignore_are_reported_once() {
     let mut sim = Sim::new(100);
     for i in 0..11 {
         sim.pod(pod(&format!("p{i}"), "web", &format!("10.1.0.{i}")));
@@ -150,12 +150,12 @@ fn hints_that_readers_ignore_are_told_of_once() {
     );
     sim.set_ready("p3", false);
     assert_eq!(told(&mut sim), Vec::<String>::new(), "that is no news");
-    // It is over, and begins again.
+    // The problem ends and then recurs, which emits a new Event.
     sim.set_ready("odd", false);
     assert_eq!(told(&mut sim), Vec::<String>::new());
     sim.set_ready("odd", true);
     assert_eq!(told(&mut sim).len(), 1);
-    // None of them in a zone is what it is.
+    // No Event is emitted if none of the endpoints has a zone.
     sim.node(node("n1", None));
     assert_eq!(told(&mut sim), Vec::<String>::new());
 }

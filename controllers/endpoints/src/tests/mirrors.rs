@@ -1,4 +1,4 @@
-//! Mirrors of Endpoints that somebody else writes.
+//! The mirroring of Endpoints objects that other clients write.
 
 use service_client::keys;
 use service_client::objects::{AddressWire, RefWire};
@@ -9,7 +9,7 @@ use super::server::Sim;
 use crate::mirroring::plan::plan;
 
 #[test]
-fn a_mirror_shows_the_version_it_was_made_with() {
+fn a_mirror_copies_the_resource_version_in_a_target_ref() {
     let mut sim = Sim::new(100);
     sim.service(bare("custom"));
     let mut custom = endpoints("custom", &["10.1.0.9"]);
@@ -27,7 +27,7 @@ fn a_mirror_shows_the_version_it_was_made_with() {
 }
 
 #[test]
-fn custom_endpoints_are_mirrored_at_once_and_slices_are_put_right_after_a_while() {
+fn custom_endpoints_are_mirrored_immediately_and_repairs_are_debounced() {
     let mut sim = Sim::new(100);
     sim.service(bare("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
@@ -45,7 +45,7 @@ fn custom_endpoints_are_mirrored_at_once_and_slices_are_put_right_after_a_while(
 }
 
 #[test]
-fn every_label_of_a_mirror_is_that_of_its_endpoints() {
+fn a_label_that_the_endpoints_do_not_have_is_removed_from_the_mirror() {
     let mut sim = Sim::new(100);
     sim.service(bare("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
@@ -59,7 +59,7 @@ fn every_label_of_a_mirror_is_that_of_its_endpoints() {
 }
 
 #[test]
-fn a_mirror_passes_to_endpoints_that_were_made_again() {
+fn recreated_endpoints_adopt_the_existing_mirror() {
     let mut sim = Sim::new(100);
     sim.service(bare("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
@@ -77,7 +77,7 @@ fn a_mirror_passes_to_endpoints_that_were_made_again() {
 }
 
 #[test]
-fn an_endpoint_is_another_one_if_its_address_name_or_object_is() {
+fn an_endpoint_is_identified_by_its_address_hostname_and_target() {
     type Change = fn(&mut AddressWire);
     let changes: [(&str, Change, (usize, usize)); 6] = [
         ("another object of the name", |a| target(a).uid = Some("uid-of-another".into()), (0, 0)),

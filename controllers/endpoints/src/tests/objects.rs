@@ -1,4 +1,4 @@
-//! Objects that several tests use, and looks at what became of them.
+//! Objects that several tests use, and helpers that inspect the stored results.
 
 use service_client::keys;
 use service_client::objects::{
@@ -7,7 +7,7 @@ use service_client::objects::{
 
 use super::server::{Sim, pod, service};
 
-/// A Service without selector.
+/// A Service without a selector.
 pub(crate) fn bare(name: &str) -> ServiceWire {
     let mut service = service(name, "");
     service.spec.selector = None;
@@ -54,12 +54,12 @@ pub(crate) fn only_slice<'a>(sim: &'a Sim, service: &'a str) -> &'a SliceWire {
     slice
 }
 
-/// Somebody touches a Service without a change that concerns endpoints.
+/// Updates a Service in a way that does not affect its endpoints.
 pub(crate) fn touch(sim: &mut Sim, name: &str) {
     sim.change_service(name, |s| s.metadata.annotations.0.push(("note".into(), "touched".into())));
 }
 
-/// A Service of two pods whose slice and Endpoints were written.
+/// A Service with two pods, whose slice and Endpoints have been written.
 pub(crate) fn served() -> Sim {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
@@ -69,7 +69,7 @@ pub(crate) fn served() -> Sim {
     sim
 }
 
-/// The time of the change behind the latest write of a Service's only slice and of its `Endpoints`.
+/// The annotation `last-change-trigger-time` of a Service's only slice, and that of its `Endpoints`.
 pub(crate) fn triggers(sim: &Sim, service: &str) -> [Option<String>; 2] {
     let slice = annotation(&only_slice(sim, service).metadata, keys::TRIGGER_TIME);
     let endpoints = annotation(&sim.endpoints[service].metadata, keys::TRIGGER_TIME);

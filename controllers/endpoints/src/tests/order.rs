@@ -1,5 +1,5 @@
-//! The result depends on the cluster's state, never on the order of events: a running controller ends where a fresh
-//! one would. `PROPTEST_CASES` runs more histories.
+//! The result depends on the cluster's state, never on the order of events: a running controller converges to the same state as a newly
+//! started one. Set `PROPTEST_CASES` to run more histories.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -238,13 +238,13 @@ impl History {
         fresh.pods.clone_from(&self.sim.pods);
         fresh.nodes.clone_from(&self.sim.nodes);
         fresh.put_back(&self.sim.saved());
-        // As upstream, Endpoints without a Service are deleted only at start-up: a restore creates them before the Service.
+        // As in upstream, Endpoints without a Service are deleted only at start-up, because a restore creates them before the Service.
         fresh.endpoints.retain(|name, _| self.sim.services.contains_key(name));
         fresh.restart();
         assert_eq!(fresh.settle(), 0, "a fresh controller wrote {:?}", fresh.writes);
     }
 
-    /// Slices and Endpoints agree with each other and with the pods.
+    /// Checks that the slices and the Endpoints agree with each other and with the pods.
     fn check_addresses(&self, name: &str) {
         let sim = &self.sim;
         let Some(service) = sim.services.get(name) else { return };
@@ -296,7 +296,7 @@ proptest! {
     #![proptest_config(seeded())]
 
     #[test]
-    fn any_order_ends_where_a_fresh_controller_would(
+    fn any_order_of_events_converges_to_the_state_of_a_fresh_controller(
         ops in prop::collection::vec(op(), 1..80),
     ) {
         run(&ops);

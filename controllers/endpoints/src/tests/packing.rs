@@ -1,5 +1,5 @@
-//! How many writes a Service's slices cost and how large they become, from whatever is there:
-//! Kubernetes' way of packing as a model, where its choices are not arbitrary.
+//! Compares the number of writes and the sizes of the slices with a model of Kubernetes' packing, starting from random existing slices. The
+//! model covers only the choices that Kubernetes does not make arbitrarily.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,10 @@ use service_client::objects::{
 use super::server::{Sim, named_port, pod, service, with_ports};
 
 const MAX: usize = 4;
-/// Pods are in the groups 0 and 1; group 2 has a port that no pod has, and this one no port.
+/// The port group without ports. Pods are in the groups 0 and 1, and group 2 has a port that no pod has.
 const NONE: u8 = 3;
 
-/// A slice that is there: its port group, its endpoints by number of the pod and whether each is as
-/// it should be.
+/// An existing slice. Each of its `members` is the number of a pod, and whether that pod's endpoint is up to date.
 #[derive(Clone, Debug)]
 struct There {
     group: u8,
@@ -36,7 +35,7 @@ fn slice() -> impl Strategy<Value = There> {
     })
 }
 
-/// Slices in which each pod is once: which of two copies goes is arbitrary.
+/// Generates slices in which no pod appears twice, because it is arbitrary which of two copies is removed.
 fn there() -> impl Strategy<Value = Vec<There>> {
     prop::collection::vec(slice(), 0..6).prop_map(|mut found| {
         let mut used = BTreeSet::new();
@@ -47,7 +46,7 @@ fn there() -> impl Strategy<Value = Vec<There>> {
     })
 }
 
-/// Writes by verb, and the sizes of the slices of each group that are left.
+/// The numbers of writes by verb, and the sizes of the resulting slices in each port group.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Outcome {
     creates: usize,
@@ -62,7 +61,7 @@ fn fill(size: &mut usize, rest: &mut usize) {
     *rest -= more;
 }
 
-/// Packs the pods `wanted` by their groups.
+/// The model of Kubernetes' packing. `wanted` has the pods of each port group, and `found` the existing slices.
 fn model(wanted: &BTreeMap<u8, BTreeSet<u8>>, found: &[There]) -> Outcome {
     let mut out = Outcome::default();
     let mut deleted: Vec<&There> = found.iter().filter(|s| !s.owned).collect();
@@ -227,7 +226,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
     #[test]
-    fn slices_are_packed_with_the_same_writes(
+    fn slices_are_packed_with_the_same_writes_as_upstream(
         pods in prop::collection::btree_set(0..20_u8, 0..14),
         found in there(),
     ) {

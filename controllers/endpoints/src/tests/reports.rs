@@ -1,5 +1,5 @@
-//! The public reports about endpoints, hints and ports: each line of what they expect. (The numbers
-//! are those of `tests/reports`.)
+//! Checks the behaviour that public bug reports about endpoints, hints and ports expect. A prefix such as `p02` is the number of the report
+//! in `tests/reports`.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ fn p02_dropping_the_selector_leaves_one_source_of_truth() {
 }
 
 #[test]
-fn p02_a_detour_by_external_name_leaves_no_second_source() {
+fn p02_switching_to_external_name_and_back_leaves_no_stale_slice() {
     let mut sim = Sim::new(100);
     sim.pod(pod("s1", "sel", "10.1.0.21"));
     sim.service(service("sel", "sel"));
@@ -72,7 +72,7 @@ fn p02_a_detour_by_external_name_leaves_no_second_source() {
     assert_eq!(sim.in_endpoints("sel"), ["10.1.0.22"]);
 }
 
-/// As long as a Service is an external name it has no endpoints (kubernetes/kubernetes 105986), the selector kept or not.
+/// An ExternalName Service has no endpoints, even if it keeps its selector.
 #[test]
 fn an_external_name_has_no_endpoints() {
     let mut sim = Sim::new(100);
@@ -93,7 +93,7 @@ fn an_external_name_has_no_endpoints() {
 }
 
 #[test]
-fn p07_a_finished_pods_address_belongs_to_somebody_else() {
+fn p07_a_finished_pod_is_removed_because_its_address_can_be_reused() {
     let mut sim = Sim::new(100);
     sim.service(service("web", "web"));
     let mut all = service("web-all", "web");
@@ -128,7 +128,7 @@ fn p07_a_finished_pods_address_belongs_to_somebody_else() {
     assert_eq!(sim.in_endpoints("web-all"), ["10.1.1.3"]);
 }
 
-/// A simulation with nodes z1, z2, z3 in zones A, B, C and pods of `app=hint` on them.
+/// A simulation with the Nodes z1, z2 and z3 in the zones A, B and C. `counts` is the number of pods with `app=hint` on each.
 fn zones(counts: [u8; 3]) -> Sim {
     let mut sim = Sim::new(100);
     sim.node_deleted("n1");
@@ -160,7 +160,7 @@ fn hints(sim: &Sim, service: &str) -> (usize, usize) {
 }
 
 #[test]
-fn p08_hints_that_are_withheld_say_why_with_numbers() {
+fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
     let mut sim = zones([4, 4, 3]);
     let mut td = service("td", "hint");
     td.spec.traffic_distribution = Some("PreferSameZone".into());
@@ -315,9 +315,9 @@ fn p15_a_zone_label_that_arrives_late() {
     assert!(removal <= 1 && restoring <= 1, "{removal} and {restoring} writes");
 }
 
-/// The annotation wins over `trafficDistribution`, also where that gave hints for nodes before.
+/// The annotation takes precedence over `trafficDistribution`, and also removes the Node hints that the field had set.
 #[test]
-fn hints_for_nodes_go_when_the_annotation_comes() {
+fn adding_the_topology_annotation_removes_node_hints() {
     let mut sim = zones([4, 4, 4]);
     let annotated = auto("hint");
     let mut same_node = annotated.clone();

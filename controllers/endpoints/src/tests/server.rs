@@ -14,18 +14,18 @@ use service_controllers_runtime::report::note::Note;
 use super::driver::Outbox;
 use crate::context::Context;
 
-/// What becomes of a write.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It is done and answered.
+    /// It is stored, and the response arrives.
     Done,
-    /// It is done, and the answer is lost.
+    /// It is stored, but the response is lost.
     Lost,
-    /// It is not done, and nobody knows.
+    /// It times out without being stored, so the client does not know the result.
     Timeout,
-    /// Somebody else was faster.
+    /// It conflicts with a write of another client.
     Conflict,
-    /// The server has no time.
+    /// The server is overloaded and rejects it.
     Busy,
 }
 
@@ -37,18 +37,18 @@ pub(crate) struct Sim {
     pub(crate) services: BTreeMap<String, ServiceWire>,
     pub(crate) slices: BTreeMap<String, SliceWire>,
     pub(crate) endpoints: BTreeMap<String, EndpointsWire>,
-    /// Events of slices and Endpoints that the watch has not shown yet.
+    /// The events of slices and Endpoints that the watch has not delivered yet.
     delayed: Vec<Shown>,
-    /// Whether the watch shows writes only when told to.
+    /// Whether the watch delivers events only when the test requests it.
     pub(crate) slow_watch: bool,
-    /// A Service whose endpoints must be there after each write.
+    /// A Service whose slices must contain all of its endpoints after each write.
     pub(crate) always_complete: Option<String>,
     /// Admission: it may change the metadata of a create or an update, or reject it by returning false.
     pub(crate) admit: fn(Verb, &mut MetaWire) -> bool,
     pub(crate) fates: Vec<Fate>,
-    /// Between a read and its answer somebody deletes what was read.
+    /// Whether another client deletes the objects of a read before the response arrives.
     pub(crate) vanish_during_read: bool,
-    /// How many writes were refused.
+    /// The number of rejected writes.
     pub(crate) refused: usize,
     pub(crate) writes: BTreeMap<(&'static str, &'static str), usize>,
     pub(crate) notes: Vec<Note>,
@@ -65,7 +65,7 @@ enum Shown {
     EndpointsGone(MetaWire),
 }
 
-/// A pod of the labels `app=NAME`, ready, on node n1.
+/// A ready pod on the Node n1, with the label `app=APP`.
 pub(crate) fn pod(name: &str, app: &str, ip: &str) -> PodWire {
     PodWire {
         metadata: PodMetaWire {
@@ -131,7 +131,7 @@ pub(crate) fn service(name: &str, app: &str) -> ServiceWire {
     }
 }
 
-/// A port with a target by name.
+/// A Service port with a named `targetPort`.
 pub(crate) fn named_port(name: &str, port: i32, target: &str) -> ServicePortWire {
     ServicePortWire {
         name: name.into(),
@@ -141,7 +141,7 @@ pub(crate) fn named_port(name: &str, port: i32, target: &str) -> ServicePortWire
     }
 }
 
-/// A ready node of a zone with four CPUs.
+/// A ready Node with four CPUs, in the given zone.
 pub(crate) fn node(name: &str, zone: Option<&str>) -> NodeWire {
     let mut node = NodeWire::default();
     node.metadata.name = name.into();
@@ -233,7 +233,7 @@ impl Sim {
         self.service(service);
     }
 
-    /// Somebody else writes a slice.
+    /// Writes a slice as another client.
     pub(crate) fn foreign_slice(&mut self, mut slice: SliceWire) {
         self.version += 1;
         slice.metadata.resource_version = self.version.to_string();
@@ -241,7 +241,7 @@ impl Sim {
         self.show(Shown::Slice(slice));
     }
 
-    /// Somebody else writes an `Endpoints` object.
+    /// Writes an `Endpoints` object as another client.
     pub(crate) fn foreign_endpoints(&mut self, mut endpoints: EndpointsWire) {
         self.version += 1;
         endpoints.metadata.resource_version = self.version.to_string();
@@ -249,13 +249,13 @@ impl Sim {
         self.show(Shown::Endpoints(endpoints));
     }
 
-    /// Somebody else deletes a slice.
+    /// Deletes a slice as another client.
     pub(crate) fn foreign_delete(&mut self, name: &str) {
         let slice = self.slices.remove(name).unwrap();
         self.show(Shown::SliceGone(slice.metadata));
     }
 
-    /// Somebody else deletes an `Endpoints` object.
+    /// Deletes an `Endpoints` object as another client.
     pub(crate) fn foreign_delete_endpoints(&mut self, name: &str) {
         let mut endpoints = self.endpoints.remove(name).unwrap();
         self.version += 1;
@@ -263,12 +263,12 @@ impl Sim {
         self.show(Shown::EndpointsGone(endpoints.metadata));
     }
 
-    /// The slices, the Endpoints and the version of the server.
+    /// Returns a backup of the slices, the Endpoints and the server's resource version.
     pub(crate) fn saved(&self) -> Saved {
         (self.slices.clone(), self.endpoints.clone(), self.version)
     }
 
-    /// The server is put back to what was saved, and its watches start anew.
+    /// Restores the server from a backup, which makes the watches relist.
     pub(crate) fn put_back(&mut self, saved: &Saved) {
         (self.slices, self.endpoints, self.version) = saved.clone();
         self.cut_watch();
@@ -281,12 +281,12 @@ impl Sim {
         }
     }
 
-    /// The watch shows everything that it has not shown yet.
+    /// Delivers all pending watch events.
     pub(crate) fn catch_up(&mut self) {
         while self.show_next() {}
     }
 
-    /// The watch shows one thing more, if there is one.
+    /// Delivers the next pending watch event. Returns whether there was one.
     pub(crate) fn show_next(&mut self) -> bool {
         if self.delayed.is_empty() {
             return false;
@@ -302,7 +302,7 @@ impl Sim {
         true
     }
 
-    /// The watch of slices is cut: what it has not shown is lost, and a list follows.
+    /// Interrupts the watches of slices and Endpoints. Their pending events are lost, and both kinds are relisted.
     pub(crate) fn cut_watch(&mut self) {
         self.delayed.clear();
         self.context.update(|state| {
@@ -435,13 +435,13 @@ impl Sim {
         listed
     }
 
-    /// The addresses in the slices of a Service, by name of the pod.
+    /// The addresses in the slices of a Service, sorted by the name of the pod.
     pub(crate) fn in_slices(&self, service: &str) -> Vec<String> {
         self.listed(service).into_iter().map(|(_, ip, _)| ip).collect()
     }
 
-    /// The addresses in the `Endpoints` of a Service, of each subset the ready ones first; none if
-    /// there is no such object.
+    /// The addresses in the `Endpoints` of a Service, with the ready ones first in each subset. The result is empty if the object does not
+    /// exist.
     pub(crate) fn in_endpoints(&self, service: &str) -> Vec<String> {
         let subsets = self.endpoints.get(service).into_iter().flat_map(|e| &e.subsets);
         let addresses = subsets.flat_map(|s| s.addresses.iter().chain(&s.not_ready_addresses));
@@ -453,7 +453,7 @@ impl Sim {
         self.slices.values().filter(move |s| s.metadata.labels.0.contains(&label))
     }
 
-    /// What the pods of a Service should be listed as.
+    /// The expected result of `listed`, computed from the pods of a Service.
     pub(crate) fn wanted(&self, service: &str) -> Vec<(String, String, bool)> {
         let Some(service) = self.services.get(service) else { return Vec::new() };
         let Some(selector) = &service.spec.selector else { return Vec::new() };

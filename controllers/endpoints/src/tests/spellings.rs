@@ -1,4 +1,4 @@
-//! How addresses are spelt, and in which order those that are too many are cut.
+//! The text form of addresses, and the order in which excess addresses are truncated.
 
 use service_client::keys;
 use service_client::objects::AddressWire;
@@ -7,7 +7,7 @@ use super::objects::{annotation, bare, endpoints, ready_since, touch, with_ip};
 use super::server::{Sim, pod, service, with_ports};
 
 #[test]
-fn addresses_are_cut_in_the_order_of_their_spelling() {
+fn addresses_are_truncated_in_lexicographic_order() {
     let mut sim = Sim::new(1000);
     for i in 0..1000 {
         sim.pod(pod(&format!("p{i}"), "web", &format!("10.9.{}.{}", i / 250, i % 250)));
@@ -27,7 +27,7 @@ fn addresses_are_cut_in_the_order_of_their_spelling() {
 }
 
 #[test]
-fn a_subset_that_is_cut_to_nothing_is_left_out() {
+fn a_subset_that_truncation_empties_is_omitted() {
     let mut sim = Sim::new(1000);
     for i in 0..1001 {
         let pod = pod(&format!("p{i}"), "web", &format!("10.9.{}.{}", i / 250, i % 250));
@@ -46,7 +46,7 @@ fn a_subset_that_is_cut_to_nothing_is_left_out() {
 }
 
 #[test]
-fn what_was_cut_is_marked_with_one_word() {
+fn the_over_capacity_annotation_is_set_repaired_and_removed() {
     let mut sim = Sim::new(1000);
     for i in 0..1003 {
         sim.pod(pod(&format!("p{i}"), "web", &format!("10.9.{}.{}", i / 250, i % 250)));
@@ -55,7 +55,7 @@ fn what_was_cut_is_marked_with_one_word() {
     sim.settle();
     let mark = |sim: &Sim| annotation(&sim.endpoints["web"].metadata, keys::OVER_CAPACITY).map(str::to_owned);
     assert_eq!(mark(&sim).as_deref(), Some("truncated"));
-    // As earlier versions of Kubernetes wrote it, or somebody by hand.
+    // An earlier version of Kubernetes or a user may have written another value.
     let mut edited = sim.endpoints["web"].clone();
     for (_, value) in edited.metadata.annotations.0.iter_mut().filter(|(k, _)| k == keys::OVER_CAPACITY) {
         "warning".clone_into(value);
@@ -75,7 +75,7 @@ fn what_was_cut_is_marked_with_one_word() {
 }
 
 #[test]
-fn addresses_are_written_in_canonical_spelling() {
+fn addresses_are_written_in_canonical_form() {
     let mut sim = Sim::new(100);
     sim.pod(with_ip(pod("p1", "six", ""), "FD00:0::A"));
     let mut six = service("six", "six");

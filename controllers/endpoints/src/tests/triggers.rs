@@ -1,5 +1,5 @@
-//! The trigger time of every write is the earliest readiness time that the Service has not been
-//! looked at with yet: Kubernetes' rule as a model, against random histories.
+//! The trigger time of every write is the earliest readiness transition that no earlier reconcile of the Service has seen. This test
+//! compares the controllers with a model of that Kubernetes rule, on random histories.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use service_controllers_runtime::cache::rfc3339;
 
 use super::server::{Sim, pod, service};
 
-/// When the Service was made.
+/// The creation time of the Service.
 const CREATED: i64 = 1_893_456_000;
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// A pod is made; it has no status yet.
+    /// A pod is created. It has no status yet.
     Add(u8),
     Remove(u8),
-    /// Readiness changes at a time.
+    /// A pod's readiness changes at this time.
     Flip(u8, i64),
-    /// Only the time of the readiness changes.
+    /// Only the transition time of a pod's Ready condition changes.
     Time(u8, i64),
     /// The pod gets or loses its address.
     Address(u8),
@@ -28,9 +28,9 @@ enum Op {
     Move(u8),
     /// The Service's labels change.
     Label(u8),
-    /// The Service is written without a change that concerns its endpoints.
+    /// The Service is updated in a way that does not affect its endpoints.
     Touch,
-    /// Somebody edits the Endpoints object.
+    /// Another client edits the Endpoints object.
     Edit,
 }
 
@@ -57,7 +57,7 @@ struct Member {
     selected: bool,
 }
 
-/// What a controller writes, with which time, and what it has seen.
+/// The model of one controller: the content and the trigger time of its last write, and the transitions that it has seen.
 #[derive(Debug, Default)]
 struct Written {
     content: (u8, Vec<(u8, bool)>),
@@ -97,7 +97,7 @@ impl Model {
         self.endpoints.look(&self.pods, self.label);
     }
 
-    /// Takes in a change of a pod; `looked` says whether it makes anybody look.
+    /// Applies a change of a pod. `looked` is whether such a change triggers a reconcile.
     fn pod(&mut self, i: u8, looked: bool, change: impl FnOnce(&mut Member)) {
         let Some(pod) = self.pods.get_mut(&i) else { return };
         let before = pod.selected;
@@ -191,7 +191,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn each_write_tells_the_earliest_change_not_seen_before(ops in prop::collection::vec(op(), 1..40)) {
+    fn the_trigger_time_is_the_earliest_change_not_seen_before(ops in prop::collection::vec(op(), 1..40)) {
         let mut sim = Sim::new(100);
         let mut web = service("web", "web");
         web.metadata.creation_timestamp = Some(rfc3339(CREATED));

@@ -7,7 +7,7 @@ use super::objects::{annotation, bare, endpoints, only_slice, ready_since, serve
 use super::server::Sim;
 
 #[test]
-fn a_mirror_is_not_looked_at_for_what_a_service_says_beside_its_selector() {
+fn a_mirror_is_not_reconciled_when_the_labels_of_its_service_change() {
     let mut sim = Sim::new(100);
     sim.service(bare("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
@@ -27,7 +27,7 @@ fn a_mirror_is_not_looked_at_for_what_a_service_says_beside_its_selector() {
 }
 
 #[test]
-fn endpoints_that_are_gone_may_have_gone_with_their_service() {
+fn recreating_deleted_endpoints_is_debounced_in_case_the_service_was_deleted() {
     let mut sim = served();
     sim.foreign_delete_endpoints("web");
     let wakes = sim.take_work();
@@ -36,7 +36,7 @@ fn endpoints_that_are_gone_may_have_gone_with_their_service() {
 }
 
 #[test]
-fn what_is_written_of_a_terminating_pod_is_seen_at_once() {
+fn any_update_of_a_terminating_pod_triggers_a_reconcile() {
     let mut sim = served();
     sim.change_pod("p1", |p| p.metadata.deletion_timestamp = Some(IgnoredValue));
     sim.settle();
