@@ -25,7 +25,7 @@ pub enum Refusal {
     Internal,
 }
 
-/// Why an address is not probed, as far as the address and the allowed ranges say.
+/// Why an address is not probed, judging only by the address itself and the allowed ranges.
 pub fn refusal(address: IpAddr, allowed: &[IpNet]) -> Option<Refusal> {
     let is_special = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,

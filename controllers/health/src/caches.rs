@@ -26,7 +26,7 @@ pub(crate) struct Caches {
     slices: Cache<Slice>,
     /// The names of each Service's slices.
     slice_names: BTreeMap<ObjectName, BTreeSet<Text>>,
-    /// The Services with a slice that has a health check, or still has traces of one.
+    /// The Services with a slice that has a health check, or has leftovers of a removed one.
     checked: BTreeSet<ObjectName>,
     /// The Services that have the annotation themselves, where it has no effect.
     annotated_services: Cache<Reference>,

@@ -8,7 +8,7 @@ use crate::annotation::HealthCheck;
 pub(crate) enum ProbeResult {
     Passed,
     Failed(Failure),
-    /// The probe could not be sent, which says nothing about the endpoint.
+    /// The probe could not be sent, so the state of the endpoint is unknown.
     NotSent(LocalError),
 }
 

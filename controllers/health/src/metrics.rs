@@ -13,7 +13,7 @@ pub struct HealthMetrics {
 }
 
 impl HealthMetrics {
-    /// Registers them.
+    /// Registers the metrics.
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self::default();
         registry.register("service_endpoint_health_probes", "Probes, by result", new.probes.clone());

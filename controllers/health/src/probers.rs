@@ -150,7 +150,8 @@ impl Task {
     fn record(&self, result: ProbeResult) {
         self.metrics.count(result);
         if self.health.lock().record(result, &self.check) {
-            // Otherwise the other results of this round could still change the decision.
+            // A failure that reaches a threshold above 1 is urgent. Other results are debounced, because the remaining probes of this round
+            // could still change the decision.
             let is_certain = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
             let urgency = if is_certain { Urgency::Out } else { Urgency::Settle };
             let mut item = WorkItem::new(self.service.clone(), urgency, Event::Time);

@@ -26,7 +26,8 @@ pub(crate) struct Slice {
     pub(crate) ready_inside: Vec<IpAddr>,
     /// Whether it has any other ready endpoint.
     pub(crate) has_ready_outside: bool,
-    /// The whole object, if it has a health check or still has traces of one.
+    /// The whole object, if it has a health check or leftovers of a removed one: the recorded conditions, or our entry in its managed
+    /// fields.
     pub(crate) object: Option<Arc<EndpointSlice>>,
 }
 

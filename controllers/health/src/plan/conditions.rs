@@ -1,4 +1,4 @@
-//! The patch that gives a slice's endpoints their conditions, and that later gives the author's conditions back.
+//! Plans the patches that set the conditions of a slice's endpoints, and that later restore the conditions that its author wrote.
 //!
 //! While an endpoint differs from what its author wrote, the annotation [`ORIGINAL_CONDITIONS`] records the author's form.
 //! When none differs any more, a second patch removes the annotation and our entry in the managed fields. `endpoints` is an
@@ -24,7 +24,7 @@ pub(crate) struct SlicePatch {
     /// The version on which the patch was planned.
     pub(crate) slice: Arc<EndpointSlice>,
     pub(crate) body: Value,
-    /// The change in words.
+    /// A description of the change, for the log.
     pub(crate) summary: String,
 }
 
@@ -114,7 +114,7 @@ pub(super) fn patch(coverage: &Coverage<'_>, wanted: impl Fn(IpAddr) -> Wanted) 
     (stored != Some(originals)).then(|| SlicePatch { slice: Arc::clone(slice), body, summary })
 }
 
-/// The author's form is kept if it means what is wanted. A terminating endpoint never becomes ready.
+/// Returns the conditions to write. The author's form is kept if it is equivalent to them. A terminating endpoint never becomes ready.
 fn readiness_for(endpoint: &Endpoint, original: Readiness, wanted: Wanted) -> Readiness {
     let explicit = match wanted {
         Wanted::Unchanged => return Readiness::of(endpoint),

@@ -15,7 +15,7 @@ use crate::slice::{Slice, address, endpoints, takes_traffic};
 /// The load that a namespace may have: the number of its checked endpoints, or of their probes in 10 s if that is higher.
 pub(super) const NAMESPACE_LIMIT: usize = 10_000;
 
-/// A slice that has a health check, or still has traces of one.
+/// A slice that has a health check, or has leftovers of a removed one.
 pub(super) struct Coverage<'a> {
     pub(super) slice: &'a Slice,
     pub(super) object: &'a Arc<EndpointSlice>,

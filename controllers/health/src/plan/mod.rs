@@ -46,7 +46,7 @@ pub(crate) struct Plan {
     /// The warnings that apply now, whether or not they have been emitted before.
     pub(crate) warnings: BTreeSet<Notice>,
     pub(crate) unhealthy: Vec<(IpAddr, Failure)>,
-    /// The slices that have a health check, or still have traces of one.
+    /// The slices that have a health check, or have leftovers of a removed one.
     slices: Vec<Reference>,
 }
 

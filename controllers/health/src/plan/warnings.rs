@@ -1,4 +1,4 @@
-//! The warnings about a Service's health checks, and the Events that say when one has ended.
+//! The warnings about a Service's health checks, and the Events that report when one has been resolved.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ const NOT_ALLOWED: &str = "HealthCheckAddressNotAllowed";
 const LIMITED: &str = "HealthCheckLimited";
 const IMPOSSIBLE: &str = "HealthCheckImpossible";
 
-/// The Event that follows when a slice has none of some warnings any more.
+/// The Event that is emitted when none of these `warnings` applies to a slice any more.
 struct Resolution {
     warnings: &'static [&'static str],
     reason: &'static str,
