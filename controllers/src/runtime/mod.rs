@@ -51,7 +51,7 @@ impl ControllerSet {
         Self { settings, ledger: None, load_balancer: None, health: None }
     }
 
-    /// Runs the controllers until `shutdown`, as the leader if the settings ask for an election.
+    /// Runs the controllers until `shutdown`. If leader election is enabled, they run only while this replica leads.
     ///
     /// # Errors
     /// If the Lease was lost, or a controller or a watch panicked.

@@ -36,7 +36,7 @@ pub struct Settings {
     pub endpoint_updates_batch_period: Duration,
     /// `--mirroring-endpointslice-updates-batch-period`
     pub mirroring_endpointslice_updates_batch_period: Duration,
-    /// `--kube-api-qps`; not limited if not positive.
+    /// `--kube-api-qps`. There is no rate limit unless it is positive.
     pub kube_api_qps: f64,
     /// `--kube-api-burst`
     pub kube_api_burst: u32,
@@ -50,19 +50,19 @@ pub struct Settings {
     pub told: Told,
     /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
-    /// Allocators have so long to notice that a ServiceCIDR is being removed.
+    /// How long allocators have to notice that a ServiceCIDR is being deleted.
     pub service_cidr_grace: Duration,
     /// Cancelled when the first lists are complete.
     pub ready: CancellationToken,
     /// Waits for the first lists and for access to the Lease.
     pub readiness: Readiness,
-    /// Notified when there are new credentials: waits that began because the old ones were refused end then.
+    /// Notified when there are new credentials, which ends the backoffs that began because the old ones were rejected.
     pub renewed: Arc<Notify>,
 }
 
 impl Default for Settings {
-    /// Upstream's defaults, but for the client's rate limits: an API server with priority and
-    /// fairness says itself when it is too much.
+    /// Upstream's defaults, except for the client's rate limits. Those are higher, because an API server with API Priority and Fairness
+    /// throttles its clients itself.
     fn default() -> Self {
         Self {
             controllers: Controller::ALL.into_iter().collect(),

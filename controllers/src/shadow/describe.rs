@@ -15,8 +15,8 @@ const FIELDS: usize = 20;
 const OF_THE_SERVER: [&str; 6] =
     ["managedFields", "resourceVersion", "uid", "creationTimestamp", "generation", "selfLink"];
 
-/// A line about a write that was withheld, with the row of `docs/differences.md` that explains it, and a line for each field
-/// that it would change in `live`.
+/// Describes a withheld write. The first line has the request and the row of `docs/differences.md` that explains it, and each following
+/// line has a field that it would change in `live`.
 #[must_use]
 pub fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>) -> String {
     let verb = match write.method {
@@ -90,7 +90,7 @@ fn sort_lists(object: &mut Value) {
     }
 }
 
-/// The fields that a JSON patch (RFC 6902) changes; one that it only tests is none.
+/// Adds the fields that a JSON patch (RFC 6902) changes. Its `test` operations are skipped.
 fn operations(live: &Value, patch: &Value, fields: &mut Vec<String>) {
     for operation in patch.as_array().into_iter().flatten() {
         let pointer = operation["path"].as_str().unwrap_or_default();
@@ -122,7 +122,7 @@ fn endpoints(list: &Value) -> Option<Endpoints<'_>> {
     Some(found)
 }
 
-/// Names endpoints by their address, because a difference must stay the same while other endpoints come and go.
+/// Names endpoints by their address, because a difference must stay the same while other endpoints are added and removed.
 fn compare_endpoints(path: &str, old: &Endpoints<'_>, new: &Endpoints<'_>, fields: &mut Vec<String>) {
     for (id @ (address, _), before) in old {
         match new.get(id) {
@@ -134,7 +134,7 @@ fn compare_endpoints(path: &str, old: &Endpoints<'_>, new: &Endpoints<'_>, field
     fields.extend(added.map(|(_, after)| format!("{path}[]: {after}")));
 }
 
-/// The fields in which `new` differs from `old`; of a patch, what it leaves out stays.
+/// Adds the fields in which `new` differs from `old`. If `partial` is true, `new` is a patch, and the fields that it omits are unchanged.
 fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec<String>) {
     if !partial && let Some((old, new)) = endpoints(old).zip(endpoints(new)) {
         compare_endpoints(path, &old, &new, fields);
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_update_says_what_it_changes() {
+    fn an_update_is_described_by_its_changed_fields() {
         let live = json!({"metadata": {"name": "s", "resourceVersion": "7", "labels": {"a": "1"}},
             "endpoints": [{"addresses": ["10.0.0.1"], "conditions": {"ready": true}}]});
         let body = json!({"metadata": {"name": "s", "resourceVersion": "6"},
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_leaves_the_rest_and_a_delete_says_no_more() {
+    fn a_merge_patch_lists_only_its_own_fields_and_a_delete_lists_none() {
         let live = json!({"a": 1, "b": {"c": 2}});
         let patch = Withheld { method: Method::PATCH, path: "/s".into(), body: json!({"b": {"d": 3}}) };
         assert_eq!(describe(&patch, Some(&live), None), "would patch /s\n  .b.d: 3");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_json_patch_says_what_it_changes() {
+    fn a_json_patch_is_described_by_its_changed_fields() {
         let live = json!({"metadata": {"labels": {"a/b": "1"}, "finalizers": ["f", "g"]}});
         let body = json!([{"op": "test", "path": "/metadata/finalizers/1", "value": "g"},
             {"op": "remove", "path": "/metadata/finalizers/1"},
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn much_is_cut() {
+    fn a_long_list_of_fields_is_truncated() {
         let body: Value =
             (0..30).map(|i| (format!("f{i:02}"), json!(i))).collect::<serde_json::Map<_, _>>().into();
         let write = Withheld { method: Method::POST, path: "/s".into(), body };

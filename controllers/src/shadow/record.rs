@@ -67,7 +67,7 @@ impl Differences {
     async fn record(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        // Differences are computed in JSON, which the controllers send once a read has shown them the extension.
+        // Differences are computed in JSON. The controllers send JSON once a response has carried the `WritesWithheld` extension.
         if ContentType::of(&body) == ContentType::Protobuf {
             return rejection(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType");
         }

@@ -203,7 +203,7 @@ fn the_namespace_is_that_of_the_object() {
 }
 
 #[tokio::test]
-async fn nothing_that_writes_is_sent() {
+async fn no_write_reaches_the_server() {
     let sent = service_fn(|request: Request<Body>| async move {
         assert_eq!(request.method(), Method::GET);
         Ok::<_, std::convert::Infallible>(Response::new(Body::from(b"{}".to_vec())))

@@ -16,7 +16,7 @@ pub struct Withheld {
     pub method: Method,
     /// The path of the object, or of the collection for a create.
     pub path: String,
-    /// What would have been written.
+    /// The body of the request.
     pub body: Value,
 }
 
