@@ -72,13 +72,13 @@ fn lenient_v6(text: &str) -> Option<Ipv6Addr> {
     if let Ok(strict) = text.parse::<Ipv6Addr>() {
         return Some(strict);
     }
-    // The standard parser refuses leading zeros in an embedded IPv4 part.
+    // The standard parser rejects leading zeros in an embedded IPv4 part.
     let (head, tail) = text.rsplit_once(':')?;
     let embedded = lenient_v4(tail)?;
     format!("{head}:{embedded}").parse().ok()
 }
 
-/// The address as Go prints it: IPv4-mapped addresses in IPv4 form, IPv6 as of RFC 5952.
+/// Formats the address as Go does: IPv4-mapped addresses in IPv4 form, and IPv6 addresses according to RFC 5952.
 pub fn canonical(ip: IpAddr) -> String {
     match ip {
         IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or_else(|| v6.to_string(), |v4| v4.to_string()),
@@ -90,7 +90,7 @@ fn is_mapped(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some())
 }
 
-/// What is wrong with an IP address.
+/// Returns the validation messages for an IP address, or none if it is valid.
 pub fn ip_faults(text: &str) -> Vec<String> {
     let Some(ip) = parse_lenient(text) else {
         return vec!["must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)".to_owned()];
@@ -104,7 +104,7 @@ pub fn ip_faults(text: &str) -> Vec<String> {
     Vec::new()
 }
 
-/// What is wrong with an IP address that must be in canonical form.
+/// Returns the validation messages for an IP address that must be in canonical form.
 pub fn canonical_ip_faults(text: &str) -> Vec<String> {
     let faults = ip_faults(text);
     if !faults.is_empty() {
@@ -118,7 +118,7 @@ pub fn canonical_ip_faults(text: &str) -> Vec<String> {
     }
 }
 
-/// `faults` as errors of the field at `path`.
+/// Converts the messages in `faults` to errors of the field at `path`.
 pub(crate) fn to_errors(path: &Path, text: &str, faults: Vec<String>) -> FieldErrors {
     faults.into_iter().map(|fault| invalid(path, text, fault)).collect()
 }
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn spellings_are_warned_about() {
+    fn noncanonical_spellings_cause_warnings() {
         let path = Path::root("p");
         assert_eq!(
             ip_warnings(&path, "192.0.2.010"),

@@ -37,8 +37,8 @@ impl BadValue {
         }
     }
 
-    /// A string of an enumeration. Upstream gives these types of their own and therefore prints
-    /// them as JSON, which differs from Go's quotes for odd characters.
+    /// Creates the value of a string enum. Upstream gives such enums their own types and therefore prints them as JSON, which escapes
+    /// unusual characters differently from Go's quoting.
     pub fn named(value: &str) -> Self {
         Self::json(value)
     }
@@ -115,7 +115,7 @@ impl From<&[String]> for BadValue {
     }
 }
 
-/// Go's JSON encoder writes these characters as escapes, so that JSON can stand inside HTML.
+/// Escapes the characters that Go's JSON encoder escapes so that JSON can be embedded in HTML.
 fn escape_html(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
@@ -167,8 +167,8 @@ fn escaped(c: char) -> String {
     }
 }
 
-/// Letters, marks, numbers, punctuation, symbols and the ASCII space; no other space, no control
-/// or format character, nothing for private use.
+/// Whether `c` is a letter, mark, number, punctuation mark, symbol or the ASCII space. Other spaces, and control, format and private-use
+/// characters, are not printable.
 fn is_printable(c: char) -> bool {
     if c == ' ' {
         return true;

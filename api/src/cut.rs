@@ -26,7 +26,7 @@ pub fn cut_owned(text: String) -> String {
     }
 }
 
-/// The first `max` bytes, or a little less, so that no character is cut in two.
+/// Returns the first `max` bytes, or slightly fewer if that would split a character.
 pub fn head(text: &str, max: usize) -> &str {
     let mut end = max.min(text.len());
     while !text.is_char_boundary(end) {
@@ -35,10 +35,10 @@ pub fn head(text: &str, max: usize) -> &str {
     &text[..end]
 }
 
-/// Room for the beginning of a text; what is written beyond it is an error, so that who writes stops.
+/// A buffer for the first bytes of a text. Writing beyond its capacity fails, which makes the serializer stop early.
 #[derive(Debug, Default)]
 pub(crate) struct Beginning {
-    /// What fitted.
+    /// The bytes that fit.
     pub(crate) bytes: Vec<u8>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-/// A duration that is read and shown in Go's form.
+/// A duration that is parsed and displayed in Go's format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoDuration(pub Duration);
 
@@ -80,7 +80,7 @@ mod tests {
     #[case("1.5s", 1_500, "1.5s")]
     #[case("1m30s", 90_000, "1m30s")]
     #[case("1h", 3_600_000, "1h0m0s")]
-    fn read_and_shown(#[case] text: &str, #[case] millis: u64, #[case] shown: &str) {
+    fn durations_are_parsed_and_displayed(#[case] text: &str, #[case] millis: u64, #[case] shown: &str) {
         let read: GoDuration = text.parse().unwrap();
         assert_eq!(read.0, Duration::from_millis(millis));
         assert_eq!(read.to_string(), shown);
@@ -98,7 +98,7 @@ mod tests {
     #[case("99999999999999999999999h", DurationError::TooLong)]
     #[case("-1s", DurationError::Negative)]
     #[case("9999999999h", DurationError::TooLong)]
-    fn refused(#[case] text: &str, #[case] error: DurationError) {
+    fn invalid_durations_are_rejected(#[case] text: &str, #[case] error: DurationError) {
         assert_eq!(text.parse::<GoDuration>(), Err(error));
     }
 }

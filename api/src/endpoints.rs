@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_judges_the_metadata_once_more_as_a_create_does() {
+    fn update_also_validates_the_metadata_as_a_create() {
         let of = |labels: Value| -> Endpoints {
             serde_json::from_value(json!({"metadata": {
                 "name": "a", "namespace": "default", "resourceVersion": "1", "labels": labels,

@@ -37,14 +37,14 @@ pub fn default(slice: &mut EndpointSlice) {
     }
 }
 
-/// Prepares a defaulted slice for a create: generation 1, no topology of older API versions.
+/// Prepares a defaulted slice for a create: sets the generation to 1 and drops the topology of older API versions.
 pub fn prepare_create(slice: &mut EndpointSlice) {
     meta::prepare_create(&mut slice.metadata);
     slice.metadata.generation = Some(1);
     drop_topology(slice, None);
 }
 
-/// Prepares a defaulted slice for an update: the generation grows when labels or content change.
+/// Prepares a defaulted slice for an update. The generation is incremented if the labels or the content change.
 pub fn prepare_update(new: &mut EndpointSlice, old: &EndpointSlice) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     let changed = new.metadata.labels != old.metadata.labels
@@ -59,8 +59,7 @@ pub fn prepare_update(new: &mut EndpointSlice, old: &EndpointSlice) {
     }
 }
 
-/// The v1 API has no `topology`; a node name that an older version kept there moves to
-/// `nodeName`.
+/// Drops `topology`, which the v1 API does not have. A node name that an older API version stored there moves to `nodeName`.
 fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
     let known: BTreeSet<String> = old
         .into_iter()
@@ -87,7 +86,7 @@ pub fn validate_create(slice: &EndpointSlice) -> FieldErrors {
     errors
 }
 
-/// Errors of all but the endpoints.
+/// Validates everything except the endpoints.
 fn validate_head(slice: &EndpointSlice) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&slice.metadata, Naming::SUBDOMAIN);
     match slice.address_type.as_str() {
@@ -318,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_of_ports_come_before_those_of_endpoints() {
+    fn port_errors_precede_endpoint_errors() {
         let slice = slice(json!({
             "addressType": "IPv4", "endpoints": [{"addresses": ["bad"]}], "ports": [{"name": "a_b", "port": 80}],
         }));
@@ -327,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_that_stay_are_not_judged_anew() {
+    fn unchanged_endpoints_are_not_validated_again() {
         let old = slice(json!({"addressType": "IPv4", "endpoints": [{"addresses": ["127.0.0.1"]}]}));
         let mut new = old.clone();
         new.metadata.labels = Some([("a".to_owned(), "b".to_owned())].into());
@@ -347,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_for_nodes_are_not_looked_at_beside_too_many_zones() {
+    fn node_hints_are_not_validated_if_there_are_too_many_zone_hints() {
         let many: Vec<Value> = (0..9).map(|i| json!({"name": format!("z{i}")})).collect();
         let slice = slice(json!({"addressType": "IPv4", "endpoints": [{
             "addresses": ["10.0.0.1"], "hints": {"forZones": many.clone(), "forNodes": many},
@@ -357,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deprecated_address_type_is_warned_about_once() {
+    fn the_deprecated_address_type_causes_a_warning_only_on_create() {
         let names =
             slice(json!({"addressType": "FQDN", "endpoints": [{"addresses": ["a.example", "010.0.0.1"]}]}));
         let spelling =
@@ -367,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_generation_counts_content_and_labels() {
+    fn update_increments_the_generation_only_for_content_and_labels() {
         let mut old = slice(json!({"addressType": "IPv4"}));
         prepare_create(&mut old);
         let mut same = old.clone();

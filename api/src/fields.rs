@@ -1,6 +1,6 @@
 //! Field selectors: the text form of list and watch requests, and matching.
 //!
-//! Which fields a kind can be selected by is fixed per kind; [`Selector::check`] knows them.
+//! Each kind supports a fixed set of fields, which [`Selector::check`] enforces.
 
 use std::borrow::Cow;
 
@@ -64,7 +64,7 @@ impl Selector {
                 });
             };
             let value = unescape(value)?;
-            // A term without field and value says nothing.
+            // A term with neither a field nor a value is ignored.
             if !(field.is_empty() && value.is_empty()) {
                 terms.push(Term { field: field.to_owned(), value, negated });
             }
@@ -93,13 +93,13 @@ impl Selector {
         self.terms.is_empty()
     }
 
-    /// The value that `field` must have, if the selector says so.
+    /// Returns the value that the selector requires `field` to have, if any.
     pub fn exact(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|t| t.field == field && !t.negated).map(|t| t.value.as_str())
     }
 }
 
-/// The fields of `kind` beside name and namespace, or `None` for kinds without any.
+/// Returns the selectable fields of `kind` in addition to name and namespace, or `None` if it has none.
 fn fields_of(kind: &str) -> Option<&'static [&'static str]> {
     Some(match kind {
         "Service" => &["spec.clusterIP", "spec.type"],

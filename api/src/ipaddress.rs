@@ -19,7 +19,7 @@ use crate::object::Normalize;
 pub struct Address {
     /// Metadata; the name is the address in canonical form.
     pub metadata: ObjectMeta,
-    /// What the address belongs to.
+    /// The reference to the owner of the address.
     pub spec: AddressSpec,
 }
 
@@ -27,7 +27,7 @@ pub struct Address {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AddressSpec {
-    /// The object that holds the address; missing is an error.
+    /// The object that holds the address. Validation fails if it is missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent_ref: Option<ParentReference>,
 }
@@ -145,9 +145,9 @@ mod tests {
     use rstest::rstest;
     use serde_json::{Value, json};
 
-    /// An update is judged as a create too, and first.
+    /// An update is also validated as a create, and those errors come first.
     #[test]
-    fn a_parent_stays_and_must_be_one() {
+    fn update_requires_a_valid_and_unchanged_parent() {
         let address = |resource: &str| -> Address {
             serde_json::from_value(json!({
                 "metadata": {"name": "192.0.2.1", "resourceVersion": "1"},

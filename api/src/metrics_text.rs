@@ -14,7 +14,7 @@ pub fn plain(open: &str) -> String {
     text + copy.as_str()
 }
 
-/// The name in a comment or a sample.
+/// Returns the metric name in a comment or sample line.
 fn family_of(line: &str) -> Option<&str> {
     line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ").split([' ', '{']).next()
 }
@@ -28,7 +28,7 @@ fn convert(open: &str) -> String {
         text.push('\n');
     };
     let mut lines = open.lines().peekable();
-    // The family whose lines these are, if it is a counter, and its name from here on.
+    // If the current family is a counter, this holds its OpenMetrics name and its name in the output.
     let mut counter: Option<(String, String)> = None;
     while let Some(line) = lines.next() {
         if let Some(help) = line.strip_prefix("# HELP ") {
@@ -43,7 +43,7 @@ fn convert(open: &str) -> String {
                 None => put(&[line]),
             }
         } else if line.starts_with('#') {
-            // Units and the end have no place in this form.
+            // The Prometheus format has no `# UNIT` or `# EOF` lines.
         } else if let Some((name, named)) = &counter
             && let Some(rest) = line.strip_prefix(name.as_str()).and_then(|rest| rest.strip_prefix("_total"))
         {

@@ -107,8 +107,8 @@ pub fn path_segment(name: &str) -> Vec<String> {
     ['/', '%'].into_iter().filter(|c| name.contains(*c)).map(|c| format!("may not contain '{c}'")).collect()
 }
 
-/// A fully qualified domain name: at least two labels; a final dot is allowed.
-/// Returns the first fault with the part of the name it is about. An empty name is no fault here.
+/// Validates a fully qualified domain name, which has at least two labels and may end with a dot. Returns the first error, together with
+/// the part of the name that it applies to. An empty name is accepted.
 pub fn fully_qualified_domain(name: &str) -> Option<(String, String)> {
     if name.is_empty() {
         return None;
@@ -179,7 +179,7 @@ pub fn label_value(value: &str) -> Vec<String> {
     faults
 }
 
-/// The name of a port as of RFC 6335 (IANA service names).
+/// A port name according to RFC 6335 (IANA service names).
 pub fn port_name(name: &str) -> Vec<String> {
     let mut faults = Vec::new();
     if name.len() > 15 {
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dot_in_a_label_is_named() {
+    fn a_dot_in_a_label_has_its_own_message() {
         assert_eq!(dns_label("a.b"), ["must not contain dots"]);
         assert_eq!(dns_label(&"a".repeat(64)), ["must be no more than 63 characters"]);
         let long = format!("{}.b", "a".repeat(64));
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_label_of_a_domain_is_named_alone() {
+    fn an_overlong_domain_label_is_reported_without_the_rest_of_the_name() {
         let label = "a".repeat(64);
         let found = fully_qualified_domain(&format!("{label}.b"));
         let words = "must be no more than 63 characters".to_owned();

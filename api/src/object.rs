@@ -1,5 +1,4 @@
-//! Objects as Go holds and prints them: empty values count as absent, and some absent values are
-//! printed nevertheless.
+//! Reproduces how Go stores and encodes objects: empty values count as absent, and some absent values are encoded anyway.
 //!
 //! [`Normalize`] works on typed objects; [`complete`] on JSON that is about to be sent.
 
@@ -15,8 +14,8 @@ use serde_json::{Map, Value, json};
 
 use crate::versions::List;
 
-/// Drops what Go's JSON encoder leaves out: empty strings, lists and maps, zeros and `false`
-/// where the type has no way to tell them from absent.
+/// Drops the values that Go's JSON encoder omits: empty strings, lists and maps, zeros and `false`, wherever the Go type cannot distinguish
+/// them from an absent value.
 pub trait Normalize {
     /// Brings `self` into the form it has after a round trip through Go.
     fn normalize(&mut self);
@@ -237,10 +236,10 @@ fn object<'a>(map: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut Map<
     entry(map, key, json!({})).as_object_mut()
 }
 
-/// Adds to an object of `kind` what Go's encoder prints though it is empty: structs that are no
-/// pointers (`status: {"loadBalancer": {}}`), and lists without `omitempty` (`ports: null`).
+/// Adds the fields of `kind` that Go's encoder writes even if they are empty: structs that are not pointers
+/// (`status: {"loadBalancer": {}}`), and lists without `omitempty` (`ports: null`).
 ///
-/// `value` is the whole object as JSON; kinds without such fields stay as they are.
+/// `value` is the whole object as JSON. Kinds without such fields get only `metadata`.
 pub fn complete(kind: &str, value: &mut Value) {
     let Some(map) = value.as_object_mut() else {
         return;
@@ -349,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_values_of_a_service_go() {
+    fn normalize_drops_the_empty_values_of_a_service() {
         let spec = json!({
             "clusterIP": "", "type": "", "ports": [{"port": 80, "nodePort": 0, "name": ""}],
             "selector": {}, "externalIPs": [], "healthCheckNodePort": 0,
@@ -372,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_create_must_judge_is_kept() {
+    fn normalize_keeps_empty_list_items_for_validation() {
         let value = json!({"spec": {"clusterIPs": [""]}});
         assert_eq!(normalized::<Service>(value)["spec"]["clusterIPs"], json!([""]));
     }
@@ -386,7 +385,11 @@ mod tests {
     )]
     #[case("EndpointSlice", json!({"addressType": "IPv4"}), json!({"metadata": {}, "addressType": "IPv4", "ports": null, "endpoints": null}))]
     #[case("ConfigMap", json!({"data": {}}), json!({"metadata": {}, "data": {}}))]
-    fn printed_though_empty(#[case] kind: &str, #[case] value: Value, #[case] expected: Value) {
+    fn complete_adds_the_empty_fields_that_go_encodes(
+        #[case] kind: &str,
+        #[case] value: Value,
+        #[case] expected: Value,
+    ) {
         let mut value = value;
         complete(kind, &mut value);
         assert_eq!(value, expected);

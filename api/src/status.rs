@@ -57,7 +57,7 @@ fn cause(error: FieldError) -> StatusCause {
     }
 }
 
-/// 422: the object `name` of `kind` breaks the rules that `errors` name.
+/// 422: the object `name` of `kind` failed validation with `errors`.
 pub fn invalid(group: &str, kind: &str, name: &str, errors: impl Into<FieldErrors>) -> Status {
     let errors = errors.into();
     let subject = format!("{} {}", qualified(group, kind), go_quote(&cut(name)));
@@ -82,7 +82,7 @@ pub fn not_found(group: &str, resource: &str, name: &str) -> Status {
     failure(404, Some("NotFound"), message, Some(details(group, resource, name)))
 }
 
-/// 404: the path names nothing this server serves.
+/// 404: the server serves no resource at this path.
 pub fn no_such_resource() -> Status {
     failure(
         404,
@@ -98,7 +98,7 @@ pub fn already_exists(group: &str, resource: &str, name: &str) -> Status {
     failure(409, Some("AlreadyExists"), message, Some(details(group, resource, name)))
 }
 
-/// 409: the write is based on an outdated state; `message` says which precondition failed.
+/// 409: the write is based on an outdated state. `message` describes the precondition that failed.
 pub fn conflict(group: &str, resource: &str, name: &str, message: &str) -> Status {
     let message = format!(
         "Operation cannot be fulfilled on {} {}: {message}",
@@ -159,7 +159,7 @@ fn apply_conflict_message(conflicts: &[(String, String)]) -> String {
     format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.join("\n"))
 }
 
-/// 400: the request is malformed; `message` says why.
+/// 400: the request is malformed. `message` gives the reason.
 pub fn bad_request(message: impl Into<String>) -> Status {
     failure(400, Some("BadRequest"), message, None)
 }
@@ -169,7 +169,7 @@ pub fn unauthorized() -> Status {
     failure(401, Some("Unauthorized"), "Unauthorized", None)
 }
 
-/// 403: the action on that object is not allowed; `message` says why.
+/// 403: the action on that object is not allowed. `message` gives the reason.
 pub fn forbidden(group: &str, resource: &str, name: &str, message: &str) -> Status {
     let what = qualified(group, resource);
     let message = match (what.is_empty(), name.is_empty()) {
@@ -180,7 +180,7 @@ pub fn forbidden(group: &str, resource: &str, name: &str, message: &str) -> Stat
     failure(403, Some("Forbidden"), message, Some(details(group, resource, name)))
 }
 
-/// 501: this server does not implement the action; `message` says why.
+/// 501: this server does not implement the action. `message` gives the reason.
 pub fn not_implemented(resource: &str, name: &str, message: &str) -> Status {
     let message = format!("{resource} {}: {message}", go_quote(name));
     failure(501, Some("NotImplemented"), message, Some(details("", resource, name)))
@@ -196,7 +196,7 @@ pub fn method_not_allowed() -> Status {
     )
 }
 
-/// 406: none of the media types that the client accepts can be written.
+/// 406: the server cannot produce any of the media types that the client accepts.
 pub fn not_acceptable(available: &[&str]) -> Status {
     let message = if available.is_empty() {
         "406: Not Acceptable".to_owned()
@@ -270,7 +270,7 @@ pub fn too_large_resource_version(asked: u64, current: u64) -> Status {
     )
 }
 
-/// 503: nothing can be written at the moment; `cause` says why. Reads still work.
+/// 503: writes are currently impossible because of `cause`. Reads still work.
 pub fn store_unavailable(cause: &str) -> Status {
     failure(
         503,
@@ -280,7 +280,7 @@ pub fn store_unavailable(cause: &str) -> Status {
     )
 }
 
-/// 500: a fault of the server, with its cause.
+/// 500: an internal server error, with its cause.
 pub fn internal_error(cause: &str) -> Status {
     failure(
         500,
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_stands_behind_the_kind() {
+    fn invalid_qualifies_the_kind_with_its_group() {
         let status = invalid("discovery.k8s.io", "EndpointSlice", "a", required("x", ""));
         assert_eq!(message(&status), "EndpointSlice.discovery.k8s.io \"a\" is invalid: x: Required value");
         let causes = status.details.and_then(|d| d.causes).unwrap();
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn another_shape_is_told_by_its_type_in_go() {
+    fn other_shape_names_the_go_type() {
         let told = |group| message(&other_shape("A, but this is a list", group, "XList")).to_owned();
         assert_eq!(told(""), "you requested A, but this is a list (*core.XList)");
         assert_eq!(told("discovery.k8s.io"), "you requested A, but this is a list (*discovery.XList)");

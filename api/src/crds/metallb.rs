@@ -85,13 +85,13 @@ pub struct IPAddressPoolStatus {
 )]
 #[non_exhaustive]
 pub struct L2AdvertisementSpec {
-    /// Pools by name. Without names or selectors, all pools are meant.
+    /// Pools by name. If there are neither names nor selectors, all pools are selected.
     pub ip_address_pools: Vec<String>,
     /// Further pools by label.
     pub ip_address_pool_selectors: Vec<LabelSelector>,
     /// A node must match one of these.
     pub node_selectors: Vec<LabelSelector>,
-    /// The interfaces that answer.
+    /// The interfaces that respond to ARP and NDP requests.
     pub interfaces: Vec<String>,
     /// A Service must match one of these.
     pub service_selectors: Vec<LabelSelector>,

@@ -30,7 +30,7 @@ pub use servicepool::{Fallback, Reservation, ServicePool, ServicePoolSpec, Servi
 
 /// The API group of the custom resources.
 pub const GROUP: &str = "service-control-plane.io";
-/// Its only version so far.
+/// The only version of the API group.
 pub const VERSION: &str = "v1alpha1";
 
 /// The largest port number.
@@ -59,7 +59,7 @@ pub struct Fill {
 }
 
 impl Fill {
-    /// From counts of any size.
+    /// Converts unsigned counts, saturating at `i64::MAX`.
     pub fn of(used: u64, free: u64) -> Self {
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         Self { used: number(used), free: number(free) }

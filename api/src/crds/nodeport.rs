@@ -114,7 +114,7 @@ pub struct NodePortSpec {
 pub fn port_of(name: &str) -> Option<u16> {
     let number = ["-tcp", "-udp", "-sctp"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
     let port: u16 = number.parse().ok().filter(|port| *port != 0)?;
-    // Neither `+1` nor `01`: a port has one name.
+    // Reject `+1` and `01`, so that each port has only one name.
     (port.to_string() == number).then_some(port)
 }
 
@@ -211,7 +211,7 @@ pub fn validate_update(new: &NodePort, old: &NodePort) -> FieldErrors {
     errors
 }
 
-/// The first port that is no port any more, for bounds.
+/// Whether `number` is a valid port number.
 pub(super) const fn is_port(number: i32) -> bool {
     number >= 1 && number <= LAST_PORT
 }
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_holder_stays() {
+    fn update_cannot_change_the_parent() {
         let old = port("30080", PortParent::service("shop", "web"));
         let mut new = old.clone();
         new.spec.protocols.push("UDP".into());
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_one_for_each_of_its_ports() {
+    fn of_service_returns_a_spec_for_each_node_port() {
         let service: Service = serde_json::from_value(serde_json::json!({
             "metadata": {"namespace": "shop", "name": "web"},
             "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 31000, "ports": [
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_held_for_a_protocol() {
+    fn create_rejects_missing_or_duplicate_protocols() {
         let mut none = port("30080", PortParent::service("a", "b"));
         none.spec.protocols.clear();
         assert_eq!(validate_create(&none)[0].field, "spec.protocols");

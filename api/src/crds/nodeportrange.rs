@@ -146,7 +146,7 @@ fn validate_spec(spec: &NodePortRangeSpec) -> FieldErrors {
     errors
 }
 
-/// Errors of the two ends of a range below `path`.
+/// Validates the first and last port of the range at `path`.
 pub(super) fn validate_span(path: &Path, first: i32, last: i32) -> FieldErrors {
     let mut errors = FieldErrors::new();
     for (field, port) in [("firstPort", first), ("lastPort", last)] {
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ports_stay() {
+    fn update_cannot_change_the_ports() {
         let old = range(30000, 32767, None);
         assert_eq!(validate_update(&range(30000, 32767, Some(4)), &old), []);
         let errors = validate_update(&range(30001, 32766, None), &old);

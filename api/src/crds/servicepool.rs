@@ -17,11 +17,11 @@ use crate::meta::{self, Naming};
 use crate::names;
 use crate::object::Normalize as _;
 
-/// The most parts of each kind that a pool may have.
+/// The maximum number of CIDRs in a pool, and the maximum number of port ranges.
 pub const MAX_PARTS: usize = 16;
-/// The most reservations of a pool.
+/// The maximum number of reservations in a pool.
 pub const MAX_RESERVATIONS: usize = 512;
-/// The most cooling values that a pool's status lists.
+/// The maximum number of cooling values that a pool's status lists.
 pub const MAX_COOLING: usize = 512;
 /// The longest cool-down, in seconds: a week.
 pub const MAX_COOL_DOWN: i64 = 7 * 24 * 60 * 60;
@@ -212,26 +212,26 @@ pub fn default(pool: &mut ServicePool) {
     pool.metadata.normalize();
 }
 
-/// Prepares a defaulted pool for a create: the status goes.
+/// Prepares a defaulted pool for a create, which clears the status.
 pub fn prepare_create(pool: &mut ServicePool) {
     meta::prepare_create(&mut pool.metadata);
     pool.status = None;
 }
 
-/// Prepares an update of the main resource: the status stays.
+/// Prepares an update of the main resource, which keeps the stored status.
 pub fn prepare_update(new: &mut ServicePool, old: &ServicePool) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status.clone_from(&old.status);
 }
 
-/// Prepares an update of the status subresource: everything else stays.
+/// Prepares an update of the status subresource, which keeps everything else.
 pub fn prepare_status_update(new: &mut ServicePool, old: &ServicePool) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     meta::reset_for_status(&mut new.metadata, &old.metadata);
     new.spec.clone_from(&old.spec);
 }
 
-/// Errors of a pool that shall be created.
+/// Errors of a pool that is being created.
 pub fn validate_create(pool: &ServicePool) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&pool.metadata, Naming::CLUSTER_SUBDOMAIN);
     errors.extend(validate_spec(&pool.spec));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_upstream_like() {
+    fn omitted_fields_default_to_upstream_behavior() {
         let spec = pool(json!({"addresses": ["10.96.16.0/24"]})).spec;
         assert_eq!((spec.fallback, spec.exclusive, spec.cool_down_seconds), (Fallback::Allowed, false, 0));
     }

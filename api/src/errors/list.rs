@@ -12,7 +12,7 @@ pub const MAX_ERRORS: usize = 100;
 pub struct FieldErrors(Vec<FieldError>);
 
 impl FieldErrors {
-    /// No error.
+    /// Creates an empty list.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
@@ -112,7 +112,7 @@ mod tests {
     use crate::errors::required;
 
     #[test]
-    fn a_list_keeps_one_more_than_it_shows() {
+    fn a_list_keeps_one_more_error_than_it_reports() {
         let many = |count: usize| (0..count).map(|at| required(format!("f[{at}]"), ""));
         let mut list: FieldErrors = many(MAX_ERRORS).collect();
         assert!(!list.is_cut());
@@ -121,13 +121,13 @@ mod tests {
         list.extend(many(50));
         assert!(list.is_cut());
         assert_eq!((list.len(), list.listed().len()), (MAX_ERRORS + 1, MAX_ERRORS));
-        // A list that was cut stays so when it becomes part of another.
+        // A truncated list is still marked as truncated after it is merged into another.
         let whole: FieldErrors = many(1).chain(list).collect();
         assert!(whole.is_cut());
     }
 
     #[test]
-    fn what_is_beyond_the_bound_is_not_even_made() {
+    fn errors_beyond_the_limit_are_not_constructed() {
         let mut made = 0;
         let list: FieldErrors = (0..1_000_000)
             .map(|_| {

@@ -1,4 +1,4 @@
-//! Field errors, which say what is wrong with a field of an object in upstream's words.
+//! Field errors, which describe an invalid field of an object with upstream's messages.
 
 mod list;
 
@@ -17,7 +17,7 @@ pub enum ErrorKind {
     Invalid,
     /// A value is missing.
     Required,
-    /// The value is none of a fixed set.
+    /// The value is not one of the supported values.
     NotSupported,
     /// The value must be unique and is not.
     Duplicate,
@@ -29,7 +29,7 @@ pub enum ErrorKind {
     TooMany,
     /// The value names something that does not exist.
     NotFound,
-    /// A fault that the user did not cause.
+    /// An error that the user did not cause.
     InternalError,
 }
 
@@ -68,7 +68,7 @@ impl ErrorKind {
     }
 }
 
-/// One thing that is wrong with one field.
+/// One validation error of one field.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FieldError {
     /// The field's path, such as `spec.ports[0].name`.
@@ -111,7 +111,7 @@ fn new(
     bad: impl Into<BadValue>,
     detail: impl Into<String>,
 ) -> FieldError {
-    // A path may have a key in it, and a detail a list, that the client chose.
+    // The client controls the length of both, because a path may contain a map key and a detail may contain a list.
     FieldError { field: cut_owned(field.into()), kind, bad: bad.into(), detail: cut_owned(detail.into()) }
 }
 
@@ -140,7 +140,7 @@ pub fn not_found(field: impl Into<String>, bad: impl Into<BadValue>) -> FieldErr
     new(field, ErrorKind::NotFound, bad, "")
 }
 
-/// The value is none of `supported`, which are printed in the given order.
+/// The value is not one of `supported`, which are printed in the given order.
 pub fn not_supported(field: impl Into<String>, bad: impl Into<BadValue>, supported: &[&str]) -> FieldError {
     let quoted: Vec<_> = supported.iter().map(|s| crate::bad_value::go_quote(s)).collect();
     let detail =
@@ -154,7 +154,7 @@ pub fn too_long(field: impl Into<String>, max: usize) -> FieldError {
     new(field, ErrorKind::TooLong, "", detail)
 }
 
-/// A list has `actual` items and may have `max`.
+/// A list has `actual` items, but may have at most `max`.
 pub fn too_many(field: impl Into<String>, actual: usize, max: usize) -> FieldError {
     let items = if max == 1 { "item" } else { "items" };
     let actual = i64::try_from(actual).unwrap_or(i64::MAX);
@@ -162,12 +162,12 @@ pub fn too_many(field: impl Into<String>, actual: usize, max: usize) -> FieldErr
     new(field, ErrorKind::TooMany, actual, detail)
 }
 
-/// A fault that the user did not cause.
+/// An error that the user did not cause.
 pub fn internal(field: impl Into<String>, detail: impl Into<String>) -> FieldError {
     new(field, ErrorKind::InternalError, BadValue::Omitted, detail)
 }
 
-/// What stands at the end of a list that was cut.
+/// Returns the notice that ends a truncated list.
 pub(crate) fn cut_notice() -> String {
     format!("there are more errors, of which only the first {MAX_ERRORS} are listed")
 }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn several_errors_stand_in_brackets_and_equal_ones_once() {
+    fn aggregate_brackets_several_errors_and_removes_duplicates() {
         let a = required("a", "");
         let b = required("b", "");
         assert_eq!(aggregate(&[a.clone(), b, a.clone()].into()), "[a: Required value, b: Required value]");
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_lists_so_many_errors_and_says_so() {
+    fn aggregate_truncates_a_long_list_and_adds_a_notice() {
         let errors: FieldErrors = (0..=MAX_ERRORS).map(|at| required(format!("a[{at}]"), "")).collect();
         let message = aggregate(&errors);
         assert!(message.contains("a[99]: Required value, there are more errors"), "{message}");

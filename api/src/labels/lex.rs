@@ -19,7 +19,7 @@ pub(super) enum Token<'a> {
 }
 
 impl<'a> Token<'a> {
-    /// The text as written; nothing at the end.
+    /// Returns the token's source text, which is empty for the end of the input.
     pub(super) fn text(self) -> &'a str {
         match self {
             Self::End => "",
@@ -38,7 +38,7 @@ impl<'a> Token<'a> {
         }
     }
 
-    /// Where a name or value is due, `in` and `notin` are ordinary words.
+    /// Converts `in` and `notin` to identifiers, for positions where a key or a value is expected.
     pub(super) fn as_value(self) -> Self {
         match self {
             Self::In | Self::NotIn => Self::Identifier(self.text()),
@@ -77,7 +77,7 @@ fn symbol(text: &str) -> Option<(Token<'static>, usize)> {
 pub(super) fn lex(text: &str) -> Vec<Token<'_>> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start_matches(is_space);
-    // Go's reader takes a NUL for the end of the text.
+    // Go's lexer treats a NUL as the end of the text.
     while !rest.is_empty() && !rest.starts_with('\0') {
         let (token, length) = symbol(rest).unwrap_or_else(|| {
             let end = rest.find(|c| is_space(c) || "=!(),><\0".contains(c)).unwrap_or(rest.len());

@@ -10,20 +10,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 pub use parse::ParseError;
 
-/// What a requirement asks of a key.
+/// The condition that a requirement places on a label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operator {
-    /// The value is one of the given (`=`, `==`, `in`).
+    /// The value is in the set (`=`, `==`, `in`).
     In(BTreeSet<String>),
-    /// The key is absent, or its value none of the given (`!=`, `notin`).
+    /// The key is absent, or its value is not in the set (`!=`, `notin`).
     NotIn(BTreeSet<String>),
-    /// The key is there.
+    /// The key is present.
     Exists,
     /// The key is absent.
     DoesNotExist,
-    /// The value is a whole number above this.
+    /// The value is an integer greater than this one.
     GreaterThan(i64),
-    /// The value is a whole number below this.
+    /// The value is an integer less than this one.
     LessThan(i64),
 }
 
@@ -42,7 +42,7 @@ impl Requirement {
         self.holds(labels.get(&self.key).map(String::as_str))
     }
 
-    /// Whether the value of the key, `None` for none, meets the condition.
+    /// Whether the label's value meets the condition. `None` means that the label is absent.
     pub fn holds(&self, value: Option<&str>) -> bool {
         let number = || value.and_then(|v| v.parse::<i64>().ok());
         match &self.operator {
@@ -56,16 +56,16 @@ impl Requirement {
     }
 }
 
-/// Why a `LabelSelector` selects nothing that could be said.
+/// Why a `LabelSelector` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectorError {
-    /// None of the four.
+    /// The operator is not one of the four supported ones.
     #[error("{0:?} is not a valid label selector operator: it must be In, NotIn, Exists or DoesNotExist")]
     Operator(String),
-    /// `In` or `NotIn` of nothing.
+    /// `In` or `NotIn` has no values.
     #[error("values of {0:?} must be specified when `operator` is 'In' or 'NotIn'")]
     NoValues(String),
-    /// Values of a key that need only be there.
+    /// `Exists` or `DoesNotExist` has values.
     #[error("values of {0:?} may not be specified when `operator` is 'Exists' or 'DoesNotExist'")]
     Values(String),
 }
@@ -78,7 +78,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// Reads the text form. The error's text is the message of upstream's 400.
+    /// Parses the text form. The error has the message of upstream's 400 response.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         parse::parse(text)
     }
@@ -98,7 +98,7 @@ impl Selector {
     /// The selector of an API object: its `matchLabels`, then its `matchExpressions`.
     ///
     /// # Errors
-    /// An operator that there is not, or values that do not go with it.
+    /// Fails if an operator is unknown, or if its values are missing or not allowed.
     pub fn from_label_selector(selector: &LabelSelector) -> Result<Self, SelectorError> {
         let mut all = Self::from_labels(selector.match_labels.as_ref().unwrap_or(&BTreeMap::new()));
         for expression in selector.match_expressions.iter().flatten() {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_selector_is_an_equality_of_all() {
+    fn a_service_selector_requires_all_of_its_labels() {
         let selector = Selector::from_labels(&labels(&[("a", "1"), ("b", "2")]));
         assert!(selector.matches(&labels(&[("a", "1"), ("b", "2"), ("c", "3")])));
         assert!(!selector.matches(&labels(&[("a", "1")])));
@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "[a-z!=<>(), /.]{0,24}") {
+        fn any_text_is_parsed_or_rejected(text in "[a-z!=<>(), /.]{0,24}") {
             if let Err(error) = Selector::parse(&text) {
                 prop_assert!(!error.to_string().is_empty());
             }

@@ -1,4 +1,4 @@
-//! Reading label selectors, with upstream's messages for what can not be read.
+//! Parses label selectors, with upstream's error messages.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::names;
 
 const BINARY_OPERATORS: &str = "in, notin, =, ==, !=, gt, lt";
 
-/// Why a label selector can not be read; its text is what upstream answers.
+/// Why a label selector cannot be parsed. The message is upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseError(String);
@@ -205,7 +205,7 @@ fn bound(values: &[String]) -> Result<i64, FieldErrors> {
     })
 }
 
-/// Checks the values' shape and puts the requirement together.
+/// Validates the values and builds the requirement.
 fn build(
     key: &str,
     values: &[String],

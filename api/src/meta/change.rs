@@ -1,4 +1,4 @@
-//! What an update may change of an object's metadata.
+//! Validation of changes to an object's metadata.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -8,7 +8,7 @@ use super::owners::validate_owner_references;
 use super::{IMMUTABLE, text, validate_annotations, validate_labels};
 use crate::errors::{BadValue, FieldErrors, Path, invalid};
 
-/// Errors of what an update changes, with the rules of labels, annotations and owners once more.
+/// Validates the changes that an update makes, and validates the labels, annotations, owners and managed fields again.
 pub(super) fn validate_change(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors {
     let path = Path::root("metadata");
     let mut errors = FieldErrors::new();

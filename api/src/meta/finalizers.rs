@@ -19,7 +19,7 @@ pub(super) fn validate_finalizers(meta: &ObjectMeta, path: &Path) -> FieldErrors
     let finalizers = meta.finalizers.as_deref().unwrap_or_default();
     let mut errors = FieldErrors::new();
     for finalizer in finalizers {
-        // Upstream names the list here, and the item only where the rules of a kind look again.
+        // Upstream reports the path of the list here. It reports the index only when the kind's own validation checks the name again.
         for fault in names::qualified_name(finalizer) {
             errors.push(invalid(&path, finalizer, fault));
         }

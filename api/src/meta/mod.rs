@@ -1,5 +1,5 @@
-//! Rules of `metadata`, common to all kinds: names, labels, annotations, owners, finalizers,
-//! managed fields, and which of it an update may change.
+//! Validation of the `metadata` that all kinds share: names, labels, annotations, owners, finalizers and managed fields, and the changes
+//! that an update may make to them.
 //!
 //! Reference: <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>.
 
@@ -36,20 +36,20 @@ pub struct Naming {
     pub rule: NameRule,
     /// Whether `generateName` may end with a dash that the rule alone would reject.
     pub prefix_may_end_with_dash: bool,
-    /// Whether the kind lives in namespaces.
+    /// Whether the kind is namespaced.
     pub namespaced: bool,
 }
 
 impl Naming {
-    /// A kind in namespaces whose names are DNS subdomains.
+    /// A namespaced kind whose names are DNS subdomains.
     pub const SUBDOMAIN: Self =
         Self { rule: names::dns_subdomain, prefix_may_end_with_dash: true, namespaced: true };
-    /// A kind in namespaces whose names are DNS labels.
+    /// A namespaced kind whose names are DNS labels.
     pub const LABEL: Self = Self { rule: names::dns_label, prefix_may_end_with_dash: true, namespaced: true };
-    /// A kind outside namespaces whose names are DNS subdomains.
+    /// A cluster-scoped kind whose names are DNS subdomains.
     pub const CLUSTER_SUBDOMAIN: Self =
         Self { rule: names::dns_subdomain, prefix_may_end_with_dash: true, namespaced: false };
-    /// A kind outside namespaces whose names are DNS labels.
+    /// A cluster-scoped kind whose names are DNS labels.
     pub const CLUSTER_LABEL: Self =
         Self { rule: names::dns_label, prefix_may_end_with_dash: true, namespaced: false };
 }
@@ -69,14 +69,14 @@ pub fn generated_name(base: &str, suffix: &str) -> String {
     format!("{}{suffix}", &base[..end])
 }
 
-/// Clears what only the server may set, for a create.
+/// Prepares metadata for a create by clearing the fields that only the server may set.
 pub fn prepare_create(meta: &mut ObjectMeta) {
     meta.deletion_timestamp = None;
     meta.deletion_grace_period_seconds = None;
     meta.self_link = None;
 }
 
-/// Carries over what a client may leave out of an update or may not change.
+/// Prepares metadata for an update by copying the fields that a client may omit or may not change from `old`.
 pub fn prepare_update(new: &mut ObjectMeta, old: &ObjectMeta) {
     new.generation = old.generation;
     new.self_link = None;
@@ -198,8 +198,7 @@ pub fn validate_annotations(annotations: Option<&BTreeMap<String, String>>, path
     errors
 }
 
-/// Errors of an update of any object's metadata; what the server itself sets must have been
-/// carried over by [`prepare_update`].
+/// Errors of an update of any object's metadata. [`prepare_update`] must already have copied the fields that the server sets.
 pub fn validate_object_meta_update_common(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors {
     let naming = Naming {
         rule: names::path_segment,
@@ -221,7 +220,7 @@ pub fn validate_object_meta_update(new: &ObjectMeta, old: &ObjectMeta) -> FieldE
     errors
 }
 
-/// The second half of [`validate_object_meta_update`]: what a kind's own rules check once more.
+/// The second half of [`validate_object_meta_update`]: the checks that each kind's own validation repeats.
 pub fn validate_object_meta_update_of_kind(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors {
     let mut errors = validate_change(new, old);
     errors.extend(validate_finalizer_names(new, &Path::root("metadata")));
@@ -268,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn two_controllers_are_one_too_many() {
+    fn two_controller_references_are_rejected() {
         let owner = |name: &str| OwnerReference {
             api_version: "v1".to_owned(),
             kind: "Service".to_owned(),
@@ -300,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn no_finalizer_is_added_to_a_dying_object() {
+    fn no_finalizer_can_be_added_during_deletion() {
         let mut old = named("a");
         old.deletion_timestamp = Some(serde_json::from_str("\"2024-01-01T00:00:00Z\"").unwrap());
         old.finalizers = Some(vec!["a/b".to_owned()]);
@@ -316,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_may_leave_out_what_the_server_sets() {
+    fn an_update_may_omit_the_fields_that_the_server_sets() {
         let mut old = named("a");
         old.uid = Some("u".to_owned());
         old.generation = Some(3);
@@ -338,13 +337,13 @@ mod tests {
     }
 
     #[test]
-    fn generated_names_stay_labels() {
+    fn generated_names_fit_in_a_dns_label() {
         assert_eq!(generated_name("web-", "abcde"), "web-abcde");
         assert_eq!(generated_name(&"a".repeat(90), "abcde").len(), 63);
     }
 
     #[test]
-    fn unprintable_field_managers_are_refused() {
+    fn unprintable_field_managers_are_rejected() {
         let path = Path::root("fieldManager");
         assert!(validate_field_manager("kubectl \"x\" \\", &path).is_empty());
         let errors = validate_field_manager("a\u{7}", &path);

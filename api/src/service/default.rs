@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn affinity_by_client_gets_three_hours() {
+    fn client_ip_affinity_defaults_to_three_hours() {
         let spec = json!({"sessionAffinity": "ClientIP", "sessionAffinityConfig": {}});
         assert_eq!(
             defaulted(spec)["spec"]["sessionAffinityConfig"],
@@ -131,7 +131,7 @@ mod tests {
     #[case(json!({"externalIPs": ["203.0.113.1"]}), json!("Cluster"))]
     #[case(json!({"type": "NodePort"}), json!("Cluster"))]
     #[case(json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"}), json!("Local"))]
-    fn external_policy_where_it_applies(#[case] spec: Value, #[case] expected: Value) {
+    fn the_external_policy_is_defaulted_only_where_it_applies(#[case] spec: Value, #[case] expected: Value) {
         assert_eq!(defaulted(spec)["spec"]["externalTrafficPolicy"], expected);
     }
 
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn load_balancer_addresses_are_virtual_unless_said_otherwise() {
+    fn the_ip_mode_of_an_ingress_ip_defaults_to_vip() {
         let mut service: Service = serde_json::from_value(json!({
             "spec": {"type": "LoadBalancer"},
             "status": {"loadBalancer": {"ingress": [

@@ -70,7 +70,7 @@ fn validate_families(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     errors
 }
 
-/// Checks each address on its own; the flag says that further checks make no sense.
+/// Validates each address separately. The returned flag is true if an address is invalid, so that further checks must be skipped.
 fn validate_each(spec: &ServiceSpec, list: &Path) -> (bool, FieldErrors) {
     let ips = cluster_ips(spec);
     let mut bad = false;

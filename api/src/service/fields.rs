@@ -1,4 +1,4 @@
-//! Reading a Service's spec with Go's zero values: an unset string is empty, an unset list too.
+//! Accessors for a Service's spec that return Go's zero values: an unset string or list is empty.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 

@@ -1,4 +1,4 @@
-//! Which node port a port of an updated Service keeps when the update does not say.
+//! Preserves the node ports of a Service when an update omits them.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -22,7 +22,7 @@ pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     let mut taken = vec![false; old_ports.len()];
 
     for identity in [name_and_number, name_only, number_only] {
-        // What is written out elsewhere is out of the question for every port.
+        // A node port that the update specifies explicitly is not a candidate for any other port.
         let mut candidates: HashMap<Identity, Vec<usize>> = HashMap::new();
         for (i, old) in old_ports.iter().enumerate() {
             if !taken[i] && node_port(old) != 0 && !written.contains(&node_port(old)) {
@@ -43,7 +43,7 @@ pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     }
 }
 
-/// What two ports have to have in common: name, number, protocol.
+/// The key by which an old and a new port are matched: the name, the number and protocol, or both.
 type Identity = (Option<String>, Option<(i32, String)>);
 
 fn name_and_number(port: &ServicePort) -> Identity {
@@ -96,7 +96,11 @@ mod tests {
     #[case::two_unnamed(&["/80/TCP/30080"], &["/80/TCP/0", "/81/TCP/0"], &[30080, 0])]
     #[case::two_protocols(&["t/53/TCP/30053", "u/53/UDP/30053"], &["t/53/TCP/0", "u/53/UDP/0"], &[30053, 30053])]
     #[case::split_name(&["a/80/TCP/30001"], &["x/81/TCP/0", "b/80/TCP/0"], &[0, 30001])]
-    fn node_ports_stay(#[case] old: &[&str], #[case] new: &[&str], #[case] expected: &[i32]) {
+    fn omitted_node_ports_are_carried_over(
+        #[case] old: &[&str],
+        #[case] new: &[&str],
+        #[case] expected: &[i32],
+    ) {
         let old = spec(old);
         let mut new = spec(new);
         carry_over_node_ports(&mut new, &old);
@@ -118,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_invented_overwritten_or_doubled(old in any_spec(), new in any_spec()) {
+        fn carry_over_never_invents_overwrites_or_duplicates_a_node_port(old in any_spec(), new in any_spec()) {
             let before = new.clone();
             let mut after = new;
             carry_over_node_ports(&mut after, &old);

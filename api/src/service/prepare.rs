@@ -1,5 +1,5 @@
-//! What a create or an update changes before it is validated: fields a client may not set, values
-//! an update may leave out, and values that stop making sense when the type changes.
+//! Prepares a Service for the validation of a create or an update. This resets the fields that a client may not set, fills in the values
+//! that an update may omit, and clears the values that no longer apply after a change of type.
 
 use std::collections::HashSet;
 
@@ -46,8 +46,7 @@ pub fn prepare_status_update(new: &mut Service, old: &Service) {
     new.spec.clone_from(&old.spec);
 }
 
-/// Fills in allocated values that the update left out, so that a client can send the object it
-/// created once more.
+/// Fills in the allocated values that the update omits, so that a client can resend the object that it created.
 pub fn carry_over(new: &mut Service, old: &Service) {
     let old = spec_of(old);
     let new = new.spec.get_or_insert_default();
@@ -68,15 +67,14 @@ pub fn carry_over(new: &mut Service, old: &Service) {
     }
 }
 
-/// Whether ports without a node port are given one; without it, leaving a node port out gives it
-/// up.
+/// Whether node ports are allocated for ports that specify none. If not, omitting a node port releases it.
 fn gets_node_ports(spec: &ServiceSpec) -> bool {
     let switched_off =
         type_of(spec) == LOAD_BALANCER && spec.allocate_load_balancer_node_ports == Some(false);
     needs_node_port(spec) && !switched_off
 }
 
-/// Old clients know `clusterIP` only: `clusterIPs` follows it when they changed just that.
+/// Updates `clusterIPs` to match `clusterIP` if only the latter was changed, because old clients know only `clusterIP`.
 fn match_cluster_ips(new: &mut ServiceSpec, old: &ServiceSpec) {
     if !cluster_ips(old).is_empty() && cluster_ips(new).is_empty() && cluster_ip(old) == cluster_ip(new) {
         new.cluster_ips.clone_from(&old.cluster_ips);
@@ -92,8 +90,7 @@ fn match_cluster_ips(new: &mut ServiceSpec, old: &ServiceSpec) {
     };
 }
 
-/// Wipes fields that the new type has no use for, unless the update changed them too: then
-/// validation shall refuse them.
+/// Clears the fields that the new type does not use. A field that the update also changed is kept, so that validation rejects it.
 pub fn drop_type_dependent(new: &mut Service, old: &Service) {
     let old = spec_of(old);
     let spec = new.spec.get_or_insert_default();
@@ -170,7 +167,7 @@ mod tests {
     #[case(json!({"clusterIP": "10.0.0.1"}), json!(["10.0.0.1"]))]
     #[case(json!({"clusterIPs": ["10.0.0.1"]}), json!(["10.0.0.1"]))]
     #[case(json!({"clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.2"]}), json!(["10.0.0.2"]))]
-    fn a_create_lets_the_list_follow(#[case] spec: Value, #[case] expected: Value) {
+    fn create_defaults_cluster_ips_from_cluster_ip(#[case] spec: Value, #[case] expected: Value) {
         let mut service = service(spec);
         prepare_create(&mut service);
         assert_eq!(serde_json::to_value(&service.spec).unwrap()["clusterIPs"], expected);
@@ -198,7 +195,7 @@ mod tests {
     #[rstest]
     #[case(json!(false), Value::Null)]
     #[case(json!(true), json!(30001))]
-    fn a_node_port_left_out_is_given_up_if_none_would_be_allocated(
+    fn an_omitted_node_port_is_released_if_allocation_is_disabled(
         #[case] allocate: Value,
         #[case] expected: Value,
     ) {
@@ -216,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_balancer_that_becomes_cluster_ip_loses_what_only_it_has() {
+    fn a_change_to_cluster_ip_clears_the_load_balancer_fields() {
         let old = json!({
             "type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30002,
             "allocateLoadBalancerNodePorts": true, "loadBalancerClass": "a/b",
@@ -228,14 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_port_that_was_changed_with_the_type_stays_to_be_refused() {
+    fn a_node_port_that_changes_with_the_type_is_kept_for_validation() {
         let old = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]});
         let new = json!({"type": "ClusterIP", "ports": [{"port": 80, "nodePort": 30002}]});
         assert_eq!(update(old, new)["ports"][0]["nodePort"], 30002);
     }
 
     #[test]
-    fn the_status_stays_unless_the_type_changes() {
+    fn update_keeps_the_status_unless_the_type_changes() {
         let mut old = service(json!({"type": "LoadBalancer"}));
         old.status = serde_json::from_value(json!({
             "loadBalancer": {"ingress": [{"ip": "192.0.2.1", "ipMode": "VIP"}]},

@@ -1,4 +1,4 @@
-//! Validation of a whole Service, all errors in upstream's order.
+//! Validates a whole Service, and reports all errors in upstream's order.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 
@@ -32,7 +32,7 @@ pub fn validate_create(service: &Service) -> FieldErrors {
     errors
 }
 
-/// Errors of everything but the metadata, which a create and an update judge differently.
+/// Validates everything except the metadata, which a create and an update validate differently.
 pub(super) fn validate_content(service: &Service) -> FieldErrors {
     let spec = spec_of(service);
     let path = Path::root("spec");
@@ -272,7 +272,7 @@ fn validate_distribution(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     }
 }
 
-/// Errors of `loadBalancerClass`; with `old` also those of a change.
+/// Validates `loadBalancerClass`. If `old` is given, this also checks that the class has not changed.
 pub(super) fn validate_load_balancer_class(new: &ServiceSpec, old: Option<&ServiceSpec>) -> FieldErrors {
     let path = Path::root("spec").child("loadBalancerClass");
     let class = new.load_balancer_class.as_ref();
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_annotation_of_source_ranges_yields_to_the_field() {
+    fn the_source_ranges_field_overrides_the_annotation() {
         let metadata = json!({"name": "a", "annotations": {SOURCE_RANGES: "nonsense"}});
         let spec = json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.0/8"], "ports": [{"port": 80}]});
         assert!(errors_of(metadata, spec).is_empty());

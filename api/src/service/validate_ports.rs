@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn all_faults_of_a_port_are_named() {
+    fn all_errors_of_a_port_are_reported() {
         let spec: ServiceSpec = serde_json::from_value(json!({"type": "NodePort", "ports": [
             {"port": 0, "protocol": "", "targetPort": "x_y"},
         ]}))

@@ -10,8 +10,8 @@ use super::validate::{ONCE_SET, validate_content, validate_load_balancer_class};
 use crate::errors::{BadValue, FieldErrors, Path, forbidden, invalid};
 use crate::meta;
 
-/// Errors of an update of the main resource: `new` defaulted, prepared, and with its addresses
-/// and ports chosen; `old` as stored.
+/// Errors of an update of the main resource. `new` must have been defaulted and prepared, and have its addresses and ports. `old` is the
+/// stored Service.
 pub fn validate_update(new: &Service, old: &Service) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     let (spec, old_spec) = (spec_of(new), spec_of(old));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_health_check_port_stays_and_other_faults_are_told_too() {
+    fn a_changed_health_check_port_is_reported_along_with_other_errors() {
         let of = |port: i32, name: &str| {
             let spec = json!({
                 "type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": port,
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metadata_of_an_update_is_judged_as_that_of_any_kind() {
+    fn update_validates_the_metadata_with_the_common_rules() {
         let spec = json!({"ports": [{"port": 80}]});
         let old = service(&json!({"name": "Old_Name"}), &spec);
         assert_eq!(validate_update(&old, &old), vec![]);
@@ -186,7 +186,11 @@ mod tests {
     #[case(Some("a/c"), Some("a/b"), 1)]
     #[case(None, Some("a/b"), 1)]
     #[case(Some("a/b"), None, 1)]
-    fn the_class_stays(#[case] new: Option<&str>, #[case] old: Option<&str>, #[case] count: usize) {
+    fn the_load_balancer_class_is_immutable(
+        #[case] new: Option<&str>,
+        #[case] old: Option<&str>,
+        #[case] count: usize,
+    ) {
         let of = |class| spec(json!({"type": "LoadBalancer", "loadBalancerClass": class}));
         let errors = validate_load_balancer_class(&of(new), Some(&of(old)));
         assert_eq!(errors.len(), count, "{errors:?}");

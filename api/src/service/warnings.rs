@@ -1,4 +1,4 @@
-//! Warnings about a Service that is accepted and probably not what its author meant.
+//! Warnings about a Service that is valid but probably not what its author intended.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 
@@ -110,7 +110,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_plain_service_has_none() {
+    fn a_plain_service_has_no_warnings() {
         let mut service: Service =
             serde_json::from_value(json!({"spec": {"ports": [{"port": 80}]}})).unwrap();
         super::super::default(&mut service);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_of_the_status_is_not_blamed_for_the_spec() {
+    fn a_status_update_gets_no_warnings_about_the_spec() {
         let mut old: Service = serde_json::from_value(json!({
             "spec": {"type": "LoadBalancer", "externalIPs": ["203.0.113.1"], "ports": [{"port": 80}]},
         }))

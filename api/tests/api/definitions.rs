@@ -1,4 +1,4 @@
-//! What is committed under `manifests/crds` is what the types say, and its CEL rules decide as the Rust rules do.
+//! Checks that the CRDs in `manifests/crds` match the Rust types, and that their CEL rules agree with the Rust validation.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use service_api::crds::{self, NodePort, NodePortRange, ServicePool, nodeport, nodeportrange, servicepool};
 
-/// `UPDATE_MANIFESTS=1 cargo test -p service-api --test api definitions` writes them anew.
+/// `UPDATE_MANIFESTS=1 cargo test -p service-api --test api definitions` regenerates them.
 #[test]
 fn the_committed_definitions_are_current() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../manifests/crds");
@@ -31,9 +31,9 @@ fn the_committed_definitions_are_current() {
     }
 }
 
-/// The API server reads a rule that does not compile as a broken definition.
+/// The API server rejects a CRD whose name does not match its group and plural, or whose schema is not structural.
 #[test]
-fn the_api_server_would_take_them() {
+fn the_definitions_meet_the_api_servers_requirements() {
     for definition in crds::definitions() {
         let name = definition.metadata.name.clone().unwrap();
         assert_eq!(name, format!("{}.{}", definition.spec.names.plural, crds::GROUP));
@@ -45,7 +45,7 @@ fn the_api_server_would_take_them() {
     }
 }
 
-/// What a structural schema must be: a type at every place, no references, no more than one of them.
+/// Asserts that a schema is structural: every node has a type, and none uses `$ref` or `oneOf`.
 fn structural(schema: &Value, at: &str) {
     assert!(
         schema.get("type").is_some() || schema.get("x-kubernetes-int-or-string").is_some(),
@@ -60,12 +60,12 @@ fn structural(schema: &Value, at: &str) {
     }
 }
 
-/// What the API server's rules say of a new object.
+/// Evaluates the CRD's CEL rules for a create.
 fn judge<T: CustomResourceExt + Serialize>(object: &T) -> Result<(), ValidationErrors> {
     run_rules::<T>(&serde_json::to_value(object).unwrap(), None)
 }
 
-/// What they say of an update.
+/// Evaluates the CRD's CEL rules for an update.
 fn judge_update<T: CustomResourceExt + Serialize>(new: &T, old: &T) -> Result<(), ValidationErrors> {
     run_rules::<T>(&serde_json::to_value(new).unwrap(), Some(&serde_json::to_value(old).unwrap()))
 }
@@ -89,7 +89,7 @@ fn nodeport_named(name: &str, parent: &str) -> NodePort {
 }
 
 #[test]
-fn both_read_the_name_of_a_port_alike() {
+fn cel_and_rust_agree_on_node_port_names() {
     for name in [
         "30080",
         "1",
@@ -111,7 +111,7 @@ fn both_read_the_name_of_a_port_alike() {
 }
 
 #[test]
-fn both_keep_the_holder_of_a_port() {
+fn cel_and_rust_reject_a_change_of_a_node_ports_parent() {
     let (old, other) = (nodeport_named("30080", "web"), nodeport_named("30080", "api"));
     assert!(judge_update(&old, &old).is_ok());
     assert!(judge_update(&other, &old).is_err());
@@ -119,7 +119,7 @@ fn both_keep_the_holder_of_a_port() {
 }
 
 #[test]
-fn both_judge_a_range_alike() {
+fn cel_and_rust_agree_on_node_port_ranges() {
     let range = |first: i32, last: i32, band: Option<i32>| -> NodePortRange {
         serde_json::from_value(json!({
             "metadata": {"name": "a", "resourceVersion": "1"},
@@ -146,7 +146,7 @@ fn both_judge_a_range_alike() {
 }
 
 #[test]
-fn both_judge_a_pool_alike() {
+fn cel_and_rust_agree_on_service_pools() {
     let reserved = |value: Value| json!({"addresses": ["10.0.0.0/8"], "reservations": [value]});
     let specs = [
         json!({"addresses": ["10.96.16.0/24", "fd00::/112"]}),

@@ -1,8 +1,7 @@
-//! Replays the recorded requests that create one object: what upstream refused must be refused
-//! here in the same words, what it accepted must pass, with the same warnings.
+//! Replays the recorded requests that create one object. A request that upstream rejected must be rejected with the same message, and one
+//! that it accepted must be accepted with the same warnings.
 //!
-//! Only the rules of this crate run; answers that come from choosing addresses and ports, from
-//! decoding or from the server itself are left to the tests of the whole system.
+//! Only the rules of this crate run. Responses that depend on allocation, on decoding or on the server itself are left to the system tests.
 
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -14,7 +13,7 @@ use service_api::{endpoints, endpointslice, ipaddress, service, servicecidr, sta
 
 use super::cases;
 
-/// What this crate says about a create.
+/// The result of validating a create with this crate.
 struct Verdict {
     group: &'static str,
     kind: &'static str,
@@ -22,7 +21,7 @@ struct Verdict {
     warnings: Vec<String>,
 }
 
-/// Addresses and ports that the planner would have chosen, as far as validation asks for them.
+/// Stands in for the allocator by setting the health check node port, which validation requires.
 fn pretend_allocation(service: &mut Service) {
     let spec = service.spec.as_mut().unwrap();
     if service::needs_health_check(spec) {
@@ -91,7 +90,7 @@ fn judge_address(object: Value) -> Verdict {
     }
 }
 
-/// Whether the recorded refusal stems from something this crate does not decide.
+/// Whether the recorded rejection comes from a check outside this crate.
 fn decided_elsewhere(expect: &Value) -> bool {
     let message = expect["body"]["message"].as_str().unwrap_or_default();
     [
@@ -138,7 +137,7 @@ fn judge(path: &str, mut object: Value, raw_name: bool) -> Option<Verdict> {
 }
 
 #[test]
-fn creates_are_judged_as_upstream_judged_them() {
+fn create_validation_matches_upstream() {
     let mut judged = 0;
     let mut faults = Vec::new();
     for (_, case) in cases() {

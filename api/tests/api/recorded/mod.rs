@@ -1,4 +1,4 @@
-//! The recorded cases against the rules of this crate.
+//! Tests the rules of this crate against the recorded cases.
 
 mod creates;
 mod statuses;
@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// The recorded cases with the names of their files, in the order of these.
+/// Returns the recorded cases with their file paths, sorted by path.
 fn cases() -> Vec<(String, Value)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conformance/api");
     let mut paths: Vec<_> = std::fs::read_dir(folder)

@@ -1,4 +1,4 @@
-//! Builds every recorded Status anew from its parts and compares the whole body.
+//! Rebuilds every recorded Status from its parts and compares the whole body.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::Value;
@@ -14,7 +14,7 @@ fn list(text: &str) -> Vec<&str> {
     text.split(", ").collect()
 }
 
-/// The same Status by our constructors, or `None` where the errors themselves are the content.
+/// Rebuilds a Status with our constructors. Returns `None` for a Status that consists of field errors.
 fn rebuilt(body: &Value) -> Option<Status> {
     let message = body["message"].as_str().unwrap_or_default();
     let details = &body["details"];

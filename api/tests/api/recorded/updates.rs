@@ -1,8 +1,7 @@
-//! Replays recorded updates (PUT, merge patch, status) of single objects: each starts from the
-//! object upstream had answered with, and has to be refused, or to be accepted and come out, as
-//! there.
+//! Replays recorded updates (PUT, merge patch, status) of single objects. Each starts from the object that upstream returned last, and must
+//! be rejected or accepted with the same result as upstream.
 //!
-//! Addresses and ports are not chosen here, so updates that need new ones are left out.
+//! Addresses and ports are not allocated here, so updates that need new ones are skipped.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use service_api::{endpoints, endpointslice, ipaddress, object, service, servicec
 
 use super::cases;
 
-/// Stands in for what the server had generated: placeholders become fixed values.
+/// Replaces the placeholders for server-generated values with fixed values.
 #[derive(Default)]
 struct Stand {
     bound: BTreeMap<String, Value>,
@@ -50,7 +49,7 @@ impl Stand {
         value
     }
 
-    /// Replaces placeholders in an answer.
+    /// Replaces the placeholders in a request or response body.
     fn fill(&mut self, value: &Value) -> Value {
         match value {
             Value::String(text) if text.starts_with('$') && !text.starts_with("${") => self.value(text),
@@ -100,7 +99,7 @@ fn typed<T: DeserializeOwned>(value: &Value) -> T {
     serde_json::from_value(value.clone()).unwrap_or_else(|e| panic!("{e}: {value}"))
 }
 
-/// What an update comes to: the errors, or the object as it is answered.
+/// The result of an update: either the object in the response with its warnings, or the errors.
 type Outcome = Result<(Value, Vec<String>), FieldErrors>;
 
 fn outcome<T: Serialize>(kind: &str, new: &T, errors: FieldErrors, warnings: Vec<String>) -> Outcome {
@@ -112,7 +111,7 @@ fn outcome<T: Serialize>(kind: &str, new: &T, errors: FieldErrors, warnings: Vec
     Ok((value, warnings))
 }
 
-/// Families and policy that the planner would fill in on an update that leaves them out.
+/// Sets the IP families and the IP family policy as the planner would if an update omits them.
 fn pretend_planning(new: &mut Service, old: &Service) {
     let old = service::spec_of(old).clone();
     let spec = new.spec.as_mut().unwrap();
@@ -226,7 +225,7 @@ fn strip(value: &Value) -> Value {
     value
 }
 
-/// Whether the answer shows that addresses, ports or families were chosen or given up.
+/// Whether the response shows that addresses, ports or IP families were allocated or released.
 fn planned(old: &Value, theirs: &Value) -> bool {
     let allocated = |v: &Value| {
         let ports: Vec<Value> = v["spec"]["ports"]
@@ -247,10 +246,10 @@ fn planned(old: &Value, theirs: &Value) -> bool {
     allocated(old) != allocated(theirs)
 }
 
-/// Cases in which upstream gives a port a new node port though it had one (report P14).
+/// The cases in which upstream allocates a new node port for a port that already had one, whereas we keep the old one.
 const KEEPS_MORE: [&str; 2] = ["nodeport-put-renamed-port", "nodeport-put-two-unnamed-ports"];
 
-/// Whether all that is carried over is also in the answer; what is missing the planner adds.
+/// Whether every value that we carry over is also in upstream's response. Missing values are ignored, because the planner adds them.
 fn agrees(ours: &Value, theirs: &Value) -> bool {
     let (ours, theirs) = (&ours["spec"], &theirs["spec"]);
     let list = |v: &Value| v.as_array().cloned().unwrap_or_default();
@@ -350,7 +349,7 @@ impl Replay {
 }
 
 #[test]
-fn updates_are_judged_as_upstream_judged_them() {
+fn update_validation_matches_upstream() {
     let mut replay = Replay { judged: 0, faults: Vec::new() };
     for (_, case) in cases() {
         replay.case(&case);
