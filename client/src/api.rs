@@ -1,7 +1,7 @@
-//! What a controller asks of the API server, and what it can be told.
+//! The requests that a controller sends to the API server, and their responses and errors.
 //!
-//! Owns the narrow trait between the plans and the network, so that tests can stand in for a
-//! server; never decides what to write.
+//! This module defines the narrow trait between the plans and the network, so that tests can substitute a fake server. It does not decide
+//! what to write.
 
 use std::fmt;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// What it is called in paths and roles.
+    /// Returns the plural name that URL paths and RBAC rules use.
     #[must_use]
     pub fn plural(self) -> &'static str {
         match self {
@@ -56,7 +56,7 @@ impl Resource {
         }
     }
 
-    /// The path of the collection in a namespace (or of all, for a cluster-scoped kind).
+    /// Returns the path of the collection in `namespace`, or the cluster-wide path if there is none.
     #[must_use]
     pub fn path(self, namespace: Option<&str>) -> String {
         let prefix = match self {
@@ -73,21 +73,21 @@ impl Resource {
     }
 }
 
-/// What is done to an object.
+/// The operation that a write performs on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verb {
-    /// Make it.
+    /// Creates the object.
     Create,
-    /// Replace it.
+    /// Replaces the object.
     Update,
-    /// Change parts of it, by merge patch.
+    /// Changes parts of the object with a merge patch.
     Merge,
-    /// Delete it.
+    /// Deletes the object.
     Delete,
 }
 
 impl Verb {
-    /// The word for it in logs and metrics.
+    /// Returns the verb's name in logs and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -99,42 +99,42 @@ impl Verb {
     }
 }
 
-/// A write.
+/// A write request.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// What is done.
+    /// The operation.
     pub verb: Verb,
-    /// To what kind.
+    /// The kind of the object.
     pub resource: Resource,
-    /// In which namespace.
+    /// The namespace of the object.
     pub namespace: Option<Text>,
-    /// To which object; none where the server chooses the name.
+    /// The name of the object, or `None` if the server generates it.
     pub name: Option<Text>,
-    /// Whether it is about the status.
+    /// Whether the write targets the status subresource.
     pub status: bool,
     /// The body: JSON, or protobuf if [`ApiServer::content_type`] allows it.
     pub body: Bytes,
 }
 
-/// What the server said about the object it stored.
+/// The server's response to a write, which describes the stored object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Reply {
-    /// Its metadata.
+    /// The metadata of the stored object.
     pub metadata: ReplyMeta,
 }
 
-/// The metadata in an answer.
+/// The object metadata in a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplyMeta {
-    /// Name.
+    /// The name.
     pub name: String,
-    /// Uid.
+    /// The UID.
     pub uid: String,
-    /// Version.
+    /// The resource version.
     pub resource_version: String,
-    /// Generation.
+    /// The generation.
     pub generation: i64,
 }
 
@@ -156,30 +156,30 @@ pub fn metadata_from_protobuf(body: &Bytes) -> Result<crate::objects::MetaWire, 
     crate::protobuf::decode::<crate::objects::messages::PartialObjectMetadata, _>(&Envelope::open(body)?.raw)
 }
 
-/// The answer to a write that shadow mode withholds: it is told of as a difference, not as a failure.
+/// The message of the response to a write that shadow mode withholds. Such a write is reported as a difference, not as a failure.
 pub const WITHHELD: &str = "shadow mode: nothing is written";
 
-/// Why a request came to nothing.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// Somebody wrote in between, or the version is gone.
+    /// Another client modified the object in the meantime, or the resource version no longer exists.
     #[error("conflict: {0}")]
     Conflict(String),
-    /// No such object.
+    /// The object does not exist.
     #[error("not found: {0}")]
     NotFound(String),
-    /// There is one of that name.
+    /// An object of that name already exists.
     #[error("already exists: {0}")]
     Exists(String),
-    /// The namespace is being deleted and takes no new objects.
+    /// The namespace is being deleted and accepts no new objects.
     #[error("the namespace is being deleted")]
     NamespaceTerminating,
-    /// The server is busy or broken; it can be asked again, after the given time if it named one.
+    /// The server is overloaded or failing. The request can be retried, after the delay that the server specified, if any.
     #[error("server unavailable: {message}")]
     Busy {
-        /// What it said.
+        /// The server's message.
         message: String,
-        /// When to ask again.
+        /// The delay before a retry.
         after: Option<Duration>,
     },
     /// The server does not accept the request as it is.
@@ -187,16 +187,16 @@ pub enum RequestError {
     Rejected {
         /// HTTP status code.
         code: u16,
-        /// What it said.
+        /// The server's message.
         message: String,
     },
-    /// No answer came; the write may have happened.
+    /// No response arrived. The write may have been applied.
     #[error("no response: {0}")]
     Unreachable(String),
-    /// The answer does not say what became of the request; the write may have happened.
+    /// The response does not show the outcome of the request. The write may have been applied.
     #[error("unexpected response: {0}")]
     Unknown(String),
-    /// It was not sent, or given up: another process may lead.
+    /// The request was not sent, or was abandoned, because another process may be the leader.
     #[error(transparent)]
     NotLeading(#[from] NotLeading),
 }
@@ -218,34 +218,34 @@ impl RequestError {
         }
     }
 
-    /// Whether the write may have happened all the same.
+    /// Whether the write may have been applied despite the error.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Unknown(_) | Self::NotLeading(_))
     }
 }
 
-/// Why a list or a watch came to nothing.
+/// Why a list or a watch failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WatchError {
-    /// The version it should go on from is not kept any more: a list is needed.
+    /// The resource version to resume from has expired, so a relist is needed.
     #[error("resource version expired: {0}")]
     Expired(String),
-    /// The server was put back to an earlier state: a list is needed.
+    /// The server was restored to an earlier state, so a relist is needed.
     #[error("resource version went back from {from} to {to}")]
     Back {
-        /// The last version known.
+        /// The last resource version that the client saw.
         from: String,
-        /// The version that the server is at.
+        /// The server's current resource version.
         to: String,
     },
-    /// The server does not answer as it should.
+    /// The request failed.
     #[error(transparent)]
     Refused(#[from] RequestError),
-    /// The answer breaks off.
+    /// The response ended prematurely.
     #[error("connection closed: {0}")]
     Broken(String),
-    /// The answer is nothing an API server says.
+    /// The response is not a valid API server response.
     #[error("invalid response: {0}")]
     Unreadable(String),
 }
@@ -258,10 +258,10 @@ impl WatchError {
     }
 }
 
-/// What a request came to.
+/// The result of a request.
 pub type Answer<T> = Result<T, RequestError>;
 
-/// An API server, as a controller sees it.
+/// The API server operations that a controller uses.
 pub trait ApiServer: Send + Sync + fmt::Debug {
     /// The preferred encoding of created and updated objects. JSON is always accepted.
     fn content_type(&self) -> ContentType {
@@ -271,7 +271,7 @@ pub trait ApiServer: Send + Sync + fmt::Debug {
     /// Sends a write.
     fn write<'a>(&'a self, write: &'a Write) -> BoxFuture<'a, Answer<Reply>>;
 
-    /// Reads all slices that carry the name of a Service.
+    /// Lists all slices that are labeled with the name of a Service.
     fn slices_of<'a>(&'a self, namespace: &'a str, service: &'a str)
     -> BoxFuture<'a, Answer<Vec<SliceWire>>>;
 

@@ -1,4 +1,4 @@
-//! How long to wait before something is tried again.
+//! Computes the delay before a retry.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use crate::api::RequestError;
 const FIRST: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_mins(1);
 
-/// Doubling waits, from 50 ms to a minute; where the server says how long, that counts.
+/// Exponential backoff from 50 ms to one minute. A delay that the server specifies takes precedence.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// The wait after one more failure.
+    /// Records another failure and returns the delay before the next attempt.
     #[must_use]
     pub fn after(&mut self, error: &RequestError) -> Duration {
         self.after_at_most(error, LONGEST)
@@ -24,7 +24,7 @@ impl Backoff {
     #[must_use]
     pub fn after_at_most(&mut self, error: &RequestError, longest: Duration) -> Duration {
         if let RequestError::Busy { after: Some(after), .. } = error {
-            // A server that has more to refuse asks for longer waits itself; longer ones still would leave its time unused.
+            // An overloaded server increases `Retry-After` itself. Backing off beyond that would leave its capacity unused.
             return after.mul_f64(1.0 + 0.25 * rand::random::<f64>()).max(FIRST);
         }
         let wait = FIRST.saturating_mul(2_u32.saturating_pow(self.failures.min(16))).min(longest);
@@ -32,13 +32,13 @@ impl Backoff {
         wait.mul_f64(0.75 + 0.5 * rand::random::<f64>())
     }
 
-    /// Whether it has gone wrong so often that waiting alone does not help.
+    /// Whether there were so many consecutive failures that waiting alone is unlikely to help.
     #[must_use]
     pub fn is_stuck(self) -> bool {
         self.failures > 3
     }
 
-    /// All went well.
+    /// Resets the backoff after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_unless_the_server_says_how_long() {
+    fn the_delay_doubles_unless_the_server_specifies_one() {
         let mut backoff = Backoff::default();
         let unknown = RequestError::Unknown(String::new());
         for doubled in [50, 100, 200, 400] {

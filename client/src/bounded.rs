@@ -95,7 +95,7 @@ mod tests {
     #[case::no_answer(false)]
     #[case::half_an_answer(true)]
     #[tokio::test(start_paused = true)]
-    async fn a_silent_server_is_given_up(#[case] begins: bool) {
+    async fn a_request_to_a_silent_server_times_out(#[case] begins: bool) {
         let (api, begun) = (silent(begins), Instant::now());
         let failed = api.get("web").await.unwrap_err();
         assert_eq!(begun.elapsed(), REQUEST);

@@ -1,57 +1,56 @@
-//! Why something failed, as far as it decides what is told of it: which failures are the same trouble,
-//! and what a person can do about it.
+//! Classifies failures for reporting: which failures count as the same problem, and what an operator can do about each.
 //!
-//! Pure; knows neither who failed nor when.
+//! This module is pure. It knows neither which component failed nor when.
 
 use crate::api::RequestError;
 use crate::api::WITHHELD;
 use crate::api::WatchError;
 use crate::protobuf::PROTOBUF_REJECTED;
 
-/// What a failure is about. Failures with the same cause are the same trouble.
+/// The cause of a failure. Failures with the same cause are reported as one problem.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// There is no answer.
+    /// The server did not respond.
     Unreachable,
     /// There is no connection because the server's certificate is not trusted.
     Untrusted,
-    /// The server does not know the credentials (401).
+    /// The server does not accept the credentials (401).
     Unauthorized,
-    /// The role lacks a right: verb and resource, as `create endpointslices.discovery.k8s.io`.
+    /// An RBAC permission is missing. Holds the verb and the resource, such as `create endpointslices.discovery.k8s.io`.
     Denied(String),
-    /// The server is overloaded or reports an error of its own; the outline of what it says.
+    /// The server is overloaded or reports an internal error. Holds its message without the parts that vary between attempts.
     Unwell(String),
-    /// A connection broke off before all was read.
+    /// The connection closed before the response was complete.
     Broken,
-    /// Somebody else was faster, or what was written to is gone.
+    /// Another client wrote first, or the target of the write no longer exists.
     Overtaken,
-    /// The version that a watch goes on from is not kept any more.
+    /// The resource version from which a watch resumes has expired.
     Expired,
-    /// The server was put back to an earlier state.
+    /// The server was restored to an earlier state.
     Back,
-    /// The server has no such kind.
+    /// The server does not serve this kind.
     NotServed,
-    /// The answer is nothing an API server says.
+    /// The response is not a valid API server response.
     Unreadable,
-    /// The lease is not held any more, so nothing is written.
+    /// The Lease is no longer held, so nothing is written.
     NotLeading,
-    /// The server does not accept the request as it is; the outline of what it says.
+    /// The server rejected the request. Holds its message without the parts that vary between attempts.
     Rejected(String),
-    /// Shadow mode writes nothing, and tells of it itself.
+    /// Shadow mode withheld the write, and reports that itself.
     Withheld,
 }
 
-/// How a trouble is put into words.
+/// The log messages for a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Words {
-    /// What is wrong, and what to do about it.
+    /// The message that describes the problem and its remedy.
     pub trouble: &'static str,
-    /// What is said when it is over.
+    /// The message that is logged when the problem is resolved.
     pub over: &'static str,
 }
 
 impl Cause {
-    /// The cause of a error.
+    /// Returns the cause of a failed request.
     #[must_use]
     pub fn of(error: &RequestError) -> Self {
         match error {
@@ -91,20 +90,20 @@ impl Cause {
         }
     }
 
-    /// Whether the server did not say anything. Any answer ends such a trouble.
+    /// Whether the server sent no response at all. Any response resolves such a problem.
     #[must_use]
     pub fn is_silence(&self) -> bool {
         matches!(self, Self::Unreachable | Self::Untrusted)
     }
 
-    /// Whether the server must have answered for it. What came before a connection broke off says nothing of the time
-    /// after.
+    /// Whether this cause shows that the server is responding. A broken connection does not, because the data that arrived before it broke
+    /// proves nothing about the time afterwards.
     #[must_use]
     pub fn is_answer(&self) -> bool {
         !self.is_silence() && !matches!(self, Self::Broken | Self::NotLeading | Self::Withheld)
     }
 
-    /// Whether it is the same trouble for all subjects that have it.
+    /// Whether this is one problem for all subjects that it affects, and not a separate problem for each.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.is_silence()
@@ -124,19 +123,19 @@ impl Cause {
         }
     }
 
-    /// Whether the first such failure is nothing to worry about: the controllers know what to do.
+    /// Whether a first failure of this kind is routine, because the controllers recover from it by themselves.
     #[must_use]
     pub fn is_usual(&self) -> bool {
         matches!(self, Self::Expired)
     }
 
-    /// The right that the role lacks.
+    /// Returns the missing RBAC permission, if that is the cause.
     #[must_use]
     pub fn lacks(&self) -> Option<&str> {
         if let Self::Denied(right) = self { Some(right) } else { None }
     }
 
-    /// What is said of it.
+    /// Returns the log messages for this cause.
     #[must_use]
     pub fn words(&self) -> Words {
         let (trouble, over) = match self {
@@ -193,7 +192,7 @@ impl Cause {
     }
 }
 
-/// The right that an authorizer misses (`… cannot list resource "pods" in API group "" …`).
+/// Extracts the missing RBAC permission from an authorizer's message (`… cannot list resource "pods" in API group "" …`).
 fn lacking(message: &str) -> Option<String> {
     let (_, rest) = message.split_once(" cannot ")?;
     let (verb, rest) = rest.split_once(" resource \"")?;
@@ -203,8 +202,8 @@ fn lacking(message: &str) -> Option<String> {
     Some(format!("{verb} {resource}{dot}{group}"))
 }
 
-/// A message without what differs from one try to the next: quoted names and values, numbers, and words with
-/// numbers in them, as the marks of requests are.
+/// Removes the parts of a message that vary between attempts: quoted names and values, numbers, and words that contain digits, such as
+/// request IDs.
 fn outline(message: &str) -> String {
     let unquoted = message.split('"').step_by(2);
     let words =
@@ -237,12 +236,12 @@ mod tests {
     #[case(RequestError::Unreachable("client error: invalid peer certificate: Expired".into()), Cause::Untrusted)]
     #[case(RequestError::Conflict("modified".into()), Cause::Overtaken)]
     #[case(RequestError::Busy { message: WITHHELD.into(), after: None }, Cause::Withheld)]
-    fn refusals_have_causes(#[case] error: RequestError, #[case] cause: Cause) {
+    fn request_errors_are_classified_by_cause(#[case] error: RequestError, #[case] cause: Cause) {
         assert_eq!(Cause::of(&error), cause);
     }
 
     #[test]
-    fn a_name_that_the_server_made_up_is_no_other_cause() {
+    fn a_generated_name_does_not_change_the_cause() {
         let invalid = |name, field| {
             rejected(422, &format!("EndpointSlice \"{name}\" is invalid: endpoints[7].{field}"))
         };
@@ -254,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_the_server_gave_another_mark_is_no_other_cause() {
+    fn a_request_id_does_not_change_the_cause() {
         let unwell = |mark: &str| {
             RequestError::Unknown(format!("502 Bad Gateway: <p>No server</p> <!-- id={mark} -->"))
         };
@@ -267,14 +266,14 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_that_is_not_served_is_told_as_that() {
+    fn a_watch_that_gets_404_is_reported_as_not_served() {
         let missing = WatchError::Refused(RequestError::NotFound("404 page not found".into()));
         assert_eq!(Cause::of_watch(&missing), Cause::NotServed);
         assert!(Cause::of_watch(&missing).words().trouble.contains("--controllers"));
     }
 
     #[test]
-    fn the_page_about_the_log_has_every_trouble() {
+    fn the_troubleshooting_page_lists_every_cause() {
         let page =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/troubleshooting.md"))
                 .unwrap();

@@ -1,8 +1,7 @@
-//! Time limits of requests, all by one timer.
+//! Enforces the timeouts of all requests with one shared timer.
 //!
-//! A timer of its own for each request would be the earliest of the process, and setting the earliest one costs a turn of the event
-//! loop. Limits are kept to a second. Owns the timer; what is limited is
-//! not its business.
+//! A separate timer for each request would be the earliest timer of the process, and setting the earliest timer costs an iteration of the
+//! event loop. Timeouts are accurate to one second. This module owns the timer, and does not know what kind of work it limits.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -14,10 +13,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// So often it is looked who has waited too long.
+/// The interval at which deadlines are checked.
 const GRAIN: Duration = Duration::from_secs(1);
 
-/// The limits that are running. Clones share them.
+/// The pending deadlines. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Deadlines(Arc<Mutex<Waiting>>);
 
@@ -25,12 +24,12 @@ pub struct Deadlines(Arc<Mutex<Waiting>>);
 struct Waiting {
     all: BTreeMap<u64, (Instant, Waker)>,
     last: u64,
-    /// Whether somebody looks.
+    /// Whether the task that checks the deadlines is running.
     watched: bool,
 }
 
 impl Deadlines {
-    /// What `work` gives, if it does within the limit, or at most a second later.
+    /// Returns the output of `work`, or `None` if it times out. The timeout fires up to one second after `limit`.
     pub async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         let deadline = Instant::now() + limit;
         let mut limited = Limited { deadlines: self, number: None };
@@ -48,7 +47,7 @@ impl Deadlines {
         .await
     }
 
-    /// Wakes whoever is over the limit; says whether anybody else waits.
+    /// Wakes the tasks whose deadline has passed. Returns whether any deadline is still registered.
     fn look(&self) -> bool {
         let now = Instant::now();
         let mut waiting = self.0.lock();
@@ -71,7 +70,7 @@ impl Deadlines {
     }
 }
 
-/// One that waits; it is forgotten with this.
+/// The registration of one deadline, which is removed on drop.
 struct Limited<'a> {
     deadlines: &'a Deadlines,
     number: Option<u64>,
@@ -111,7 +110,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_takes_too_long_is_given_up_and_forgotten() {
+    async fn slow_work_times_out_and_is_unregistered() {
         let (deadlines, begun) = (Deadlines::default(), Instant::now());
         let short = deadlines.within(Duration::from_secs(3), pending::<()>());
         let long = async {
@@ -127,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_ends_in_time_gives_its_outcome() {
+    async fn work_that_finishes_in_time_returns_its_output() {
         let deadlines = Deadlines::default();
         for _ in 0..3 {
             let work = async {

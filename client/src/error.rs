@@ -1,19 +1,19 @@
-//! Why the controllers stop or do not start.
+//! Errors that stop the controllers or prevent them from starting.
 
 /// An error of the set of controllers.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another process holds the lease now, or may soon; this one must not write any more.
+    /// Another process holds the Lease, or may soon hold it, so this one must stop writing.
     #[error("the lease {namespace}/{name} was lost: {why}; restart the process to rejoin the election")]
     LeaseLost {
         /// Namespace of the lease.
         namespace: String,
         /// Name of the lease.
         name: String,
-        /// How.
+        /// How the Lease was lost.
         why: String,
     },
-    /// A task of the set ended in a panic.
+    /// A controller task panicked.
     #[error("a controller task panicked (this is a bug): {0}")]
     Task(#[from] tokio::task::JoinError),
 }
@@ -29,10 +29,10 @@ impl Error {
     }
 }
 
-/// In bytes; an Event takes 1024 characters of message.
+/// The length in bytes at which a message is truncated. The message of an Event is limited to 1024 characters.
 const LONGEST_SAYING: usize = 1024;
 
-/// An error with its causes, each said once: a client's own text mostly ends before the reason.
+/// Formats an error with its chain of causes, without repeating any. A client error's own message usually omits the actual reason.
 #[must_use]
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
@@ -48,8 +48,8 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
         .fold(text, |text, layer| text.replace(layer, ""))
 }
 
-/// Others' words in a form that is part of a line of the log or of an Event: in one line, and no longer than
-/// what an Event takes. A proxy's error page may have megabytes.
+/// Converts text from an external source for use in a log line or an Event: it becomes a single line, and is truncated to about the length
+/// limit of an Event. A proxy's error page can be megabytes long.
 #[must_use]
 pub fn in_a_line(said: &str) -> String {
     let blank = |c: char| if c.is_whitespace() || c.is_control() { ' ' } else { c };
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_say_is_one_line_and_short() {
+    fn in_a_line_joins_lines_and_truncates() {
         assert_eq!(in_a_line(" bad \u{1b}[31m\r\n WARN forged\n"), "bad [31m WARN forged");
         assert_eq!(in_a_line("exceeded quota: q"), "exceeded quota: q");
         let page = in_a_line(&"<p>é</p>\n".repeat(1 << 20));
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn causes_are_said_once() {
+    fn with_causes_includes_each_cause_once() {
         let link = |text, source: Option<Link>| Link { text, source: source.map(Box::new) };
         let error = link("client: connect", Some(link("connect", Some(link("refused", None)))));
         assert_eq!(with_causes(&error), "client: connect: refused");

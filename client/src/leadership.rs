@@ -1,7 +1,7 @@
-//! Whether this process may write: what the election knows of its term, for everyone who writes.
+//! Shares the current term of the leader election with all writers, so that they can check whether this process may write.
 //!
-//! Owns the end of the term, by a clock that runs while the process is stopped (SIGSTOP) and while the machine is
-//! suspended. Never talks to the API server: `lease` begins and ends terms, `client` asks before each write.
+//! This module tracks the end of the term with a clock that keeps running while the process is stopped (SIGSTOP) and while the machine is
+//! suspended. It never contacts the API server: `lease` begins and ends terms, and `client` checks the term before each write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use tower::{BoxError, service_fn};
 
 use crate::deadline::Deadlines;
 
-/// This process does not lead: another may, so nothing is written.
+/// This process is not the leader. Another process may be, so nothing is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this process does not hold the lease")]
 pub struct NotLeading;
 
-/// A moment, and how far it lies back.
+/// A point in time whose age includes the time that the machine spent suspended.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     awake: Instant,
@@ -32,19 +32,19 @@ impl Moment {
         Self { awake: Instant::now(), suspended: suspended() }
     }
 
-    /// How long ago it was, with the time in which the machine was suspended.
+    /// Returns the time since this moment, including the time that the machine spent suspended.
     pub fn elapsed(self) -> Duration {
         self.awake.elapsed() + suspended().saturating_sub(self.suspended)
     }
 }
 
-/// How long the machine has been suspended since it started. `Instant` is `CLOCK_MONOTONIC`, which stands still then.
+/// Returns how long the machine has been suspended since boot. `Instant` uses `CLOCK_MONOTONIC`, which stops during a suspend.
 #[cfg(target_os = "linux")]
 fn suspended() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
     let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
     let awake = read(ClockId::Monotonic);
-    // The two are read one after the other, and only what is longer than that counts.
+    // Truncate to milliseconds, to discard the time that passes between reading the two clocks.
     let difference = read(ClockId::Boottime).saturating_sub(awake);
     Duration::from_millis(u64::try_from(difference.as_millis()).unwrap_or(u64::MAX))
 }
@@ -54,7 +54,7 @@ fn suspended() -> Duration {
     Duration::ZERO
 }
 
-/// A term: from the sending of the request that took or renewed the lease.
+/// A leadership term. It starts when the request that acquired or renewed the Lease was sent.
 #[derive(Clone, Copy, Debug)]
 struct Term {
     begun: Moment,
@@ -67,7 +67,7 @@ impl Term {
     }
 }
 
-/// Whether this process leads. Clones share one answer.
+/// Whether this process is the leader. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Leadership(Option<Arc<Election>>);
 
@@ -78,19 +78,19 @@ struct Election {
 }
 
 impl Leadership {
-    /// That of a process that takes part in no election: it always leads.
+    /// Creates the state of a process without leader election, which is always the leader.
     #[must_use]
     pub fn without_election() -> Self {
         Self(None)
     }
 
-    /// That of a process that does not lead yet.
+    /// Creates the state of a process that is not the leader yet.
     #[must_use]
     pub fn follower() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// This one, if it is of a process that takes part in an election, or else that of one that begins to.
+    /// Returns a clone if this state belongs to an election, and a new follower state otherwise.
     #[must_use]
     pub fn of_an_election(&self) -> Self {
         if self.0.is_some() { self.clone() } else { Self::follower() }
@@ -99,13 +99,13 @@ impl Leadership {
     /// Whether a write may be sent now.
     ///
     /// # Errors
-    /// If the lease is not held, or its term is over, even if nobody could say so yet.
+    /// Fails if the Lease is not held or its term has expired, even if the election has not noticed that yet.
     pub fn check(&self) -> Result<(), NotLeading> {
         if self.left().is_some_and(|left| left.is_zero()) { Err(NotLeading) } else { Ok(()) }
     }
 
-    /// A client that sends what writes only while this process leads, and gives it up with the term; what it gives then is
-    /// [`NotLeading`].
+    /// Wraps a client so that it sends writes only while this process is the leader, and abandons writes in flight when the term ends. Such
+    /// writes fail with [`NotLeading`].
     #[must_use]
     pub fn fence(&self, client: &kube::Client) -> kube::Client {
         if self.0.is_none() {
@@ -135,7 +135,7 @@ impl Leadership {
         kube::Client::new(service, client.default_namespace())
     }
 
-    /// How much of the term is left; none without an election.
+    /// Returns the remaining time of the term, or `None` without leader election.
     pub fn left(&self) -> Option<Duration> {
         let term = *self.0.as_ref()?.term.borrow();
         Some(term.map_or(Duration::ZERO, Term::left))
@@ -150,7 +150,8 @@ impl Leadership {
         }
     }
 
-    /// Waits until this process does not lead: the lease was lost or given back, or its term has been over for up to a second.
+    /// Waits until this process is no longer the leader, because the Lease was lost or released, or its term expired. An expiry is noticed
+    /// up to one second late.
     pub async fn lost(&self) {
         let Some(election) = &self.0 else { return std::future::pending().await };
         let mut terms = election.term.subscribe();
@@ -163,14 +164,15 @@ impl Leadership {
         }
     }
 
-    /// The lease was taken or renewed by a request that was sent then, and holds for at least so long.
+    /// Begins a term after the Lease was acquired or renewed. The Lease is valid for at least `length` from `sent`, the time at which the
+    /// request was sent.
     pub fn begin(&self, sent: Moment, length: Duration) {
         if let Some(Election { term, .. }) = self.0.as_deref() {
             term.send_replace(Some(Term { begun: sent, length }));
         }
     }
 
-    /// The lease is another's, or will be.
+    /// Ends the term, because another process holds the Lease or is about to.
     pub fn end(&self) {
         if let Some(Election { term, .. }) = self.0.as_deref() {
             term.send_replace(None);
@@ -189,7 +191,7 @@ mod tests {
     const TERM: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn a_term_ends_by_itself_counted_from_the_request_that_began_it() {
+    async fn a_term_expires_relative_to_the_request_that_began_it() {
         let leadership = Leadership::follower();
         assert_eq!(leadership.check(), Err(NotLeading));
         let sent = Moment::now();
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_waits_for_the_end_sees_renewals_and_losses() {
+    async fn lost_waits_through_renewals_and_returns_when_the_term_ends() {
         let (leadership, begun) = (Leadership::follower(), Instant::now());
         leadership.begin(Moment::now(), TERM);
         let holder = leadership.clone();

@@ -26,7 +26,7 @@ const LONGEST_WAIT: Duration = Duration::from_mins(5);
 /// A wait within a request delays the report of its error, and must end before the time limit for opening a watch.
 const LONGEST_WAIT_IN_REQUEST: Duration = Duration::from_secs(20);
 
-/// The part of a `Status` that says what went wrong.
+/// The fields of a `Status` that describe the error.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Status {

@@ -1,6 +1,6 @@
-//! Small value types of the caches: shared strings, labels, uids and addresses without a heap cell.
+//! Small value types for the caches: shared strings and labels, and UIDs and addresses that need no heap allocation.
 //!
-//! Owns how a value is stored in few bytes; never what it means to a controller.
+//! This module defines compact representations of values. It does not know what they mean to a controller.
 
 use std::fmt;
 use std::hash::{BuildHasher as _, Hash, Hasher};
@@ -53,7 +53,7 @@ impl Interner {
         entry.or_insert(labels).get().clone()
     }
 
-    /// Forgets strings nobody else holds; runs when the table has doubled since the last time.
+    /// Drops the strings that only the interner still references. This runs when the table has doubled in size since the last time.
     fn prune(&mut self) {
         if self.texts.len() < self.prune_at.max(1024) {
             return;
@@ -154,13 +154,13 @@ impl Labels {
         wanted.iter().all(|(k, v)| self.get(k) == Some(v))
     }
 
-    /// Whether both are equal where `skip` does not say otherwise.
+    /// Whether both sets are equal, ignoring the keys for which `skip` returns true.
     #[must_use]
     pub fn equal_without(&self, other: &Labels, skip: impl Fn(&str) -> bool) -> bool {
         self.iter().filter(|(k, _)| !skip(k)).eq(other.iter().filter(|(k, _)| !skip(k)))
     }
 
-    /// The same pairs without those whose key `drop` names.
+    /// Returns these labels without the keys for which `drop` returns true.
     #[must_use]
     pub fn without(&self, drop: impl Fn(&str) -> bool) -> Labels {
         if self.iter().any(|(k, _)| drop(k)) {
@@ -189,7 +189,7 @@ impl Serialize for Labels {
 /// The uid of an object: a UUID in practice, any text in principle.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Uid {
-    /// None given.
+    /// The UID is empty.
     #[default]
     Absent,
     /// A UUID in its usual lower-case spelling.
@@ -207,8 +207,7 @@ impl From<&str> for Uid {
     }
 }
 
-/// The bytes of a UUID written in lower case with hyphens; nothing for any other spelling, so that
-/// printing gives back the text.
+/// Parses a lowercase, hyphenated UUID. Returns `None` for any other spelling, so that printing a UID always reproduces its text.
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     let is_usual = text.len() == 36 && !text.bytes().any(|byte| byte.is_ascii_uppercase());
     is_usual.then(|| Uuid::try_parse(text).ok()).flatten().map(Uuid::into_bytes)
@@ -271,7 +270,7 @@ impl From<IpAddr> for Address {
 }
 
 impl Address {
-    /// The family of an IP address, however it is spelt; none for a host name.
+    /// Whether this is an IPv6 address, regardless of its spelling. Returns `None` for a hostname.
     #[must_use]
     pub fn is_ipv6(&self) -> Option<bool> {
         match self {
@@ -281,8 +280,8 @@ impl Address {
         }
     }
 
-    /// The same address in its one canonical spelling, which is all that slices may hold: leading
-    /// zeros mean nothing, an IPv4-mapped IPv6 address is the IPv4 address (KEP-4858).
+    /// Converts the address to its canonical spelling, which is the only one that slices may contain. Leading zeros are dropped, and an
+    /// IPv4-mapped IPv6 address becomes the IPv4 address (KEP-4858).
     #[must_use]
     pub fn canonical(self) -> Self {
         match self {
@@ -303,7 +302,7 @@ impl Address {
 
     fn spelt<T>(&self, then: impl FnOnce(&str) -> T) -> T {
         match self {
-            // Digits and dots are text.
+            // Digits and dots are always valid UTF-8.
             Self::V4(ip) => then(std::str::from_utf8(&dotted(*ip)).unwrap_or_default()),
             Self::V6(ip) => then(&ip.to_string()),
             Self::Text(text) => then(text),
@@ -323,7 +322,7 @@ impl Serialize for Address {
     }
 }
 
-/// What `Display` writes, in a tenth of its time: slices are full of these.
+/// Formats an address like `Display`, but ten times as fast. This matters because slices contain many addresses.
 fn dotted(ip: Ipv4Addr) -> SmallVec<[u8; 40]> {
     let (mut text, mut length) = ([b'.'; 40], 0);
     for octet in ip.octets() {
@@ -382,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_nobody_holds_are_forgotten() {
+    fn the_interner_drops_unreferenced_strings() {
         let mut interner = Interner::default();
         let kept = interner.text("kept");
         for i in 0..5000 {

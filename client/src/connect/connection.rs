@@ -106,7 +106,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Begins with a session that was made by `make`.
+    /// Creates a connection with an initial session. `make` builds the later ones.
     pub(super) fn new(session: Session, make: Make, watched: Watched) -> Self {
         let Watched { requests, renewed } = watched;
         let renewal = Renewal {
@@ -130,7 +130,7 @@ impl Service<Request<Body>> for Connection {
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
 
-    /// Takes a new session when it is there; until then the old one serves.
+    /// Switches to a new session if one is ready. Until then, the old session stays in use.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         if let Some(session) = self.renewal.state.lock().made.take() {
             self.session = session;
@@ -153,7 +153,7 @@ impl Service<Request<Body>> for Connection {
         Box::pin(async move {
             let response = response.await;
             counted.answered(response.as_ref().ok().map(Response::status));
-            // Other errors show nothing about credentials.
+            // Errors other than TLS failures do not indicate a problem with the credentials.
             let response = response.inspect_err(|error| {
                 if is_tls_failure(error) {
                     renewal.start();
@@ -170,7 +170,7 @@ impl Service<Request<Body>> for Connection {
     }
 }
 
-/// A request that is counted.
+/// Records the metrics of one request.
 struct Counted {
     requests: RequestMetrics,
     method: Method,
@@ -191,7 +191,7 @@ impl Counted {
         self.requests.answered(&self.method, code, self.begun.elapsed());
     }
 
-    /// The response, whose body counts its bytes until it is dropped. That of a watch has no size.
+    /// Wraps the response body so that it counts its bytes until it is dropped. The size of a watch response is not recorded.
     fn body(self, response: Response<Box<DynBody>>) -> Response<Box<DynBody>> {
         if self.watches {
             return response;
@@ -210,7 +210,7 @@ fn bytes_of(data: &impl bytes::Buf) -> u64 {
     u64::try_from(data.remaining()).unwrap_or(u64::MAX)
 }
 
-/// Bytes that came so far.
+/// The number of bytes received so far, which is recorded on drop.
 struct Received {
     counted: Counted,
     size: u64,
@@ -244,7 +244,7 @@ mod tests {
 
     use super::*;
 
-    /// A session to a server that answers with a status.
+    /// Returns a session whose server responds with the status code in `status`.
     fn session(status: Arc<AtomicU16>) -> Session {
         let transport = service_fn(move |_| {
             let status = status.load(Relaxed);

@@ -14,80 +14,80 @@ pub(super) const PLACEHOLDER: &str = "REPLACE-";
 /// Where a pod finds its service account (kubernetes.io, "Accessing the Kubernetes API from a Pod").
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// An API server that cannot be used.
+/// Why the API server cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// No usable kubeconfig.
+    /// The kubeconfig is unusable.
     #[error("kubeconfig {file}: {}", describe_kubeconfig(source))]
     Kubeconfig {
         /// The file.
         file: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: Box<FileError>,
     },
-    /// Not in a cluster.
+    /// There is no kubeconfig, and the in-cluster configuration failed.
     #[error("no kubeconfig found (set KUBECONFIG or use --kubeconfig), and in-cluster configuration failed: {}", missing_in_pod(.0))]
     InCluster(#[from] InClusterError),
-    /// Not where a request can go: kube's client takes it and panics at the first one.
+    /// The server's address is not a valid HTTP or HTTPS URL. kube's client would accept it and panic at the first request.
     #[error("{}", invalid_server(.0))]
     Url(String),
-    /// The kubeconfig leads elsewhere by now, where nobody asked for these controllers.
+    /// The kubeconfig now names a different server, for which these controllers were not started.
     #[error("the kubeconfig's server changed from {before} to {now}; restart to use it")]
     Moved {
-        /// The server at the start.
+        /// The server at startup.
         before: String,
-        /// The server now.
+        /// The server that the kubeconfig names now.
         now: String,
     },
-    /// No token to begin with.
+    /// The token file could not be read initially.
     #[error("no token for {url}: {source}")]
     Token {
         /// The server.
         url: String,
-        /// Why not.
+        /// The underlying error.
         source: TokenFileError,
     },
-    /// The program that gets the credentials gets none.
+    /// The credential plugin provided no credentials.
     #[error("no credentials for {url}: the command {command:?} of the kubeconfig {reason}")]
     Plugin {
         /// The server.
         url: String,
-        /// The program.
+        /// The plugin's command.
         command: String,
-        /// What it says, or why it says nothing.
+        /// The plugin's error output, or why it produced no credentials.
         reason: String,
     },
-    /// Credentials that kube's client panics at.
+    /// The credentials cannot be sent in a header, which makes kube's client panic.
     #[error("invalid credentials for {0}; check the token for a line ending or another control character")]
     Unsendable(String),
-    /// No client for it.
+    /// The client could not be built.
     #[error("cannot use {url}: {}", describe(source))]
     Client {
         /// The server.
         url: String,
-        /// Why not.
+        /// The underlying error.
         source: Box<kube::Error>,
     },
-    /// It does not answer.
+    /// The server is unreachable.
     #[error("cannot reach the API server at {url}: {}{}", describe(source), address_hint(url))]
     Unreachable {
         /// The server.
         url: String,
-        /// Why not.
+        /// The underlying error.
         source: Box<kube::Error>,
     },
-    /// It takes the connection, and says nothing.
+    /// The server accepts the connection but does not respond.
     #[error("cannot reach the API server at {url}: no response within {} s{}", REACHABLE_WITHIN.as_secs(), address_hint(url))]
     Silent {
         /// The server.
         url: String,
     },
-    /// It knows us, and does not let us in.
+    /// The server rejected the credentials.
     #[error("{url} rejected the credentials: {message}")]
     Refused {
         /// The server.
         url: String,
-        /// What it says.
+        /// The server's message.
         message: String,
     },
 }
@@ -102,7 +102,7 @@ fn describe_kubeconfig(error: &FileError) -> String {
     }
 }
 
-/// What of a pod's environment is not there, by its name.
+/// Describes which variable or file of a pod's environment is missing or invalid.
 pub(super) fn missing_in_pod(error: &InClusterError) -> String {
     let file = |name: &str, source: &std::io::Error| {
         format!("{SERVICE_ACCOUNT}/{name}: {source}; set automountServiceAccountToken: true on the pod")

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::proxy::{Environment, ProxyError};
 
-/// A kubeconfig that leads to no server.
+/// Why no server can be determined from a kubeconfig.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It cannot be read or understood.
+    /// The file cannot be read or parsed.
     #[error(transparent)]
     Read(#[from] KubeconfigError),
     /// It selects no context.
@@ -213,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn the_current_context_of_several_is_taken() {
+    fn the_current_context_is_selected() {
         assert_eq!(read(WHOLE).unwrap().cluster_url.to_string(), "https://real:2/");
         let other = WHOLE.replace(r#""current-context": "work""#, r#""current-context": "play""#);
         assert_eq!(read(&other).unwrap().cluster_url.to_string(), "http://toy:1/");
     }
 
     #[test]
-    fn a_context_that_was_taken_stays() {
+    fn an_explicit_context_overrides_the_current_one() {
         let file = || serde_json::from_str(WHOLE).unwrap();
         let read = from(file(), Some("play"), &Environment::default()).unwrap();
         assert_eq!((read.context.as_str(), read.config.cluster_url.host()), ("play", Some("toy")));
@@ -238,7 +238,7 @@ mod tests {
     #[case::cluster(r#""cluster": "real""#, r#""cluster": "reel""#, "undefined cluster \"reel\"")]
     #[case::server(r#""server": "https://real:2""#, "", "the cluster \"real\" has no server")]
     #[test]
-    fn what_is_missing_is_named(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
+    fn the_error_names_the_missing_part(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
         let error = read(&WHOLE.replace(from, to)).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_of_the_file_wins() {
+    fn the_proxy_url_of_the_kubeconfig_is_used() {
         let own = WHOLE.replace(
             r#""server": "https://real:2""#,
             r#""server": "https://real:2", "proxy-url": "http://p:1""#,

@@ -1,6 +1,6 @@
-//! From a kubeconfig, or a pod's environment, to a client for an API server that has responded.
+//! Builds a client from a kubeconfig or a pod's environment, and checks that the API server responds.
 //!
-//! Owns credentials, their renewal and the transport. It does not know what is requested.
+//! This module handles credentials, their renewal and the transport. It does not know what is requested.
 
 mod connection;
 mod error;
@@ -54,17 +54,17 @@ const OLDEST_SUPPORTED: (u32, u32) = (1, 30);
 struct Source {
     /// Kubeconfig files to merge; with none, the pod's environment is used.
     files: Vec<PathBuf>,
-    /// The context of that file, once it has been read: it is not left for another one that becomes current later.
+    /// The context. It is fixed at the first read, so a later change of the kubeconfig's current context has no effect.
     context: Option<String>,
     /// Overrides the server.
     address: Option<String>,
-    /// The server that was found there at the start.
+    /// The server that the settings named at startup.
     server: Option<Uri>,
     content_type: ContentType,
 }
 
 impl Source {
-    /// Reads the settings as they are now, and remembers where they lead.
+    /// Reads the current settings, and remembers their context and server.
     fn read(&mut self) -> Result<Config, ClusterError> {
         let address = self.address.as_deref().map(server_url).transpose()?;
         let mut config = if self.files.is_empty() {

@@ -18,16 +18,16 @@ pub struct ProxyError {
 /// The proxy variables.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Environment {
-    /// `HTTPS_PROXY`, for servers that speak https.
+    /// `HTTPS_PROXY`, for HTTPS servers.
     https: Option<String>,
-    /// `HTTP_PROXY`, for servers that speak http.
+    /// `HTTP_PROXY`, for HTTP servers.
     http: Option<String>,
     /// `NO_PROXY`: the hosts that are reached directly.
     bypass: String,
 }
 
 impl Environment {
-    /// That of this process; the names in capitals win.
+    /// Reads the variables of this process. The uppercase names take precedence.
     pub(super) fn of_process() -> Self {
         let variable = |names: [&str; 2]| {
             let mut values = names.into_iter().filter_map(|name| std::env::var(name).ok());
@@ -40,7 +40,7 @@ impl Environment {
         }
     }
 
-    /// The proxy for a server, if there is one between.
+    /// Returns the proxy for a server, or `None` if the server is reached directly.
     pub(super) fn proxy_for(&self, server: &Uri) -> Result<Option<Uri>, ProxyError> {
         let https = server.scheme_str() == Some("https");
         let Some(proxy) = (if https { &self.https } else { &self.http }) else { return Ok(None) };
@@ -79,7 +79,7 @@ fn matches_host(entry: &str, host: &str, port: u16) -> bool {
         return host.parse().is_ok_and(|address: IpAddr| network.contains(&address));
     }
     let (name, wanted) = match entry.rsplit_once(':') {
-        // All of an IPv6 address without brackets is name.
+        // An IPv6 address without brackets has no port, so its last colon is not a separator.
         Some((name, digits)) if !name.contains(':') || name.ends_with(']') => (name, Some(digits)),
         _ => (entry.as_str(), None),
     };
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scheme_of_the_server_chooses() {
+    fn the_servers_scheme_selects_the_proxy() {
         assert_eq!(proxy("https://10.0.0.1:6443", "").as_deref(), Some("http://proxy:3128/"));
         assert_eq!(proxy("http://10.0.0.1:8080", "").as_deref(), Some("http://plain:80/"));
         assert!(Environment::default().proxy_for(&Uri::from_static("https://a")).unwrap().is_none());
@@ -155,7 +155,7 @@ mod tests {
     #[case(" 192.168.0.0/16 , 10.1.0.0/16,", true)]
     #[case("fd00::/8,", false)]
     #[case(",,", false)]
-    fn an_address_is_passed_by(#[case] bypass: &str, #[case] direct: bool) {
+    fn no_proxy_matches_an_ipv4_address(#[case] bypass: &str, #[case] direct: bool) {
         assert_eq!(proxy("https://10.1.2.3:6443", bypass).is_none(), direct);
     }
 
@@ -169,7 +169,7 @@ mod tests {
     #[case("ample.org", false)]
     #[case("example.org:8443", false)]
     #[case(".", false)]
-    fn a_name_is_passed_by(#[case] bypass: &str, #[case] direct: bool) {
+    fn no_proxy_matches_a_host_name(#[case] bypass: &str, #[case] direct: bool) {
         assert_eq!(proxy("https://K8s.example.org", bypass).is_none(), direct);
     }
 
@@ -179,7 +179,7 @@ mod tests {
     #[case("[fd00::1]:443", false)]
     #[case("fd00:0:0:0:0:0:0:1", true)]
     #[case("fd00::/16", true)]
-    fn an_ipv6_address_is_passed_by(#[case] bypass: &str, #[case] direct: bool) {
+    fn no_proxy_matches_an_ipv6_address(#[case] bypass: &str, #[case] direct: bool) {
         assert_eq!(proxy("https://[fd00::1]:6443", bypass).is_none(), direct);
     }
 }

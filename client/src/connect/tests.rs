@@ -1,4 +1,4 @@
-//! What a request carries, and how a server that cannot be used is told.
+//! Tests of the headers that requests carry, and of how an unusable server is reported.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -12,7 +12,7 @@ use tokio::{
 
 use super::{error::missing_in_pod, *};
 
-/// A server for one request, which it gives the head of.
+/// Starts a server for one request. Its task returns the head of that request.
 async fn serve(answer: &'static str, credentials: AuthInfo) -> (Client, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -72,7 +72,7 @@ async fn only_a_lasting_401_prevents_the_start(
 #[case::alone(None)]
 #[case::beside_another("older".parse().ok())]
 #[tokio::test]
-async fn a_token_file_with_a_line_end_is_sent_without_it(#[case] beside: Option<String>) {
+async fn a_token_file_is_sent_without_its_line_ending(#[case] beside: Option<String>) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "secret\n").unwrap();
@@ -89,7 +89,7 @@ async fn a_token_file_with_a_line_end_is_sent_without_it(#[case] beside: Option<
 }
 
 #[test]
-fn a_token_counts_where_its_file_is_gone() {
+fn the_inline_token_is_used_if_the_token_file_is_missing() {
     let mut credentials =
         AuthInfo { token_file: Some("/nowhere/token".into()), token: None, ..AuthInfo::default() };
     assert!(token_file(&mut credentials.clone()).unwrap_err().to_string().contains("/nowhere/token"));
@@ -97,7 +97,7 @@ fn a_token_counts_where_its_file_is_gone() {
     assert!(token_file(&mut credentials).unwrap().is_none() && credentials.token.is_some());
 }
 
-/// The error of a kubeconfig whose credentials come from a program.
+/// Returns the error of connecting with `command` as the credential plugin.
 async fn of_plugin(command: &str) -> String {
     let exec = ExecConfig {
         command: Some(command.to_owned()),
@@ -113,7 +113,7 @@ async fn of_plugin(command: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_program_for_credentials_that_fails_has_its_say() {
+async fn a_plugin_failure_reports_the_install_hint_or_stderr() {
     let missing = of_plugin("/nowhere/login").await;
     for part in ["\"/nowhere/login\"", "No such file", "get it from us"] {
         assert!(missing.contains(part), "{missing}");
@@ -130,7 +130,7 @@ async fn a_program_for_credentials_that_fails_has_its_say() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_says_nothing_is_not_waited_for_without_end() {
+async fn waiting_for_a_silent_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let client =
@@ -140,14 +140,14 @@ async fn a_server_that_says_nothing_is_not_waited_for_without_end() {
 }
 
 #[test]
-fn what_a_pod_lacks_is_named() {
+fn in_cluster_errors_name_the_missing_variable_or_file() {
     let unset = InClusterError::ReadEnvironmentVariable(std::env::VarError::NotPresent);
     assert!(missing_in_pod(&unset).contains("KUBERNETES_SERVICE_HOST"));
     let file = InClusterError::ReadDefaultNamespace(std::io::ErrorKind::NotFound.into());
     assert!(missing_in_pod(&file).contains("serviceaccount/namespace"));
 }
 
-/// A server that lets in who has the token in a file, whatever it is asked.
+/// Starts a server that accepts any request that carries the token in the file `wanted`.
 async fn guarded(wanted: PathBuf) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -179,7 +179,7 @@ async fn guarded(wanted: PathBuf) -> String {
     url
 }
 
-/// A kubeconfig whose context `c` has a server and credentials, and `d` another server.
+/// Writes a kubeconfig in which the context `c` uses `server`, and the context `d` uses another server. Both use `user`.
 fn write_kubeconfig(file: &Path, server: &str, user: &str, current: &str) {
     let text = format!(
         r#"{{"current-context": "{current}", "users": [{{"name": "u", "user": {user}}}],
@@ -194,7 +194,7 @@ async fn let_in(client: &Client) -> bool {
     client.apiserver_version().await.is_ok()
 }
 
-/// The user of a kubeconfig, given a directory: a token in the file itself, or a command that prints the wanted one.
+/// Returns the user section of a kubeconfig: either an inline token, or a plugin in `dir` that prints the expected token.
 fn user(dir: &Path, command: bool, token: &str) -> String {
     if !command {
         return format!(r#"{{"token": "{token}"}}"#);
@@ -212,7 +212,7 @@ fn user(dir: &Path, command: bool, token: &str) -> String {
 #[case::in_the_file(false)]
 #[case::from_a_command(true)]
 #[tokio::test]
-async fn credentials_that_are_refused_later_are_read_again(#[case] command: bool) {
+async fn credentials_are_reloaded_after_a_rejection(#[case] command: bool) {
     let dir = tempfile::tempdir().unwrap();
     let (wanted, file) = (dir.path().join("wanted"), dir.path().join("kubeconfig"));
     std::fs::write(&wanted, "one").unwrap();
@@ -220,7 +220,7 @@ async fn credentials_that_are_refused_later_are_read_again(#[case] command: bool
     write_kubeconfig(&file, &url, &user(dir.path(), command, "one"), "c");
     let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
     std::fs::write(&wanted, "two").unwrap();
-    // Another context is current by now, and is not what these controllers were started for.
+    // The current context changes too, but the client must keep the one that it was started with.
     write_kubeconfig(&file, &url, &user(dir.path(), command, "two"), "d");
     assert!(!let_in(&client).await, "a command is not run for each request");
     let again = async { while !let_in(&client).await {} };
@@ -228,7 +228,7 @@ async fn credentials_that_are_refused_later_are_read_again(#[case] command: bool
 }
 
 #[test]
-fn a_kubeconfig_that_leads_elsewhere_is_not_followed() {
+fn a_changed_server_in_the_kubeconfig_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     write_kubeconfig(&file, "http://one:1", "{}", "c");
@@ -240,10 +240,10 @@ fn a_kubeconfig_that_leads_elsewhere_is_not_followed() {
 }
 
 #[tokio::test]
-async fn a_program_for_credentials_that_hangs_does_not_stop_the_process() {
+async fn a_hanging_plugin_does_not_block_the_runtime() {
     let dir = tempfile::tempdir().unwrap();
     let (program, file) = (dir.path().join("login"), dir.path().join("kubeconfig"));
-    // It waits until something is written for it.
+    // The plugin blocks until the test writes to the FIFO.
     let script = format!("#!/bin/sh\nmkfifo {0}/go\ncat {0}/go\nexit 1\n", dir.path().display());
     std::fs::write(&program, script).unwrap();
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).unwrap();
@@ -263,7 +263,7 @@ async fn a_program_for_credentials_that_hangs_does_not_stop_the_process() {
 }
 
 #[tokio::test]
-async fn a_token_that_no_request_can_carry_is_an_error() {
+async fn a_token_that_is_invalid_in_a_header_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     write_kubeconfig(&file, "http://127.0.0.1:1", r#"{"token": "one\ntwo"}"#, "c");

@@ -1,6 +1,6 @@
-//! A bearer token in a file, as a projected service account token is: whoever puts another one there is followed.
+//! Reads a bearer token from a file, such as a projected service account token, and picks up a new token when the file changes.
 //!
-//! Owns the reading of the file and what is sent of it; knows nothing of requests.
+//! This module reads the file and builds the header value. It knows nothing about requests.
 
 use std::{
     fmt,
@@ -13,43 +13,43 @@ use std::{
 use http::{HeaderValue, header::InvalidHeaderValue};
 use parking_lot::Mutex;
 
-/// How old what was read may be. The kubelet replaces a projected token long before it expires; one that is replaced by hand
-/// is mostly needed at once.
+/// How long a token is cached. The kubelet rotates a projected token long before it expires, but a token that is replaced by hand is
+/// usually needed immediately.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// No server takes a longer header (`DefaultMaxHeaderBytes` of Go's net/http).
+/// The maximum length of the file. No server accepts a longer header (`DefaultMaxHeaderBytes` of Go's net/http).
 const LONGEST: u64 = 1 << 20;
 
-/// A file that gives no token.
+/// Why a file provides no token.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{file}: {source}")]
     Read {
         /// The file.
         file: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Nothing is in it.
+    /// The file is empty.
     #[error("{0} is empty")]
     Empty(PathBuf),
-    /// It is no file that can be read again and again.
+    /// The path is not a regular file, so it cannot be read repeatedly.
     #[error("{0} is not a regular file")]
     NoFile(PathBuf),
-    /// More is in it than a request can carry.
+    /// The file is too long for a request header.
     #[error("{0} does not contain a valid token: it is longer than {LONGEST} bytes")]
     TooLong(PathBuf),
-    /// What is in it can be no token.
+    /// The file's content is not a valid header value.
     #[error("{file} does not contain a valid token: {source}")]
     Unusable {
         /// The file.
         file: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: InvalidHeaderValue,
     },
 }
 
-/// A file with a token, and what was last read from it.
+/// A token file, and the token that was last read from it.
 pub(super) struct TokenFile {
     path: PathBuf,
     last: Mutex<Last>,
@@ -61,15 +61,15 @@ struct Last {
 }
 
 impl TokenFile {
-    /// Reads a file for the first time; without a token in it there is nothing to begin with.
+    /// Reads the file for the first time. Fails if it has no valid token, because there is no earlier one to fall back on.
     pub(super) fn open(path: impl Into<PathBuf>, now: Instant) -> Result<Self, TokenFileError> {
         let path = path.into();
         let header = read(&path)?;
         Ok(Self { path, last: Mutex::new(Last { header, read: now }) })
     }
 
-    /// The value of `Authorization`. A file that cannot be read any more leaves the token that was read before: client-go does
-    /// so too, for files that are removed on purpose after the start.
+    /// Returns the value of the `Authorization` header. If the file can no longer be read, the previous token is kept. client-go does the
+    /// same, to support files that are deliberately removed after startup.
     pub(super) fn authorization(&self, now: Instant) -> HeaderValue {
         let mut last = self.last.lock();
         if now.saturating_duration_since(last.read) >= READ_AGAIN_AFTER {
@@ -91,11 +91,11 @@ impl fmt::Debug for TokenFile {
     }
 }
 
-/// White space around the token, such as the line end of a file that was written by hand, is no part of it.
+/// Reads the token, without the whitespace around it, such as the line ending of a file that was written by hand.
 fn read(path: &Path) -> Result<HeaderValue, TokenFileError> {
     let file = || path.to_owned();
     let failed = |source| TokenFileError::Read { file: file(), source };
-    // A pipe would be waited for by all requests.
+    // Reading a pipe would block all requests.
     if !std::fs::metadata(path).map_err(failed)?.is_file() {
         return Err(TokenFileError::NoFile(file()));
     }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_that_is_replaced_is_taken_up_and_one_that_is_removed_stays() {
+    fn a_replaced_token_is_reloaded_and_a_removed_one_is_kept() {
         let (dir, start) = (tempfile::tempdir().unwrap(), Instant::now());
         let path = dir.path().join("token");
         std::fs::write(&path, "one\n").unwrap();
@@ -148,7 +148,7 @@ mod tests {
     #[case::directory("/tmp")]
     #[case::endless("/dev/zero")]
     #[case::nothing("/dev/null")]
-    fn what_is_no_file_is_not_read(#[case] path: &str) {
+    fn only_a_regular_file_is_read(#[case] path: &str) {
         let error = TokenFile::open(path, Instant::now()).unwrap_err().to_string();
         assert_eq!(error, format!("{path} is not a regular file"));
     }
@@ -158,7 +158,7 @@ mod tests {
     #[case::empty(Some(" \n"), "is empty")]
     #[case::several_lines(Some("one\ntwo"), "does not contain a valid token")]
     #[case::huge(Some(&*"x".repeat((1 << 20) + 1)), "longer than 1048576 bytes")]
-    fn a_file_without_a_token_is_named(#[case] content: Option<&str>, #[case] part: &str) {
+    fn a_file_without_a_valid_token_is_reported(#[case] content: Option<&str>, #[case] part: &str) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("token");
         if let Some(content) = content {

@@ -25,12 +25,12 @@ struct Asked {
 
 type ByVerb = Family<Asked, Histogram, fn() -> Histogram>;
 
-/// Seconds of a request.
+/// Creates a histogram of request durations in seconds.
 fn seconds() -> Histogram {
     Histogram::new([0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0])
 }
 
-/// Bytes, from 64 to 16 MiB.
+/// Creates a histogram of body sizes, from 64 bytes to 16 MiB.
 fn bytes() -> Histogram {
     Histogram::new([
         64.0,
@@ -47,7 +47,7 @@ fn bytes() -> Histogram {
     ])
 }
 
-/// What is counted of requests.
+/// The metrics of requests to the API server.
 #[derive(Clone, Debug)]
 pub struct RequestMetrics {
     host: Arc<OnceLock<Arc<str>>>,
@@ -59,14 +59,14 @@ pub struct RequestMetrics {
 }
 
 impl Default for RequestMetrics {
-    /// Counts that nobody sees.
+    /// Creates metrics that are not exported.
     fn default() -> Self {
         Self::register(&mut Registry::default())
     }
 }
 
 impl RequestMetrics {
-    /// Registers them.
+    /// Creates the metrics and adds them to `registry`.
     #[must_use]
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self {
@@ -93,7 +93,7 @@ impl RequestMetrics {
         new
     }
 
-    /// Names the API server that the requests go to. The first name stays.
+    /// Sets the API server's name for the `host` label. Only the first call has an effect.
     pub fn name_host(&self, host: &str) {
         let _ = self.host.set(host.into());
     }
@@ -116,13 +116,13 @@ impl RequestMetrics {
         Asked { verb: method.as_str().to_owned(), host: self.host() }
     }
 
-    /// A request was sent, with so many bytes.
+    /// Records that a request with a body of `size` bytes was sent.
     #[allow(clippy::cast_precision_loss)] // sizes of bodies
     pub fn sent(&self, method: &Method, size: u64) {
         self.sent.get_or_create(&self.asked(method)).observe(size as f64);
     }
 
-    /// Its answer began after so long; no code if there was none.
+    /// Records a response whose headers arrived after `took`. `code` is `None` if there was no response.
     pub fn answered(&self, method: &Method, code: Option<StatusCode>, took: Duration) {
         let code = code.map_or_else(|| "<error>".to_owned(), |code| code.as_str().to_owned());
         let label = Answered { code, method: method.as_str().to_owned(), host: self.host() };
@@ -130,13 +130,13 @@ impl RequestMetrics {
         self.duration.get_or_create(&self.asked(method)).observe(took.as_secs_f64());
     }
 
-    /// The body of an answer had so many bytes.
+    /// Records that a response body had `size` bytes.
     #[allow(clippy::cast_precision_loss)] // sizes of bodies
     pub fn received(&self, method: &Method, size: u64) {
         self.received.get_or_create(&self.asked(method)).observe(size as f64);
     }
 
-    /// The rate limit held a request up for so long.
+    /// Records how long the rate limiter delayed a request.
     pub fn limited(&self, method: &Method, waited: Duration) {
         self.limited.get_or_create(&self.asked(method)).observe(waited.as_secs_f64());
     }

@@ -1,15 +1,15 @@
-//! The registry as text, in the format that Kubernetes' components answer scrapes with (Prometheus text format 0.0.4).
+//! Encodes the registry in the format that Kubernetes components serve to scrapers (Prometheus text format 0.0.4).
 //!
-//! The library writes OpenMetrics only, in which a counter's name ends with `_total`. Upstream has counters without it, and
-//! dashboards ask for those.
+//! The library writes only OpenMetrics, in which a counter's name ends with `_total`. Some upstream counters lack that suffix, and
+//! dashboards query them by those names.
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
-/// What the answer to a scrape says it is.
+/// The `Content-Type` of the response to a scrape.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// All series, with upstream's names.
+/// Encodes all series, with upstream's names.
 ///
 /// # Errors
 /// If a metric cannot be written.

@@ -1,4 +1,4 @@
-//! The kinds that are watched: where they are served and how many come with a page.
+//! The kinds that are watched, with their API paths and page sizes.
 
 use service_api::crds;
 
@@ -21,11 +21,11 @@ pub enum ObjectKind {
     Addresses,
     /// Namespaces.
     Namespaces,
-    /// NodePorts, a kind of ours.
+    /// NodePorts, one of this project's CRDs.
     NodePorts,
-    /// NodePortRanges, a kind of ours.
+    /// NodePortRanges, one of this project's CRDs.
     NodePortRanges,
-    /// ServicePools, a kind of ours.
+    /// ServicePools, one of this project's CRDs.
     Pools,
 }
 
@@ -126,7 +126,7 @@ impl ObjectKind {
         }
     }
 
-    /// How many objects come with one page of a list: about 1 MB.
+    /// The number of objects in one page of a list, chosen so that a page has about 1 MB.
     #[must_use]
     pub const fn page_size(self) -> u32 {
         match self {

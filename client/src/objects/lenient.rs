@@ -25,8 +25,8 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
     /// Its kind.
     const KIND: ObjectKind;
 
-    /// The names of a custom resource that [`ObjectKind`] lacks. They replace those of [`KIND`](Self::KIND), which then
-    /// only says how the watch behaves.
+    /// The names of a custom resource that [`ObjectKind`] lacks. They replace those of [`KIND`](Self::KIND), which then only determines how
+    /// the watch behaves.
     const CUSTOM: Option<CustomKind> = None;
 
     /// Whether lists and watches request `PartialObjectMetadata` instead of whole objects.
@@ -35,13 +35,13 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
     /// Decodes its protobuf form. Without a decoder, lists and watches request JSON.
     const PROTOBUF: Option<Decoder<Self>> = None;
 
-    /// Its version.
+    /// Returns the object's resource version.
     fn version(&self) -> &str;
 
-    /// Which object it is.
+    /// Returns the object's name, namespace, UID and resource version.
     fn identity(&self) -> IdentityWire;
 
-    /// The metadata, if it came alone: of a kind that is not watched so it never does.
+    /// Takes the metadata if the object arrived as `PartialObjectMetadata`. Always `None` for a kind that is never watched that way.
     fn metadata_alone(&mut self) -> Option<MetaWire> {
         None
     }
@@ -95,28 +95,28 @@ impl IdentityWire {
     }
 }
 
-/// What came of reading an object.
+/// The result of decoding an object.
 #[derive(Clone, Debug)]
 pub enum Read<K> {
-    /// All that is wanted of it.
+    /// The object, with all the fields that the consumer reads.
     Whole(Box<K>),
-    /// It came as metadata alone (API concepts, `PartialObjectMetadata`).
+    /// Only the metadata, because the object arrived as `PartialObjectMetadata` (see "API concepts" in the Kubernetes documentation).
     Partial(Box<MetaWire>),
-    /// It is nothing that the API calls an object of its kind: its name as far as that can be read, and why.
+    /// The object is not valid for its kind. Holds as much of its identity as could be decoded, and the error.
     Unreadable(Box<(IdentityWire, String)>),
 }
 
-/// An object as far as it could be read.
+/// An object, or as much of it as could be decoded.
 #[derive(Clone, Debug)]
 pub struct Lenient<K> {
-    /// Holds the version, which is all that kube's watcher asks for.
+    /// Holds the resource version, which is the only field that kube's watcher reads.
     meta: ObjectMeta,
-    /// What is in it.
+    /// The result of decoding the object.
     pub read: Read<K>,
 }
 
 impl<K: Watched> Lenient<K> {
-    /// Which object it is, as far as that can be read.
+    /// Returns as much of the object's identity as could be decoded.
     #[must_use]
     pub fn identity(&self) -> IdentityWire {
         match &self.read {
@@ -133,7 +133,7 @@ impl<K: Watched> Lenient<K> {
 }
 
 impl<K> Lenient<K> {
-    /// The version of the object, empty if that cannot be read.
+    /// Returns the object's resource version, which is empty if it could not be decoded.
     #[must_use]
     pub fn version(&self) -> &str {
         self.meta.resource_version.as_deref().unwrap_or_default()
@@ -259,7 +259,7 @@ mod tests {
     use crate::objects::{PodWire, SliceWire};
 
     #[test]
-    fn of_text_what_cannot_be_read_is_named() {
+    fn an_undecodable_quoted_object_keeps_its_identity() {
         let of_text = |text: &str| -> Lenient<PodWire> {
             serde_json::from_str(&serde_json::Value::from(text).to_string()).unwrap()
         };
@@ -278,14 +278,14 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_cannot_be_read_is_an_error_as_long_as_no_text_was_asked_for() {
+    fn an_undecodable_object_is_an_error_unless_it_is_quoted() {
         for odd in [r#"{"status":7}"#, "7", "null"] {
             assert!(serde_json::from_str::<Lenient<PodWire>>(odd).is_err(), "{odd}");
         }
     }
 
     #[test]
-    fn metadata_alone_is_no_empty_object() {
+    fn partial_metadata_is_not_mistaken_for_an_empty_object() {
         let meta = r#""metadata":{"name":"s","resourceVersion":"8","labels":{"a":"b"}}"#;
         let partial = format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1",{meta}}}"#);
         let partial: Lenient<SliceWire> = serde_json::from_str(&partial).unwrap();

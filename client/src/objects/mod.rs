@@ -1,7 +1,7 @@
-//! What the controllers read of each kind, decoded straight from the wire.
+//! The fields of each kind that the controllers read, decoded directly from the response.
 //!
-//! A pod is some 5 KB of JSON of which an endpoint needs a twentieth: everything else is skipped by
-//! the parser and never allocated. These types live for one event; the caches keep smaller ones.
+//! A pod is about 5 KB of JSON, of which an endpoint needs a twentieth. The parser skips everything else without allocating. These types
+//! live for one event, and the caches keep smaller ones.
 
 pub mod kind;
 pub(crate) mod lenient;
@@ -68,7 +68,7 @@ impl<'de> Deserialize<'de> for Pairs {
     }
 }
 
-/// A list that the API may leave out or give as `null`.
+/// Deserializes a list that the API may omit or set to `null`.
 pub fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::<Vec<T>>::deserialize(deserializer)?.unwrap_or_default())
 }
@@ -98,7 +98,7 @@ pub struct OwnerWire {
     pub block_owner_deletion: Option<bool>,
 }
 
-/// Object metadata as far as a controller needs it.
+/// The object metadata that the controllers need.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MetaWire {
@@ -114,9 +114,9 @@ pub struct MetaWire {
     pub resource_version: String,
     /// Counts the changes of the desired state.
     pub generation: i64,
-    /// When it was made, RFC 3339.
+    /// The creation time, in RFC 3339 format.
     pub creation_timestamp: Option<String>,
-    /// When its deletion was asked for, RFC 3339.
+    /// The time of the requested deletion, in RFC 3339 format.
     pub deletion_timestamp: Option<String>,
     /// Labels by key.
     pub labels: Pairs,
@@ -130,7 +130,7 @@ pub struct MetaWire {
     pub finalizers: Vec<String>,
 }
 
-/// A value of which only the presence counts.
+/// A value whose content is ignored, because only its presence matters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IgnoredValue;
 
@@ -158,7 +158,7 @@ pub struct PodMetaWire {
     pub labels: Pairs,
 }
 
-/// Which object, and which version of it.
+/// Identifies an object and its version.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IdentityWire {
@@ -179,7 +179,7 @@ impl From<IdentityWire> for MetaWire {
     }
 }
 
-/// Whether an object says of itself that it is metadata alone.
+/// An object's `kind` field, reduced to whether the object has only metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KindWire {
     /// Its kind is `PartialObjectMetadata`.

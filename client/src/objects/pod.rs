@@ -36,10 +36,10 @@ pub struct PodSpecWire {
     /// Node the pod is bound to.
     #[prost(string, tag = 10)]
     pub node_name: String,
-    /// Host name asked for.
+    /// The requested hostname.
     #[prost(string, tag = 16)]
     pub hostname: String,
-    /// Subdomain asked for.
+    /// The requested subdomain.
     #[prost(string, tag = 17)]
     pub subdomain: String,
     /// Containers.
@@ -52,7 +52,7 @@ pub struct PodSpecWire {
     pub init_containers: Vec<ContainerWire>,
 }
 
-/// A container, as far as its ports.
+/// The fields of a container that determine a pod's ports.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
@@ -123,7 +123,7 @@ pub struct NodeWire {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NodeStatusWire {
-    /// What pods may use.
+    /// The resources that are available to pods.
     pub allocatable: AllocatableWire,
     /// Conditions.
     #[serde(deserialize_with = "list")]

@@ -34,7 +34,7 @@ pub struct ServiceSpecWire {
     /// Ports.
     #[serde(deserialize_with = "list")]
     pub ports: Vec<ServicePortWire>,
-    /// Whether pods count as ready whatever they say.
+    /// Whether pods count as ready regardless of their readiness.
     pub publish_not_ready_addresses: bool,
     /// Traffic distribution preference.
     pub traffic_distribution: Option<String>,
@@ -101,11 +101,11 @@ pub struct IpAddressWire {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IpAddressSpecWire {
-    /// Whose it is.
+    /// The reference to the owner of the address.
     pub parent_ref: ParentWire,
 }
 
-/// Whose an address is.
+/// The owner of an address.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct ParentWire {

@@ -8,7 +8,7 @@ use super::{KindWire, MetaWire, list};
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SliceWire {
-    /// Whether it is metadata alone.
+    /// Whether the object has only metadata.
     pub kind: KindWire,
     /// Metadata.
     pub metadata: MetaWire,
@@ -56,7 +56,7 @@ pub struct EndpointWire {
     /// Host name.
     #[prost(string, optional, tag = 3)]
     pub hostname: Option<String>,
-    /// What it stands for.
+    /// The object that the endpoint represents, usually a pod.
     #[prost(message, optional, tag = 4)]
     pub target_ref: Option<RefWire>,
     /// Node.
@@ -65,7 +65,7 @@ pub struct EndpointWire {
     /// Zone.
     #[prost(string, optional, tag = 7)]
     pub zone: Option<String>,
-    /// Whom it should serve.
+    /// The zones and nodes that the endpoint should serve.
     #[prost(message, optional, tag = 8)]
     pub hints: Option<HintsWire>,
 }
@@ -129,7 +129,7 @@ pub struct HintsWire {
     pub for_nodes: Vec<NamedWire>,
 }
 
-/// Something with a name.
+/// A zone or a node in an endpoint's hints.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
 #[prost(skip_debug)]
@@ -143,7 +143,7 @@ pub struct NamedWire {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct EndpointsWire {
-    /// Whether it is metadata alone.
+    /// Whether the object has only metadata.
     pub kind: KindWire,
     /// Metadata.
     pub metadata: MetaWire,
@@ -181,7 +181,7 @@ pub struct AddressWire {
     /// Node.
     #[prost(string, optional, tag = 4)]
     pub node_name: Option<String>,
-    /// What it stands for.
+    /// The object that the address represents, usually a pod.
     #[prost(message, optional, tag = 2)]
     pub target_ref: Option<RefWire>,
 }

@@ -1,4 +1,4 @@
-//! What surrounds objects in a body: a magic number and `runtime.Unknown`.
+//! The envelope around the object in a body: a magic number and `runtime.Unknown`.
 
 use bytes::Bytes;
 use prost::Message;

@@ -325,7 +325,7 @@ impl Read for Metered<'_> {
     }
 }
 
-/// Whether the error only says that the collector takes no more pieces.
+/// Whether the error only means that the collector accepts no more pieces.
 fn has_stopped(error: &DumpError) -> bool {
     matches!(error, DumpError::Read { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
 }

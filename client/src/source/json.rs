@@ -27,7 +27,7 @@ pub(super) enum Step {
     NeedsMore,
     /// The value ended after this many bytes of the chunk.
     Ended(usize),
-    /// The last piece says why.
+    /// Splitting failed, and the last piece holds the reason.
     Failed,
 }
 

@@ -110,7 +110,7 @@ pub(super) fn lines_above_elements(text: &str, field: &str) -> Vec<usize> {
     lines
 }
 
-/// Whether YAML text defines an anchor. It is parsed only if an `&` stands where one could.
+/// Whether YAML text defines an anchor. The text is parsed only if it has an `&` in a position where an anchor could be.
 pub(super) fn has_anchor(text: &[u8]) -> bool {
     let could_be_one = |at: usize| {
         text[..at].trim_ascii_end().last().is_none_or(|byte| b":-[{,".contains(byte))

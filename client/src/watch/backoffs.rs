@@ -23,7 +23,7 @@ pub(super) struct Backoffs {
     unreachable: Backoff,
     /// Error responses.
     rejected: Backoff,
-    /// Responses that break off or cannot be decoded.
+    /// Responses that end prematurely or cannot be decoded.
     broken: Backoff,
     /// Expired versions.
     relists: Backoff,

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_answer_after_silence_ends_all_waits() {
+    async fn the_first_response_after_an_outage_ends_all_waits() {
         let (outage, begun) = (Outage::default(), Instant::now());
         assert!(outage.answered());
         let answers = async {

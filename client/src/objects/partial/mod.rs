@@ -1,8 +1,8 @@
-//! An object's metadata, read without its rest.
+//! Decodes an object's metadata without parsing the rest of the object.
 //!
-//! Metadata stands near the front of what an API server sends. Whether an event or an answer is of
-//! interest is known from there, and an EndpointSlice of a hundred endpoints need not be read to drop
-//! it. Owns that early end; never what is of interest.
+//! The API server sends the metadata near the start of an object. It is enough to decide whether an event or a response is relevant, so an
+//! EndpointSlice of a hundred endpoints can be dropped without parsing them. This module only stops the parser early. The caller decides
+//! what is relevant.
 
 mod pod;
 
@@ -18,7 +18,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Vis
 /// The metadata of the object in `json`; the default if it has none.
 ///
 /// # Errors
-/// If what comes before the metadata, or the metadata, cannot be read.
+/// Fails if the metadata, or the text before it, cannot be decoded.
 pub fn metadata<M: Default + for<'de> Deserialize<'de>>(json: &[u8]) -> Result<M, serde_json::Error> {
     let found = RefCell::new(None);
     let seed = Seed { found: &found, read: PhantomData };
@@ -54,7 +54,7 @@ impl<'de, M: Deserialize<'de>> Visitor<'de> for Seed<'_, M> {
         while let Some(key) = map.next_key::<Key>()? {
             if key.metadata {
                 *self.found.borrow_mut() = Some(map.next_value()?);
-                // A parser cannot be left in the middle but by an error.
+                // An error is the only way to stop the parser early.
                 return Err(A::Error::custom("the rest is not wanted"));
             }
             map.next_value::<IgnoredAny>()?;
@@ -90,14 +90,14 @@ mod tests {
     use crate::objects::MetaWire;
 
     #[test]
-    fn what_comes_after_the_metadata_is_not_read() {
+    fn the_text_after_the_metadata_is_not_parsed() {
         let json = br#"{"kind":"X","metadata":{"name":"a","resourceVersion":"7"},"endpoints":[ broken"#;
         let meta: MetaWire = metadata(json).unwrap();
         assert_eq!((meta.name.as_str(), meta.resource_version.as_str()), ("a", "7"));
     }
 
     #[test]
-    fn metadata_may_stand_anywhere_or_nowhere() {
+    fn metadata_may_be_last_or_missing() {
         let last: MetaWire =
             metadata(br#"{"endpoints":[{"metadata":{"name":"no"}}],"metadata":{"name":"a"}}"#).unwrap();
         assert_eq!(last.name, "a");

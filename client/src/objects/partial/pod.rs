@@ -1,4 +1,4 @@
-//! A pod of which the rest is read only if its metadata says that it is wanted.
+//! Decodes the rest of a pod only if its metadata passes a filter.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -8,10 +8,10 @@ use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 
 use crate::objects::{PodMetaWire, PodWire};
 
-/// The pod in `json`, and whether its metadata is `wanted`; nothing but that is read of one whose metadata is not.
+/// Decodes the pod in `json`, and returns it with whether its metadata is `wanted`. If it is not, only the metadata is decoded.
 ///
 /// # Errors
-/// If what is read cannot be.
+/// Fails if a part that has to be decoded is invalid.
 pub fn pod_if(
     json: &[u8],
     wanted: impl Fn(&PodMetaWire) -> bool,
@@ -49,7 +49,7 @@ impl<'de, W: Fn(&PodMetaWire) -> bool> Visitor<'de> for Fields<'_, W> {
                     read = true;
                     if !(self.wanted)(&pod.metadata) {
                         *self.found.borrow_mut() = (pod, false);
-                        // A parser cannot be left in the middle but by an error.
+                        // An error is the only way to stop the parser early.
                         return Err(A::Error::custom("the rest is not wanted"));
                     }
                 }
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_is_read_if_the_metadata_is_wanted_wherever_that_stands() {
+    fn a_wanted_pod_is_decoded_fully_in_any_field_order() {
         let front = r#"{"kind":"Pod","metadata":{"namespace":"demo"},"spec":{"nodeName":"n"},"status":{"phase":"Running"}}"#;
         let back =
             r#"{"spec":{"nodeName":"n"},"status":{"phase":"Running"},"metadata":{"namespace":"demo"}}"#;
@@ -100,13 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn of_others_the_metadata_is_read_alone() {
+    fn only_the_metadata_of_an_unwanted_pod_is_decoded() {
         let (pod, wanted) = read(r#"{"metadata":{"namespace":"other","name":"a"},"spec": broken"#).unwrap();
         assert_eq!((pod.metadata.name.as_str(), wanted), ("a", false));
     }
 
     #[test]
-    fn what_is_wrong_with_one_that_is_wanted_is_told() {
+    fn errors_in_a_wanted_pod_are_returned() {
         for json in [
             r#"{"metadata":{"namespace":"demo"},"spec": broken"#,
             r#"{"metadata":{"namespace":"demo"},"spec":{"nodeName":7}}"#,

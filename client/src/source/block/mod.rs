@@ -34,9 +34,9 @@ struct Line<'a> {
 }
 
 struct Reader<'a> {
-    /// What comes after the line.
+    /// The text after the current line.
     rest: &'a str,
-    /// The line that is looked at; none at the end.
+    /// The current line, or `None` at the end of the text.
     line: Option<Line<'a>>,
     out: Vec<u8>,
     /// Where the keys of the open mappings are in `out`.
@@ -44,7 +44,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Goes on to the next line that is not blank.
+    /// Advances to the next line that is not blank.
     fn next_line(&mut self) -> Option<()> {
         loop {
             let Some(raw) = self.take_raw() else {
@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
             if text.is_empty() {
                 continue;
             }
-            // Comments, tabs, directives and the like are for the library.
+            // Comments, tabs, directives and the like are left to the library.
             if text.starts_with(['#', '\t', '%']) || text.ends_with([' ', '\t', '\r']) {
                 return None;
             }
@@ -64,7 +64,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next line as it stands.
+    /// Takes the next line, including its indentation.
     fn take_raw(&mut self) -> Option<&'a str> {
         if self.rest.is_empty() {
             return None;
@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
         }
         self.out.push(b'}');
         self.close_keys(first_key)?;
-        // What is indented otherwise belongs to nothing that was read.
+        // A following line with any other indentation belongs to none of the open collections.
         self.line.is_none_or(|line| line.indent < indent || line.text.starts_with("- ")).then_some(())
     }
 
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
                 return None;
             }
             if is_key(text) {
-                // The item begins in the line of its dash, as if it stood below it.
+                // The mapping starts on the line of its dash. Parse it as if it started on the line below.
                 self.line = Some(Line { indent: indent + 2, text });
                 self.mapping(indent + 2, depth + 1)?;
             } else {
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
         self.line.is_none_or(|line| line.indent <= indent).then_some(())
     }
 
-    /// Writes the key at the front of a line, and gives what stands behind it.
+    /// Writes the key at the start of a line, and returns the text after it.
     fn key(&mut self, text: &'a str) -> Option<&'a str> {
         let end = key_end(text).filter(|end| *end < LONGEST_KEY)?;
         let (key, value) = (&text[..end], &text[end + 1..]);
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
         Some(value.strip_prefix(' ').unwrap_or(value))
     }
 
-    /// Writes what stands behind a key, or behind the dash of a list, in a line that is indented so far.
+    /// Writes the value that follows a key or the dash of a list item. `indent` is the indentation of that line.
     fn value(&mut self, text: &'a str, indent: usize, of_key: bool, depth: usize) -> Option<()> {
         if text.is_empty() {
             self.next_line()?;
@@ -176,11 +176,11 @@ impl<'a> Reader<'a> {
             },
         }
         self.next_line()?;
-        // A line that is indented further goes on with the scalar.
+        // A line with more indentation would continue the scalar, which is left to the library.
         self.line.is_none_or(|line| line.indent <= indent).then_some(())
     }
 
-    /// A literal block below a line that is indented so far.
+    /// Writes a literal block. `indent` is the indentation of the line that introduces it.
     fn literal(&mut self, indent: usize, keeps_end: bool) -> Option<()> {
         let mut lines: Vec<&str> = Vec::new();
         let mut own: Option<usize> = None;
@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
             let text = raw.trim_start_matches(' ');
             let depth = raw.len() - text.len();
             if text.is_empty() {
-                // Blank lines at the front, and those with spaces, are counted in ways of their own.
+                // Leading blank lines, and lines of only spaces, have special rules that are left to the library.
                 if own.is_none() || !raw.is_empty() {
                     return None;
                 }
@@ -225,7 +225,7 @@ fn is_key(text: &str) -> bool {
     key_end(text).is_some()
 }
 
-/// Where the colon behind a key stands.
+/// Returns the position of the colon that ends a key.
 fn key_end(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let from = match bytes.first()? {
@@ -236,7 +236,7 @@ fn key_end(text: &str) -> Option<usize> {
     loop {
         at += memchr::memchr(b':', &bytes[at..])?;
         if matches!(bytes.get(at + 1), None | Some(b' ')) {
-            // Behind a quote comes the colon at once.
+            // The colon must immediately follow a closing quote.
             return (from == 0 || at == from).then_some(at);
         }
         at += 1;

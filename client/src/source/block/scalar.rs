@@ -1,13 +1,13 @@
-//! Scalars in one line: what they are without doubt, as JSON; none where there is any.
+//! Converts one-line scalars to JSON. Each function returns `None` if the meaning of the scalar is at all ambiguous.
 
-/// Words that are a value other than text in some version of YAML, or a number to some reader.
+/// Words that some YAML version or parser reads as a boolean, a null or a number instead of a string.
 const WORDS: [&str; 14] =
     ["true", "false", "null", "yes", "no", "on", "off", "y", "n", "inf", "nan", "infinity", "nil", "none"];
 
-/// What a plain scalar may not begin with: it means something else then, or might.
+/// Characters that have or may have a special meaning at the start of a plain scalar.
 const SPECIAL: &[u8] = b"!&*?|>@%`\"'#{}[],:=<~+.";
 
-/// Writes a text as a JSON string; none if it has characters that not every reader takes as they are.
+/// Writes `text` as a JSON string. Returns `None` if it has characters that not every YAML parser preserves.
 pub(super) fn string(text: &str, out: &mut Vec<u8>) -> Option<()> {
     let odd = |c: char| {
         matches!(c, '\u{7f}'..='\u{a0}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
@@ -33,13 +33,13 @@ pub(super) fn plain(text: &str, out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Writes a plain key, which is text whatever it looks like.
+/// Writes a plain key, if it is unambiguously a string.
 pub(super) fn key(text: &str, out: &mut Vec<u8>) -> Option<()> {
-    // `.` stands in managed fields for the object itself.
+    // In managed fields, the key `.` represents the object itself.
     if text == "." || (is_text(text) && !text.contains(" #")) { string(text, out) } else { None }
 }
 
-/// Whether it is a number that every version of YAML reads as the same whole number.
+/// Whether every version of YAML reads `text` as the same integer.
 fn is_integer(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let decimal =
@@ -47,16 +47,16 @@ fn is_integer(text: &str) -> bool {
     decimal && (text == "0" || !digits.starts_with('0'))
 }
 
-/// Whether it is text in every version of YAML.
+/// Whether every version of YAML reads `text` as a string.
 fn is_text(text: &str) -> bool {
     let bytes = text.as_bytes();
     let Some(first) = bytes.first() else { return false };
-    // White space around a plain scalar is no part of it.
+    // Whitespace around a plain scalar is not part of it.
     if SPECIAL.contains(first) || *first == b' ' || text.ends_with(' ') {
         return false;
     }
     if *first == b'-' {
-        // A flag, as `-c` or `--v=6`.
+        // Accept a command-line flag, such as `-c` or `--v=6`.
         let name = text.trim_start_matches('-');
         return name.as_bytes().first().is_some_and(u8::is_ascii_alphabetic) && !is_word(name);
     }
@@ -70,7 +70,7 @@ fn is_word(text: &str) -> bool {
     text.len() <= 8 && WORDS.iter().any(|word| text.eq_ignore_ascii_case(word))
 }
 
-/// Whether what begins with a digit has a letter that neither numbers of any base or with an exponent, nor times have.
+/// Whether a scalar that starts with a digit has a letter that cannot occur in a timestamp, or in a number of any base or with an exponent.
 fn has_letter_of_no_number(bytes: &[u8]) -> bool {
     let dashed_time = bytes.len() > 4 && bytes[..4].iter().all(u8::is_ascii_digit) && bytes[4] == b'-';
     let other_base = bytes[0] == b'0' && bytes.get(1).is_some_and(u8::is_ascii_alphabetic);
@@ -87,7 +87,7 @@ fn is_uid(bytes: &[u8]) -> bool {
     bytes.len() == 36 && bytes.iter().enumerate().all(right)
 }
 
-/// Whether it is an IPv4 address, which has too many points for a number, or a range of them.
+/// Whether `text` is an IPv4 address or CIDR, which has too many dots to be a number.
 fn is_address(text: &str) -> bool {
     let is_number =
         |part: &str| (1..=3).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
@@ -95,7 +95,7 @@ fn is_address(text: &str) -> bool {
     is_number(length) && address.split('.').count() == 4 && address.split('.').all(is_number)
 }
 
-/// Where a quoted text ends that begins a line: behind its last quote.
+/// Returns the position after the closing quote of the quoted string at the start of `text`.
 pub(super) fn quote_end(text: &str, quote: u8) -> Option<usize> {
     let bytes = text.as_bytes();
     let mut at = 1;
@@ -115,7 +115,7 @@ pub(super) fn quote_end(text: &str, quote: u8) -> Option<usize> {
     }
 }
 
-/// Writes a text in double quotes, if it ends in its line: its escapes have to be those that JSON has too.
+/// Writes a double-quoted string, if it ends on the same line and uses only escapes that JSON also has.
 pub(super) fn quoted(text: &str, out: &mut Vec<u8>) -> Option<()> {
     if quote_end(text, b'"')? != text.len() || !text.is_ascii() {
         return None;
@@ -135,7 +135,7 @@ pub(super) fn quoted(text: &str, out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Writes a text in single quotes, if it ends in its line.
+/// Writes a single-quoted string, if it ends on the same line.
 pub(super) fn single(text: &str, out: &mut Vec<u8>) -> Option<()> {
     if text.len() < 2 || quote_end(text, b'\'')? != text.len() {
         return None;

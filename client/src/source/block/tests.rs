@@ -15,7 +15,7 @@ fn at_once(text: &str) -> Option<Value> {
     to_json(text).map(|json| serde_json::from_slice(&json).unwrap_or_else(|error| panic!("{error}: {text}")))
 }
 
-/// As kubectl prints it: keys in order, lists as far to the left as their keys.
+/// Prints a value as kubectl does: keys are sorted, and a list has the same indentation as its key.
 fn printed(value: &Value, indent: usize, out: &mut String) {
     let pad = " ".repeat(indent);
     match value {
@@ -67,7 +67,7 @@ fn below(value: &Value, indent: usize, out: &mut String) {
     }
 }
 
-/// A scalar without quotes wherever the library takes it for the same then.
+/// Prints a scalar, without quotes if the library then still parses it to the same value.
 fn scalar(value: &Value) -> String {
     let Value::String(text) = value else { return value.to_string() };
     let plain = by_library(&format!("a: {text}\n")).is_some_and(|read| read == json!({"a": text}))
@@ -142,7 +142,7 @@ fn value() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(4, 24, 4, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..4)
-                // A list in a list is nothing that Kubernetes has.
+                // Kubernetes objects have no directly nested lists.
                 .prop_map(|items| items
                     .into_iter()
                     .filter(|item| !item.is_array() || item == &json!([]))
@@ -173,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_at_once_is_what_the_library_reads(value in value(), indent in 0..3usize) {
+    fn the_fast_path_agrees_with_the_library_on_kubectl_output(value in value(), indent in 0..3usize) {
         let value = json!({"a": value});
         let mut text = String::new();
         printed(&value, indent, &mut text);
@@ -182,9 +182,9 @@ proptest! {
         }
     }
 
-    /// Lines in any order and with any indentation: nothing is read that the library does not read so.
+    /// For lines in any order and with any indentation, the fast path either declines or agrees with the library.
     #[test]
-    fn what_is_no_yaml_of_kubectl_is_not_read_otherwise(
+    fn the_fast_path_agrees_with_the_library_on_arbitrary_lines(
         lines in prop::collection::vec((0..4usize, prop::bool::ANY, prop::option::of("[a-z]{1,2}"), text()), 1..6),
     ) {
         let text: Vec<String> = lines
@@ -202,14 +202,14 @@ proptest! {
 }
 
 #[test]
-fn white_space_around_a_value_is_no_part_of_it() {
+fn whitespace_around_a_value_is_not_part_of_it() {
     for text in ["a:  x\n", "a:  \u{1f600}\n", "a: x \n", "a:\n-  x\n"] {
         assert!(at_once(text).is_none_or(|read| Some(read) == by_library(text)), "{text:?}");
     }
 }
 
 #[test]
-fn what_kubectl_prints_of_a_pod_is_read_at_once() {
+fn a_pod_printed_by_kubectl_takes_the_fast_path() {
     let text = "  apiVersion: v1
   kind: Pod
   metadata:

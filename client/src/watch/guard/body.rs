@@ -93,7 +93,7 @@ impl Reader {
             biased;
             frame = body.frame() => match frame {
                 Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                // kube logs a warning for each error that says "unexpected EOF"; an outage should be one line.
+                // kube logs a warning for each error that contains "unexpected EOF", but an outage should produce only one log line.
                 Some(Err(error)) => return Err(with_causes(&error).replace("unexpected EOF", "unexpected end").into()),
                 None => self.body = None,
             },

@@ -15,7 +15,7 @@ use crate::watch::{line::Line, request::list_version};
 /// Splits a watch into lines.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
-    /// So many bytes of the buffer hold no newline.
+    /// The number of bytes at the start of the buffer that are known to contain no newline.
     searched: usize,
 }
 

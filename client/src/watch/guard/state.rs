@@ -58,7 +58,7 @@ pub(crate) struct State {
     pub(super) healthy: bool,
     /// The last request for a watch failed.
     pub(super) failed_to_open: bool,
-    /// The server denied that request or had an error of its own, so lists may work where watches do not.
+    /// The server denied that request or had an internal error, so lists may work although watches do not.
     pub(crate) only_lists: bool,
     pub(crate) format: Format,
     /// The protobuf objects behind the placeholder that the watcher is reading.
