@@ -37,18 +37,18 @@ const NAMES: &[&str] = &[
     "kubernetes.default.svc.cluster.local",
 ];
 
-/// Why there is no certificate.
+/// Why no certificate is available.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file of the authority cannot be read or written.
+    /// A file of the CA cannot be read or written.
     #[error("certificate authority in {path}: {source}")]
     File {
         /// The file.
         path: PathBuf,
-        /// What the file system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// One of the two files of the authority is missing or damaged.
+    /// One of the two files of the CA is missing or damaged.
     #[error(
         "certificate authority in {path} is damaged ({why}); remove ca.crt and ca.key there to get a new one"
     )]
@@ -58,22 +58,22 @@ pub enum TlsError {
         /// What is wrong.
         why: String,
     },
-    /// A certificate cannot be made.
+    /// A certificate cannot be generated.
     #[error("certificate: {0}")]
     Make(#[from] rcgen::Error),
-    /// The TLS library refuses what we made.
+    /// rustls rejects the generated certificate or the configuration.
     #[error("TLS: {0}")]
     Rustls(#[from] rustls::Error),
 }
 
-/// Who signs the server's certificate.
+/// The CA that signs the server's certificate.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
 }
 
 impl Authority {
-    /// A new one, kept nowhere.
+    /// Generates a new CA that exists only in memory.
     pub fn generate() -> Result<Self, TlsError> {
         let key = KeyPair::generate()?;
         let params = authority_params();
@@ -81,7 +81,7 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), pem })
     }
 
-    /// The one kept in `dir`, or a new one that is kept there from now on.
+    /// Loads the CA that is stored in `dir`, or generates one and stores it there.
     pub fn load_or_generate(dir: &Path) -> Result<Self, TlsError> {
         let (cert_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
         match (read(&cert_path)?, read(&key_path)?) {
@@ -106,12 +106,12 @@ impl Authority {
         }
     }
 
-    /// The authority's certificate, for clients.
+    /// Returns the CA certificate in PEM format, for clients.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// A server's certificate for the lab's names and `addresses`, and its key.
+    /// Issues a serving certificate for the lab's DNS names and `addresses`, and returns it with its key.
     pub fn certificate(
         &self,
         addresses: &[IpAddr],
@@ -130,7 +130,7 @@ impl Authority {
         Ok((chain, PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()))))
     }
 
-    /// What the server needs to speak TLS under the lab's names and `addresses`; ALPN offers HTTP/2 first.
+    /// Returns a server configuration with a certificate for the lab's DNS names and `addresses`. ALPN offers HTTP/2 first.
     pub fn server_config(&self, addresses: &[IpAddr]) -> Result<Arc<ServerConfig>, TlsError> {
         let (chain, key) = self.certificate(addresses)?;
         let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
@@ -142,7 +142,7 @@ impl Authority {
     }
 }
 
-/// Whether clients could trust this certificate, and it is of this key.
+/// Checks that clients could trust this certificate, and that it belongs to `key`.
 fn check_certificate(pem: &str, key: &KeyPair) -> Result<(), String> {
     let none = |why: &dyn std::fmt::Display| format!("ca.crt is not a valid certificate: {why}");
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| none(&error))?;
@@ -162,7 +162,8 @@ fn read(path: &Path) -> Result<Option<String>, TlsError> {
     }
 }
 
-/// The same at each start: what is signed later must name this issuer.
+/// Returns the parameters of the CA. The name must be the same at every start, because certificates that are signed later must name the
+/// stored CA as their issuer.
 fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -173,7 +174,7 @@ fn authority_params() -> CertificateParams {
     params
 }
 
-/// From the start of last year for so many whole years; clocks differ.
+/// Makes a certificate valid from the start of last year, to tolerate clock skew, until `years` full years after the current one.
 fn set_validity(params: &mut CertificateParams, years: i32) {
     let year = i32::from(Timestamp::now().to_zoned(TimeZone::UTC).year());
     params.not_before = date_time_ymd(year - 1, 1, 1);
@@ -185,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_outlives_a_restart() {
+    fn the_ca_survives_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let first = Authority::load_or_generate(dir.path()).unwrap();
         let second = Authority::load_or_generate(dir.path()).unwrap();
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn half_an_authority_is_refused() {
+    fn a_ca_without_its_key_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         Authority::load_or_generate(dir.path()).unwrap();
         fs::remove_file(dir.path().join("ca.key")).unwrap();
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_certificate_is_refused() {
+    fn a_damaged_ca_certificate_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let whole = Authority::load_or_generate(dir.path()).unwrap().pem().to_owned();
         let other = Authority::generate().unwrap().pem().to_owned();

@@ -1,4 +1,4 @@
-//! Files with secrets, for their owner alone.
+//! Writes files with secrets, which only their owner can read.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -8,9 +8,9 @@ use std::time::SystemTime;
 /// Writes a file that only its owner can read (mode 0600), replacing an older one in one step.
 ///
 /// # Errors
-/// What the file system refuses.
+/// Fails if the file cannot be created, written or renamed.
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    // The draft's name is unique, so that no existing file has to make way for it.
+    // The temporary file has a unique name, so that no existing file has to be removed for it.
     let nanoseconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
     let mut draft = path.as_os_str().to_owned();
     draft.push(format!(".{}-{nanoseconds}.new", std::process::id()));
