@@ -1,5 +1,5 @@
-//! What the store costs: a put in memory and on disk, a large list, a fan-out to watches, a start with 100,000 records.
-//! Sizes are in the names; a Service is about 1.6 KB with its managed fields, an IPAddress about 0.9 KB.
+//! Benchmarks of the store: a put in memory and on disk, a large list, a fan-out to watches, and startup with 100,000 records. The names
+//! include the sizes. A Service is about 1.6 KB with its managed fields, and an IPAddress about 0.9 KB.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -19,7 +19,7 @@ const SERVICES: ResourceId = ResourceId(0);
 const ADDRESSES: ResourceId = ResourceId(1);
 const MANY: usize = 50_000;
 
-/// Derived state that costs next to nothing, so that the store itself is measured.
+/// An index that costs almost nothing, so that only the store itself is measured.
 #[derive(Default)]
 struct Count(usize);
 
@@ -204,7 +204,7 @@ fn starts(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Resident memory, now and at its peak, as Linux says it.
+/// Returns the current and the peak resident memory, as Linux reports them.
 fn memory() -> String {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let lines = status.lines().filter(|line| line.starts_with("VmRSS") || line.starts_with("VmHWM"));

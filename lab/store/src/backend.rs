@@ -1,4 +1,4 @@
-//! The one seam below the store: something that takes a transaction whole or refuses it.
+//! The persistence interface of the store. A backend commits a whole transaction or rejects it.
 
 use std::sync::Arc;
 
@@ -10,19 +10,19 @@ use super::{
     types::{ResourceId, Stored},
 };
 
-/// Keeps transactions. Called by the one writer, in order.
+/// Persists transactions. The single writer calls it, in revision order.
 pub(super) trait Backend: Send {
-    /// Takes all of a transaction, which ends at `revision`, or nothing.
+    /// Atomically commits a transaction whose last revision is `revision`.
     fn commit(&mut self, changes: &[Pending], revision: u64) -> Result<(), StoreError>;
 
-    /// After a failure: goes on with exactly these objects, of that revision. Until this succeeds every commit fails.
+    /// Recovers from a failure by replacing the stored state with exactly `objects` at `revision`. Every commit fails until this succeeds.
     fn mend(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError>;
 
-    /// Makes everything proof against power loss and lets go of the files. Later commits are refused.
+    /// Makes all data durable against a power loss and closes the files. Later commits are rejected.
     fn close(&mut self) -> Result<(), StoreError>;
 }
 
-/// An object as it was found on disk.
+/// An object that was loaded from disk.
 pub(super) struct Loaded {
     pub(super) resource: ResourceId,
     pub(super) namespace: String,

@@ -1,7 +1,7 @@
-//! The store itself: one writer at a time, any number of readers, and the order of a commit.
+//! The store itself, which has one writer at a time and any number of readers, and defines the steps of a commit.
 //!
-//! A transaction runs with the writer's mutex; readers go on. Its batch goes to the disk with no other lock held. Then,
-//! under the state's write lock, it becomes visible and joins the event log, and the watches are woken.
+//! A transaction holds the writer's mutex, which does not block readers. Its batch is written to disk with no other lock held. Then, under
+//! the state's write lock, it becomes visible and is appended to the event log, and the watches are woken.
 
 use std::{
     sync::{
@@ -32,13 +32,13 @@ use super::{
 /// The revision of a store in which nothing was ever written. Not 0, which in the API means "any".
 const FIRST_REVISION: u64 = 1;
 
-/// How long a failed disk is left alone before it is tried again.
+/// The delay between attempts to recover from a disk failure.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How long a transaction waits on the thread it came on, before the other work of that thread is given to another one.
+/// How long a transaction blocks its runtime thread before that thread's other tasks are moved to another thread.
 const SHORT: Duration = Duration::from_millis(1);
 
-/// How long a transaction waits for the ones before it. They take milliseconds, unless the disk does not answer.
+/// How long a transaction waits for earlier ones. They take milliseconds, unless the disk hangs.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Objects, their history and the state derived from them. Clones are the same store.
@@ -53,8 +53,8 @@ impl<I> Clone for Store<I> {
 }
 
 impl<I: Index> Store<I> {
-    /// Opens the store; `index` comes empty and is told of every object that is already there. Whatever is wrong with the
-    /// data directory is an error, and leaves it as it was found.
+    /// Opens the store. `index` must be empty, and receives every object that is already stored. Any problem with the data directory is an
+    /// error, and leaves the directory unchanged.
     pub fn open(options: &StoreOptions, index: I) -> Result<Self, StoreError> {
         let resources = options.resource_names.len();
         if resources > usize::from(u16::MAX) {
@@ -96,20 +96,19 @@ impl<I: Index> Store<I> {
         Ok(Self { inner })
     }
 
-    /// What keeps the store from being written, if anything does. Reads and watches go on, and the store tries by itself
-    /// to go on with writes.
+    /// Returns why the store is not writable, if it is not. Reads and watches continue, and the store tries to recover by itself.
     pub fn trouble(&self) -> Option<String> {
         let slow = || "timed out waiting for a disk write".to_owned();
         self.inner.trouble.cause().or_else(|| self.inner.slow.load(Ordering::Relaxed).then(slow))
     }
 
-    /// Follows what keeps the store from being written, but for a disk that is only slow.
+    /// Subscribes to the reason why the store is not writable. A disk that is only slow is not reported here.
     pub fn watch_trouble(&self) -> watch::Receiver<Option<String>> {
         self.inner.trouble.watch()
     }
 
-    /// The writer's lock, or `None` after [`PATIENCE`]. On a thread that has other things to do these are done by another
-    /// one meanwhile: a disk that does not answer must not keep anyone from reading.
+    /// Acquires the writer's lock, or returns `None` after [`PATIENCE`]. On a multi-threaded runtime, the thread's other tasks move to
+    /// another thread during the wait, so that a hanging disk does not block reads.
     fn writer(&self) -> Option<MutexGuard<'_, Writer>> {
         let writer = &self.inner.writer;
         if let Some(free) = writer.try_lock_for(SHORT) {
@@ -124,8 +123,8 @@ impl<I: Index> Store<I> {
         }
     }
 
-    /// Ends the store: what is on disk is proof against power loss when it returns, and every later transaction is
-    /// refused. Reads go on.
+    /// Closes the store. When this returns, the data on disk is durable against a power loss, and every later transaction is rejected.
+    /// Reads still work.
     pub fn close(&self) -> Result<(), StoreError> {
         let mut writer = self.inner.writer.lock();
         writer.closed = true;
@@ -133,8 +132,8 @@ impl<I: Index> Store<I> {
         writer.backend.take().map_or(Ok(()), |mut backend| backend.close())
     }
 
-    /// Looks at the store between two transactions. Keep it short: clone what you need and format it outside. The store
-    /// must not be used again inside, that could wait for itself.
+    /// Reads the store between two transactions. Keep the closure short: clone what you need and format it afterwards. The closure must not
+    /// call the store again, because that could deadlock.
     pub fn read<T>(&self, look: impl FnOnce(&View<'_, I>) -> T) -> T {
         look(&View { state: &self.inner.state.read() })
     }
@@ -144,8 +143,8 @@ impl<I: Index> Store<I> {
         self.inner.state.read().revision
     }
 
-    /// Runs a transaction. All its changes happen, on disk first, or none does: after an error, from `work` or from the
-    /// disk, the store is byte for byte what it was, its revision included. The store must not be used again inside.
+    /// Runs a transaction atomically. Its changes are written to disk before they become visible. After an error from `work` or from the
+    /// disk, the store is completely unchanged, including its revision. `work` must not call the store again.
     pub fn write<T, E>(&self, work: impl FnOnce(&mut Tx<'_, I>) -> Result<T, E>) -> Result<T, WriteError<E>> {
         let Some(mut writer) = self.writer() else {
             self.inner.slow.store(true, Ordering::Relaxed);
@@ -181,22 +180,22 @@ impl<I: Index> Store<I> {
         Ok(answer)
     }
 
-    /// Runs a transaction for its answer alone: nothing of it is kept.
+    /// Runs a transaction only for its result, and discards its changes.
     pub fn dry_run<T>(&self, work: impl FnOnce(&mut Tx<'_, I>) -> T) -> T {
         let mut writer = self.inner.writer.lock();
         let state = self.inner.state.read();
         work(&mut Tx::new(&state, &mut writer.workspace))
     }
 
-    /// Everything that happens to the resource after `revision`. A revision the store has not reached yet is the
-    /// caller's to refuse, see [`View::revision`].
+    /// Watches all changes to the resource after `revision`. The caller must reject a revision that the store has not reached yet; see
+    /// [`View::revision`].
     pub fn watch(&self, resource: ResourceId, revision: u64) -> Result<Watch<I>, Gone> {
         let watch = Watch::new(Arc::clone(&self.inner), resource, revision);
         self.inner.events_after(resource, revision, 0)?;
         Ok(watch)
     }
 
-    /// A look at the store, and a watch of what happens to the resource after exactly that look.
+    /// Reads the store, and starts a watch of the resource at exactly the revision that was read.
     pub fn read_and_watch<T>(
         &self,
         resource: ResourceId,
@@ -208,7 +207,7 @@ impl<I: Index> Store<I> {
         (answer, watch)
     }
 
-    /// The objects of a namespace (or of all), the revision they are of, and a watch from there.
+    /// Returns the objects of one namespace (or of all), the revision of that list, and a watch that starts at that revision.
     pub fn list_and_watch(
         &self,
         resource: ResourceId,
@@ -235,13 +234,12 @@ impl<I: Index> Store<I> {
             }
         }
         drop(state);
-        // The parsed objects are dropped when nobody waits any more.
+        // Drop the parsed objects after the lock is released, so that readers do not wait for that.
         drop(values);
     }
 }
 
-/// Puts a store right again whose disk failed. Nothing can be written meanwhile, so what is in memory is exactly what was
-/// answered.
+/// Repairs the store after each disk failure. Writes are rejected in the meantime, so memory holds exactly the acknowledged writes.
 fn mend<I: Index>(inner: &Weak<StoreInner<I>>, trouble: &Trouble) {
     while trouble.wait() {
         let Some(inner) = inner.upgrade() else { return };

@@ -1,4 +1,4 @@
-//! What can go wrong in the store, and what to do about it.
+//! The errors of the store. Their messages include a remedy where there is one.
 
 use std::{
     io::{self, ErrorKind},
@@ -10,7 +10,7 @@ use thiserror::Error;
 /// The store can not be opened or written.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// The options contradict themselves.
+    /// The options are invalid.
     #[error("store options: {0}")]
     Options(String),
     /// Another process uses the data directory.
@@ -18,50 +18,50 @@ pub enum StoreError {
     Locked {
         /// The data directory.
         path: PathBuf,
-        /// Its process id, if it left one.
+        /// The ID of that process, if the lock file contains one.
         owner: Option<u32>,
     },
     /// The data directory is a file.
     #[error("data directory {path} is not a directory")]
     NotADirectory {
-        /// What was given.
+        /// The given path.
         path: PathBuf,
     },
-    /// The directory has something else in it.
+    /// The directory contains files that do not belong to a store.
     #[error("{path} is not a data directory: it contains {found:?}; choose an empty directory")]
     NotAStore {
-        /// What was given.
+        /// The given path.
         path: PathBuf,
-        /// The first thing that does not belong.
+        /// The name of the first foreign entry.
         found: String,
     },
     /// The directory, or something in it, can not be written by this process.
     #[error("data directory: {path} cannot be written ({source}); it must be writable for this user")]
     ReadOnly {
-        /// What can not be written.
+        /// The path that cannot be written.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
     /// There is no space left.
     #[error("data directory: no space left for {path} ({source}); free some disk space")]
     Full {
-        /// What can not be written.
+        /// The path that cannot be written.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A newer program wrote the directory.
+    /// A newer version of the program wrote the directory.
     #[error("{path} has format {found}, but this version supports up to {known}; use a newer version")]
     NewerFormat {
-        /// The file that says so.
+        /// The file that records the format.
         path: PathBuf,
         /// The format of the directory.
         found: u32,
         /// The newest format this program reads.
         known: u32,
     },
-    /// Something in the directory is not what was written. Nothing was changed.
+    /// The directory's contents differ from what was written. The directory is left unchanged.
     #[error("{path} is corrupted: {what}; restore it from a copy, or start with an empty directory")]
     Corrupted {
         /// The file or database.
@@ -69,7 +69,7 @@ pub enum StoreError {
         /// The record, and what is wrong with it.
         what: String,
     },
-    /// Writes that were answered are not there. Nothing was changed.
+    /// Acknowledged writes are missing. The directory is left unchanged.
     #[error(
         "{path} is corrupted: it ends at revision {found}, but writes up to {answered} were acknowledged; restore it \
          from a copy, or start with an empty directory"
@@ -77,9 +77,9 @@ pub enum StoreError {
     LostWrites {
         /// The database.
         path: PathBuf,
-        /// The revision that is there.
+        /// The last revision in the database.
         found: u64,
-        /// The revision that was answered.
+        /// The last acknowledged revision.
         answered: u64,
     },
     /// The directory has objects of a resource that this program does not serve. They are kept.
@@ -90,23 +90,23 @@ pub enum StoreError {
         /// The resource's on-disk name.
         resource: String,
     },
-    /// The system refused something else.
+    /// Any other I/O error.
     #[error("data directory: cannot {action} {path}: {source}")]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The disk failed; what was answered is safe, and writes are taken again as soon as the disk takes them.
+    /// The disk failed. Acknowledged writes are safe, and new writes are accepted as soon as the disk recovers.
     #[error("writes are rejected until the disk recovers: {cause}")]
     Failed {
         /// The failure.
         cause: String,
     },
-    /// The disk does not answer.
+    /// The wait for an earlier disk write timed out.
     #[error("timed out waiting for a disk write")]
     Slow,
     /// The store has been closed.
@@ -115,7 +115,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// What the system said about `path`, sorted by what a person can do about it.
+    /// Classifies an I/O error for `path` by what the user can do about it.
     pub(super) fn io(path: &Path, action: &'static str, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {
@@ -126,7 +126,7 @@ impl StoreError {
         }
     }
 
-    /// The same for what the database in `path` says.
+    /// Classifies an error of the database in `path` in the same way.
     pub(super) fn database(path: &Path, action: &'static str, error: fjall::Error) -> Self {
         use fjall::{Error, LsmError};
         match error {
@@ -141,7 +141,7 @@ impl StoreError {
     }
 }
 
-/// What the system says when the files are there to be used, but are not what they should be.
+/// Whether an I/O error means that the files are accessible but damaged.
 fn is_damage(kind: ErrorKind) -> bool {
     use ErrorKind::{
         AlreadyExists, InvalidData, InvalidInput, IsADirectory, NotADirectory, NotFound, UnexpectedEof,
@@ -176,12 +176,12 @@ pub enum ObjectError {
     /// The resource is not one the store was opened for.
     #[error("unknown resource number {0}")]
     UnknownResource(u16),
-    /// A delete of something that is not there.
+    /// The object to delete does not exist.
     #[error("{namespace}/{name} does not exist")]
     NotFound {
-        /// The namespace that was asked for.
+        /// The requested namespace.
         namespace: String,
-        /// The name that was asked for.
+        /// The requested name.
         name: String,
     },
     /// The value can not be written as JSON.
@@ -189,22 +189,22 @@ pub enum ObjectError {
     Json(String),
 }
 
-/// Why a transaction did not happen. In every case nothing of it is visible and no revision was used.
+/// Why a transaction failed. In every case, none of its changes is visible and no revision was consumed.
 #[derive(Debug, Error)]
 pub enum WriteError<E> {
-    /// The transaction itself said no.
+    /// The transaction's closure returned an error.
     #[error(transparent)]
     Aborted(E),
-    /// The disk did not take it.
+    /// The store could not write the transaction.
     #[error(transparent)]
     Storage(StoreError),
 }
 
-/// The events after `requested` are no longer all known: list again and watch from there (HTTP 410, `Expired`).
+/// Some events after `requested` are no longer available. The client must relist and watch from the new revision (HTTP 410, `Expired`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("too old resource version: {requested} ({oldest})")]
 pub struct Gone {
-    /// The revision that was asked for.
+    /// The requested revision.
     pub requested: u64,
     /// The oldest revision a watch can start from.
     pub oldest: u64,

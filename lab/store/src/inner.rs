@@ -1,4 +1,4 @@
-//! What all handles and watches of a store share, and what a watch reads of it.
+//! The state that all handles and watches of a store share, and the methods through which a watch reads it.
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -15,14 +15,14 @@ use super::{
     types::{Index, ResourceId},
 };
 
-/// What all handles and watches of a store share.
+/// The state that all handles and watches of a store share.
 pub(super) struct StoreInner<I> {
     pub(super) state: RwLock<State<I>>,
     pub(super) writer: Mutex<Writer>,
     /// One per resource; carries the revision of its last change.
     pub(super) wake: Vec<watch::Sender<u64>>,
     pub(super) trouble: Arc<Trouble>,
-    /// A transaction has waited in vain for the one before it.
+    /// Whether a transaction timed out waiting for the previous one.
     pub(super) slow: AtomicBool,
 }
 
@@ -32,10 +32,10 @@ impl<I> Drop for StoreInner<I> {
     }
 }
 
-/// What only the one writer touches.
+/// The state that only the single writer accesses.
 pub(super) struct Writer {
     pub(super) workspace: Workspace,
-    /// `None` in memory, and while it is mended.
+    /// `None` for an in-memory store, during a repair, and after the store is closed.
     pub(super) backend: Option<Box<dyn Backend>>,
     pub(super) mending: bool,
     pub(super) closed: bool,

@@ -1,4 +1,4 @@
-//! Sharing of the strings and label sets that many objects have in common. It never decides what an object means.
+//! Interns the strings and label sets that many objects have in common. It does not interpret objects.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 /// A label set as stored: sorted as in the object, shared between equal sets.
 pub(super) type Labels = Arc<[(Arc<str>, Arc<str>)]>;
 
-/// A set is swept of what nobody uses any more when it has doubled since the last sweep, but not below this size.
+/// Unused entries are swept when the number of strings has doubled since the last sweep, but never below this number.
 const SWEEP_FLOOR: usize = 1024;
 
 /// The strings (namespaces, label keys and values) and label sets in use.
@@ -30,7 +30,7 @@ impl Interner {
         new
     }
 
-    /// The shared copy of the `metadata.labels` of an object; what is not a string is left out.
+    /// Returns the shared copy of an object's `metadata.labels`. Labels whose value is not a string are omitted.
     pub(super) fn labels(&mut self, labels: Option<&Value>) -> Labels {
         let pairs: Vec<(Arc<str>, Arc<str>)> = labels
             .and_then(Value::as_object)

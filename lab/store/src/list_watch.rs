@@ -1,4 +1,4 @@
-//! Following a resource for good: a look at it, then its events, and a new look whenever the reader fell behind.
+//! Follows a resource indefinitely: lists it, delivers its events, and relists whenever the reader falls behind.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use super::{
     watch::Watch,
 };
 
-/// What a follower of a resource learns next.
+/// The next update for the reader of a resource.
 #[derive(Debug)]
 pub enum Update<T> {
-    /// What a look at the store has shown, at first and after events were missed: all that was known before is void.
+    /// The result of a list, initially and after events were missed. It replaces all earlier state.
     Listed(T),
-    /// What happened since, oldest first, never nothing.
+    /// The events since the last update, oldest first. This is never empty.
     Events(Vec<Arc<Event>>),
 }
 
@@ -24,19 +24,19 @@ pub struct ListWatch<I, T, L> {
     store: Store<I>,
     resource: ResourceId,
     look: L,
-    /// What was listed and not handed out yet.
+    /// The initial list, until it is returned.
     listed: Option<T>,
     watch: Watch<I>,
 }
 
 impl<I: Index, T, L: Fn(&View<'_, I>) -> T> ListWatch<I, T, L> {
-    /// Follows `resource` from now on; `look` is what listing means to the caller.
+    /// Starts to follow `resource`. `look` builds the caller's list from a view of the store.
     pub fn new(store: &Store<I>, resource: ResourceId, look: L) -> Self {
         let (seen, watch) = store.read_and_watch(resource, &look);
         Self { store: store.clone(), resource, look, listed: Some(seen), watch }
     }
 
-    /// The first list, or what came after the last update; waits for it. Safe to drop while it waits: nothing is lost.
+    /// Returns the initial list, or waits for the next update. This is cancel-safe: dropping the future loses nothing.
     pub async fn next(&mut self) -> Update<T> {
         if let Some(seen) = self.listed.take() {
             return Update::Listed(seen);

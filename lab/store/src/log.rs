@@ -1,4 +1,4 @@
-//! The bounded event log of one resource: what happened last, oldest first. No locking, no waking.
+//! The bounded event log of one resource, which holds the most recent events, oldest first. It does no locking and wakes no watches.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -11,18 +11,18 @@ use super::{
 /// One change of one object, as a watch sees it.
 #[derive(Debug)]
 pub struct Event {
-    /// What happened.
+    /// The type of the change.
     pub ty: EventType,
     /// The revision of the change; equals `object.revision`.
     pub revision: u64,
-    /// The version after, or the last state under the revision of the delete.
+    /// The new version. For a delete, it is the last state with the revision of the delete.
     pub object: Arc<Stored>,
-    /// The version before, if there was one: an object can enter or leave a selector.
+    /// The previous version, if there was one. Watches need it because an object can start or stop matching a selector.
     pub previous: Option<Arc<Stored>>,
 }
 
 impl Event {
-    /// Bytes that are in memory because of the log alone: the version before, and the last state of a deleted object.
+    /// The number of bytes that only the log keeps in memory: the previous version, and the last state of a deleted object.
     fn cost(&self) -> usize {
         let gone = if self.ty == EventType::Deleted { self.object.body.len() } else { 0 };
         size_of::<Self>() + gone + self.previous.as_ref().map_or(0, |previous| previous.body.len())
@@ -43,17 +43,17 @@ impl Log {
         Self { events: VecDeque::new(), limits, bytes: 0, oldest: revision }
     }
 
-    /// The oldest revision whose successors are all here.
+    /// The oldest revision after which the log has every event.
     pub(super) fn oldest(&self) -> u64 {
         self.oldest
     }
 
-    /// Events and the bytes that only they keep.
+    /// Returns the number of events, and the number of bytes that only they keep in memory.
     pub(super) fn size(&self) -> (usize, usize) {
         (self.events.len(), self.bytes)
     }
 
-    /// Takes an event, and lets go of the oldest ones beyond the limits.
+    /// Appends an event, and evicts the oldest events that exceed the limits.
     pub(super) fn push(&mut self, event: Arc<Event>) {
         self.bytes += event.cost();
         self.events.push_back(event);
@@ -78,7 +78,7 @@ impl Log {
         self.events.back().is_none_or(|event| event.revision <= revision)
     }
 
-    /// Whether all that happened after `revision` is known.
+    /// Checks that the log has every event after `revision`.
     pub(super) fn check(&self, revision: u64) -> Result<(), Gone> {
         if revision < self.oldest {
             return Err(Gone { requested: revision, oldest: self.oldest });

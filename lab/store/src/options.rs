@@ -1,22 +1,22 @@
-//! How a store is opened.
+//! The options for opening a store.
 
 use std::path::PathBuf;
 
-/// What a store holds and where it keeps it.
+/// The resources of a store, and how they are stored.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
     /// The stable on-disk name of each resource, such as `services`; `ResourceId(n)` is the n-th.
     pub resource_names: Vec<String>,
-    /// Where to keep everything; `None` is memory only.
+    /// The data directory. With `None`, the store is only in memory.
     pub data_dir: Option<PathBuf>,
-    /// How many past events a watch can go back.
+    /// The limits on how far back a watch can start.
     pub history: History,
-    /// When the disk is told to make writes proof against power loss; of no meaning in memory.
+    /// When writes are synced to disk. An in-memory store ignores this.
     pub sync: Sync,
 }
 
 impl StoreOptions {
-    /// A store in memory for the named resources, with the usual history.
+    /// Options for an in-memory store of the named resources, with the default history.
     pub fn in_memory<N: Into<String>>(resource_names: impl IntoIterator<Item = N>) -> Self {
         Self {
             resource_names: resource_names.into_iter().map(Into::into).collect(),
@@ -26,7 +26,7 @@ impl StoreOptions {
         }
     }
 
-    /// The same, kept in `data_dir`.
+    /// Makes the store persistent in `data_dir`.
     #[must_use]
     pub fn with_data_dir(mut self, data_dir: impl Into<PathBuf>) -> Self {
         self.data_dir = Some(data_dir.into());
@@ -34,14 +34,14 @@ impl StoreOptions {
     }
 }
 
-/// Bounds of the event log of one resource. The oldest events go first; a watch that still needs them gets `Gone`.
+/// The limits of the event log of one resource. The oldest events are evicted first, and a watch that still needs them gets `Gone`.
 #[derive(Clone, Copy, Debug)]
 pub struct History {
-    /// Most events that are kept.
+    /// The maximum number of events.
     pub max_events: usize,
-    /// Most bytes of object versions that only the log keeps alive.
+    /// The maximum size in bytes of the object versions that only the log keeps alive.
     pub max_bytes: usize,
-    /// Events that are kept whatever their bytes.
+    /// The number of events that are kept regardless of their size.
     pub min_events: usize,
 }
 
@@ -51,12 +51,12 @@ impl Default for History {
     }
 }
 
-/// When a write is proof against power loss. Against the death of the process it always is, once answered.
+/// When a write becomes durable against a power loss. An acknowledged write always survives a process crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sync {
     /// The journal is synced about every second and on close: a power cut loses at most the last second.
     #[default]
     Background,
-    /// Every transaction is synced before it is answered.
+    /// Every transaction is synced before it is acknowledged.
     Always,
 }

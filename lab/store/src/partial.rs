@@ -1,11 +1,11 @@
-//! Parsing an object at load without its `metadata.managedFields`: about half of its bytes, and no index wants them.
+//! Parses an object at load without its `metadata.managedFields`, which make up about half of its size and which no index needs.
 
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::{Map, Value};
 
-/// The object in `json`, but for `metadata.managedFields`.
+/// Parses the object in `json`, omitting `metadata.managedFields`.
 pub(super) fn without_managed_fields(json: &[u8]) -> serde_json::Result<Value> {
     let mut reader = serde_json::Deserializer::from_slice(json);
     let object = Level::Object.deserialize(&mut reader)?;
@@ -13,7 +13,7 @@ pub(super) fn without_managed_fields(json: &[u8]) -> serde_json::Result<Value> {
     Ok(object)
 }
 
-/// Where in the object a map is.
+/// Which map of the object is being parsed.
 #[derive(Clone, Copy)]
 enum Level {
     Object,
@@ -78,7 +78,7 @@ mod tests {
     #[case(r#"{"metadata":{}} {}"#)]
     #[case(r#"{"metadata":{"managedFields":[}}"#)]
     #[case(r#"{"metadata":7}"#)]
-    fn what_is_not_an_object_is_refused(#[case] json: &str) {
+    fn malformed_objects_are_rejected(#[case] json: &str) {
         assert!(without_managed_fields(json.as_bytes()).is_err());
     }
 }

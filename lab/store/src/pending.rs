@@ -1,4 +1,4 @@
-//! A change that waits for the commit: what a transaction hands to the disk, the tables and the watches.
+//! An uncommitted change, which a transaction passes to the disk, the tables and the watches.
 
 use serde_json::Value;
 
@@ -9,12 +9,12 @@ pub(super) struct Pending {
     pub(super) event: Event,
     /// The new object, parsed; `None` for a delete.
     pub(super) value: Option<Value>,
-    /// A later change of the same transaction is to the same object.
+    /// Whether a later change in the same transaction affects the same object.
     pub(super) superseded: bool,
 }
 
 impl Pending {
-    /// What the index is told.
+    /// Returns the change in the form that the index receives.
     pub(super) fn change(&self) -> ObjectChange<'_> {
         ObjectChange {
             resource: self.event.object.resource,

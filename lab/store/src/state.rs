@@ -1,4 +1,4 @@
-//! What is true after the last transaction, and the read access to it. It never takes a lock and never waits.
+//! The committed state, and read access to it. This module never takes a lock and never waits.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::{
     types::{EventType, Index, ObjectChange, ResourceId, Stored},
 };
 
-/// Everything that a transaction changes at once.
+/// All the state that a transaction changes atomically.
 pub(super) struct State<I> {
     pub(super) revision: u64,
     pub(super) tables: Vec<Table>,
@@ -24,7 +24,7 @@ pub(super) struct State<I> {
 }
 
 impl<I: Index> State<I> {
-    /// No objects, at `revision`.
+    /// Creates an empty state at `revision`.
     pub(super) fn new(resources: usize, revision: u64, history: History, index: I) -> Self {
         Self {
             revision,
@@ -34,7 +34,7 @@ impl<I: Index> State<I> {
         }
     }
 
-    /// Takes in an object that was found on disk, or says what is wrong with it.
+    /// Adds an object that was loaded from disk, or returns why it is invalid.
     pub(super) fn load(&mut self, loaded: Loaded, interner: &mut Interner) -> Result<(), String> {
         let object = without_managed_fields(&loaded.body).map_err(|error| error.to_string())?;
         let metadata = object.get("metadata").and_then(Value::as_object).ok_or("it has no metadata")?;
@@ -56,7 +56,7 @@ impl<I: Index> State<I> {
         Ok(())
     }
 
-    /// Goes on from `revision`, with no history.
+    /// Continues at `revision`, with an empty history.
     pub(super) fn start_at(&mut self, revision: u64, history: History) {
         self.revision = revision;
         self.logs = self.tables.iter().map(|_| Log::new(history, revision)).collect();
@@ -67,7 +67,7 @@ impl<I: Index> State<I> {
         self.tables.get(usize::from(resource.0))
     }
 
-    /// Takes over one change of a committed transaction, and gives back its parsed object to be dropped at leisure. The
+    /// Applies one change of a committed transaction. Returns its parsed object, so that the caller can drop it outside the lock. The
     /// resource is known to exist.
     pub(super) fn apply(&mut self, pending: Pending) -> Option<Value> {
         self.index.apply(&pending.change());
@@ -84,8 +84,8 @@ impl<I: Index> State<I> {
     }
 }
 
-/// A consistent look at the store while [`super::Store::read`] runs. Take what you need and leave: a transaction waits
-/// meanwhile. Never call the store again from inside.
+/// A consistent view of the store during [`super::Store::read`]. Keep the read short, because it blocks commits. Never call the store again
+/// while holding a view.
 pub struct View<'a, I> {
     pub(super) state: &'a State<I>,
 }
@@ -117,12 +117,12 @@ impl<'a, I: Index> View<'a, I> {
         self.state.table(resource).map(|table| table.list(namespace, after)).into_iter().flatten()
     }
 
-    /// How many objects the resource has, without counting.
+    /// Returns the number of objects of the resource, without iterating over them.
     pub fn count(&self, resource: ResourceId) -> usize {
         self.state.table(resource).map_or(0, Table::count)
     }
 
-    /// How many objects the resource has in one namespace, without counting.
+    /// Returns the number of objects of the resource in one namespace, without iterating over them.
     pub fn count_in(&self, resource: ResourceId, namespace: &str) -> usize {
         self.state.table(resource).map_or(0, |table| table.count_in(namespace))
     }
@@ -132,7 +132,7 @@ impl<'a, I: Index> View<'a, I> {
         self.state.logs.get(usize::from(resource.0)).map_or(self.state.revision, Log::oldest)
     }
 
-    /// Sizes for metrics, without counting.
+    /// Returns the sizes for metrics, without iterating over the objects.
     pub fn stats(&self, resource: ResourceId) -> ResourceStats {
         let (events, event_bytes) = self.state.logs.get(usize::from(resource.0)).map_or((0, 0), Log::size);
         let table = self.state.table(resource);

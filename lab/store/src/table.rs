@@ -37,7 +37,7 @@ impl Table {
         self.namespaces[self.position(namespace).ok()?].1.get(name)
     }
 
-    /// How many objects there are; costs nothing.
+    /// Returns the number of objects, in constant time.
     pub(super) fn count(&self) -> usize {
         self.count
     }
@@ -52,7 +52,7 @@ impl Table {
         self.body_bytes
     }
 
-    /// Puts a version in the place of the one before.
+    /// Inserts an object, replacing its previous version.
     pub(super) fn insert(&mut self, stored: Arc<Stored>) {
         let at = match self.position(&stored.namespace) {
             Ok(at) => at,
@@ -68,7 +68,7 @@ impl Table {
         }
     }
 
-    /// Takes an object out.
+    /// Removes an object.
     pub(super) fn remove(&mut self, namespace: &str, name: &str) {
         let Ok(at) = self.position(namespace) else { return };
         if let Some(old) = self.namespaces[at].1.remove(name) {

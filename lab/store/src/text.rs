@@ -1,11 +1,11 @@
-//! How an object is written: `kind` and `apiVersion` first, so that a list can cut them off by their length.
+//! Serializes objects with `kind` and `apiVersion` first, so that a list response can strip them by their length.
 
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::Value;
 
 const FIRST: [&str; 2] = ["kind", "apiVersion"];
 
-/// An object in the order it is stored in.
+/// Serializes an object with its keys in the stored order.
 pub(super) struct KindFirst<'a>(pub(super) &'a Value);
 
 impl Serialize for KindFirst<'_> {

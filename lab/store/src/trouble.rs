@@ -1,17 +1,17 @@
-//! Whether the store can be written, and who is told: the one that mends it, and everyone who asks.
+//! Tracks whether the store is writable, and notifies the repair thread and all subscribers.
 //!
-//! Nothing here touches a disk.
+//! This module does no disk I/O.
 
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
-/// What keeps the store from being written, if anything does.
+/// The reason why the store is not writable, if there is one.
 pub(super) struct Trouble {
     state: Mutex<State>,
     changed: Condvar,
-    /// What the store's users are told.
+    /// Publishes the cause to the store's users.
     told: watch::Sender<Option<String>>,
 }
 
@@ -28,7 +28,7 @@ impl Default for Trouble {
 }
 
 impl Trouble {
-    /// Notes a failure; the first one counts.
+    /// Records a failure. If one is already recorded, the first is kept.
     pub(super) fn begin(&self, cause: &str) {
         let mut state = self.state.lock();
         if state.cause.is_none() {
@@ -39,7 +39,7 @@ impl Trouble {
         }
     }
 
-    /// All is well again.
+    /// Records that the store is writable again.
     pub(super) fn end(&self) {
         if self.state.lock().cause.take().is_some() {
             tracing::info!("the store is writable again");
@@ -47,23 +47,23 @@ impl Trouble {
         }
     }
 
-    /// What is the matter, if anything is.
+    /// Returns the cause of the current failure, if there is one.
     pub(super) fn cause(&self) -> Option<String> {
         self.state.lock().cause.clone()
     }
 
-    /// Follows what is the matter.
+    /// Subscribes to changes of the cause.
     pub(super) fn watch(&self) -> watch::Receiver<Option<String>> {
         self.told.subscribe()
     }
 
-    /// The store is being closed: nobody waits any more.
+    /// Records that the store is closing, which ends all waits.
     pub(super) fn close(&self) {
         self.state.lock().closed = true;
         self.changed.notify_all();
     }
 
-    /// Waits until something is the matter; `false` once the store is closed.
+    /// Waits for a failure. Returns `false` once the store is closed.
     pub(super) fn wait(&self) -> bool {
         let mut state = self.state.lock();
         while state.cause.is_none() && !state.closed {
@@ -72,7 +72,7 @@ impl Trouble {
         !state.closed
     }
 
-    /// Waits for so long; `false` once the store is closed.
+    /// Waits for up to `time`. Returns `false` once the store is closed.
     pub(super) fn pause(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         if !state.closed {

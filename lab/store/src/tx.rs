@@ -1,4 +1,4 @@
-//! A transaction under way: reads that see its own writes, and the list of changes it wants. It changes nothing itself.
+//! A transaction in progress, which collects a list of changes and offers reads that see them. It does not modify the store itself.
 
 use std::{
     collections::HashMap,
@@ -21,10 +21,10 @@ use super::{
     types::{EventType, Index, ResourceId, Stored},
 };
 
-/// Longest namespace or name in bytes: both, and the resource's name, fit into one on-disk key.
+/// The maximum length of a namespace or a name, in bytes. Both must fit into one on-disk key together with the resource's name.
 const MAX_KEY_PART: usize = 16 << 10;
 
-/// What one writer keeps from transaction to transaction.
+/// The buffers and tables that the writer reuses across transactions.
 #[derive(Default)]
 pub(super) struct Workspace {
     pub(super) interner: Interner,
@@ -32,13 +32,13 @@ pub(super) struct Workspace {
     json: Vec<u8>,
 }
 
-/// The one transaction under way. Dropped without a commit it leaves no trace.
+/// The transaction in progress. Dropping it without a commit has no effect on the store.
 pub struct Tx<'a, I> {
     state: &'a State<I>,
     workspace: &'a mut Workspace,
     revision: u64,
     pending: Vec<Pending>,
-    /// Hash of the key to the changes of it, oldest first.
+    /// Maps the hash of a key to the indexes of its changes, oldest first.
     by_key: HashMap<u64, SmallVec<[u32; 2]>>,
 }
 
@@ -105,8 +105,7 @@ impl<'a, I: Index> Tx<'a, I> {
         self.record(hash, ty, resource, old, (&namespace, &name), object)
     }
 
-    /// Removes the object. `last` is the state that watches are shown; it is stamped with the delete's revision and
-    /// returned.
+    /// Deletes the object. `last` is the state that watches receive. It is stamped with the revision of the delete and returned.
     pub fn delete(
         &mut self,
         resource: ResourceId,

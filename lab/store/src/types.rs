@@ -14,10 +14,10 @@ use super::text::KindFirst;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ResourceId(pub u16);
 
-/// One stored version of an object. Immutable; shared by the object table, the event log and answers under way.
+/// One stored version of an object. It is immutable, and shared by the object table, the event log and responses in flight.
 #[derive(Debug)]
 pub struct Stored {
-    /// Which resource it is of.
+    /// The resource of the object.
     pub resource: ResourceId,
     /// Empty for cluster-scoped resources.
     pub namespace: Arc<str>,
@@ -29,19 +29,19 @@ pub struct Stored {
     pub created_revision: u64,
     /// `metadata.labels`, interned: equal sets share one allocation.
     pub labels: Arc<[(Arc<str>, Arc<str>)]>,
-    /// The whole object as compact JSON, `metadata.resourceVersion` included; `kind` and `apiVersion` stand
-    /// first, in this order, so that a list can cut them off.
+    /// The whole object as compact JSON, including `metadata.resourceVersion`. `kind` and `apiVersion` come first, in this order, so that a
+    /// list response can strip them.
     pub body: Bytes,
 }
 
 impl Stored {
-    /// The object, parsed. The store wrote `body` itself, so an error means memory that is not to be trusted.
+    /// Parses the object. The store wrote `body` itself, so an error indicates memory corruption.
     pub fn parse(&self) -> serde_json::Result<Value> {
         serde_json::from_slice(&self.body)
     }
 
-    /// Whether putting `candidate` would change nothing but the version. Sets `metadata.resourceVersion` of `candidate`
-    /// to this version's, which a put would replace anyway. Compares while it writes: nothing is kept or allocated.
+    /// Whether putting `candidate` would change only the resource version. This sets `metadata.resourceVersion` of `candidate` to that of
+    /// this version, which a put would replace anyway. It compares while serializing, so it needs no buffer.
     pub fn is_same_but_version(&self, candidate: &mut Value) -> bool {
         let Some(metadata) = candidate.get_mut("metadata").and_then(Value::as_object_mut) else {
             return false;
@@ -52,7 +52,7 @@ impl Stored {
     }
 }
 
-/// Takes exactly the bytes that it expects.
+/// A writer that accepts only the expected bytes.
 struct Expected<'a>(&'a [u8]);
 
 impl Write for Expected<'_> {
@@ -73,26 +73,26 @@ pub enum EventType {
     Added,
     /// It existed and has a new version.
     Modified,
-    /// It is gone; the event carries its last state under the revision of the delete.
+    /// It was deleted. The event carries its last state with the revision of the delete.
     Deleted,
 }
 
 /// One object's change inside a transaction that is about to become visible.
 #[derive(Debug)]
 pub struct ObjectChange<'a> {
-    /// Which resource it is of.
+    /// The resource of the object.
     pub resource: ResourceId,
-    /// The version before, if there was one.
+    /// The previous version, if there was one.
     pub old: Option<&'a Arc<Stored>>,
-    /// The version after, parsed; `None` for a delete. At load `metadata.managedFields` is left out.
+    /// The new version, parsed, or `None` for a delete. At load, `metadata.managedFields` is omitted.
     pub new: Option<&'a Value>,
 }
 
-/// State that is derived from the objects and kept up inside the write transaction (allocations, owners, counts).
+/// State that is derived from the objects and updated within the write transaction, such as allocations, owners and counts.
 ///
-/// Called once per object at load, then once per change in commit order, under the store's write lock; must not fail
-/// and must not block.
+/// The index is called once per object at load, and then once per change in commit order, under the store's write lock. It must neither
+/// fail nor block.
 pub trait Index: Send + Sync + 'static {
-    /// Takes over one change.
+    /// Applies one change.
     fn apply(&mut self, change: &ObjectChange<'_>);
 }

@@ -1,5 +1,5 @@
-//! A watch: a cursor into the event log of one resource. It has no queue of its own, so a slow reader costs nothing but
-//! its own place.
+//! A watch, which is a cursor into the event log of one resource. It has no queue of its own, so a slow reader uses no extra memory and
+//! risks only losing its own position.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use super::{
     types::{Index, ResourceId},
 };
 
-/// Most events that are handed out at once.
+/// The maximum number of events in one batch.
 const BATCH: usize = 512;
 
-/// Everything that happens to one resource after a revision, in order, nothing left out.
+/// Delivers every change to one resource after a revision, in order and without gaps.
 pub struct Watch<I> {
     inner: Arc<StoreInner<I>>,
     resource: ResourceId,
@@ -29,11 +29,11 @@ impl<I: Index> Watch<I> {
         Self { inner, resource, position, wake }
     }
 
-    /// Waits for events and returns them, oldest first, never none. `Gone` when this reader was so slow that the log no
-    /// longer has its next event. Safe to drop while it waits: no event is lost.
+    /// Waits for at least one event, and returns the events oldest first. Returns `Gone` if this reader was so slow that the log no longer
+    /// has its next event. This is cancel-safe: dropping the future loses no event.
     pub async fn next_batch(&mut self) -> Result<Vec<Arc<Event>>, Gone> {
         loop {
-            // Marked as seen before the log is read: what is committed from here on wakes `changed` below.
+            // Mark the notification as seen before reading the log, so that any later commit wakes `changed` below.
             self.wake.borrow_and_update();
             let events = self.poll()?;
             if !events.is_empty() {
@@ -46,7 +46,7 @@ impl<I: Index> Watch<I> {
         }
     }
 
-    /// The events that are there now, perhaps none.
+    /// Returns the events that are available now, which may be none.
     pub fn poll(&mut self) -> Result<Vec<Arc<Event>>, Gone> {
         let events = self.inner.events_after(self.resource, self.position, BATCH)?;
         if let Some(last) = events.last() {
@@ -55,8 +55,8 @@ impl<I: Index> Watch<I> {
         Ok(events)
     }
 
-    /// The revision up to which everything has been handed out: what a bookmark may say. It moves on with the store's
-    /// revision, changes of other resources included, as long as no event waits.
+    /// Returns the revision up to which all events have been delivered, which is the revision for a bookmark. While no event is pending, it
+    /// advances with the store's revision, including changes to other resources.
     pub fn progress(&mut self) -> u64 {
         if let Some(revision) = self.inner.drained_at(self.resource, self.position) {
             self.position = revision;
@@ -64,7 +64,7 @@ impl<I: Index> Watch<I> {
         self.position
     }
 
-    /// Which resource is watched.
+    /// Returns the watched resource.
     pub fn resource(&self) -> ResourceId {
         self.resource
     }

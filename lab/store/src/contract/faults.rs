@@ -1,4 +1,4 @@
-//! A disk that refuses a transaction.
+//! Tests of a disk that is slow or rejects a transaction.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -7,15 +7,15 @@ use futures::poll;
 use super::*;
 use crate::{backend::Backend, pending::Pending, state::State, tx::Workspace};
 
-/// What the test and its disk share.
+/// The state that a test shares with its fake disk.
 #[derive(Default)]
 struct Mood {
     full: AtomicBool,
-    /// While it is held, no write is taken.
+    /// Commits block while this lock is held.
     busy: parking_lot::Mutex<()>,
-    /// How many writes have come.
+    /// The number of commits that were attempted.
     asked: AtomicUsize,
-    /// Every object that was on the disk when it was mended last.
+    /// The objects that the last repair wrote to the disk.
     mended: parking_lot::Mutex<Vec<String>>,
 }
 
@@ -59,9 +59,9 @@ fn store_on(mood: &Arc<Mood>) -> Store<Revisions> {
     Store::with_backend(state, Workspace::default(), Some(backend), Arc::default()).unwrap()
 }
 
-/// Writes wait for a disk that takes its time, up to a bound; reads do not, and it is told.
+/// Writes wait for a slow disk, up to a timeout. Reads do not wait, and the store reports the problem.
 #[test]
-fn a_slow_disk_holds_up_no_reader() {
+fn a_slow_disk_does_not_block_readers() {
     let mood = Arc::new(Mood::default());
     let store = store_on(&mood);
     store.write(|tx| tx.put(PODS, pod("d", "p", 1))).unwrap();
@@ -84,7 +84,7 @@ fn a_slow_disk_holds_up_no_reader() {
 }
 
 #[tokio::test]
-async fn what_the_disk_refuses_did_not_happen() {
+async fn a_write_that_the_disk_rejects_has_no_effect() {
     let mood = Arc::new(Mood::default());
     let store = store_on(&mood);
     let mut trouble = store.watch_trouble();
@@ -103,13 +103,13 @@ async fn what_the_disk_refuses_did_not_happen() {
     assert_eq!(see(&store), before);
     assert!(poll!(&mut waiting).is_pending());
 
-    // Refused at once as long as it lasts, and everyone is told; reads go on.
+    // While the disk is full, the store reports the problem and rejects writes immediately. Reads continue.
     assert!(store.trouble().unwrap().contains("no space left"), "{:?}", store.trouble());
     let again = store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
     assert!(matches!(again, Err(WriteError::Storage(_))));
     assert_eq!(see(&store), before);
 
-    // It is noticed by itself that there is room again, and the disk then holds what was answered.
+    // The store detects the free space by itself, and the disk then holds exactly the acknowledged writes.
     mood.full.store(false, Ordering::SeqCst);
     trouble.wait_for(Option::is_none).await.unwrap();
     assert_eq!(store.trouble(), None);

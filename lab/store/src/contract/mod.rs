@@ -1,4 +1,4 @@
-//! What every store must do, in memory or on disk: one suite, instantiated for both.
+//! The contract of the store. The same test suite runs in memory and on disk.
 
 mod faults;
 mod model;
@@ -15,7 +15,7 @@ use super::*;
 const PODS: ResourceId = ResourceId(0);
 const NODES: ResourceId = ResourceId(1);
 
-/// Derived state to check the index protocol with: the revision of each object, as told.
+/// An index for testing the index protocol. It records the revision of each object from the changes that it receives.
 #[derive(Default)]
 struct Revisions {
     objects: BTreeMap<(u16, String, String), u64>,
@@ -50,7 +50,7 @@ enum Backing {
     Disk,
 }
 
-/// A store and what it takes to start it again.
+/// A store, with the options and the directory that are needed to reopen it.
 struct Fixture {
     directory: Option<TempDir>,
     options: StoreOptions,
@@ -71,7 +71,7 @@ impl Fixture {
         Self { directory, options, store }
     }
 
-    /// Ends the process and starts it again; in memory there is nothing to come back to.
+    /// Closes and reopens the store, as a process restart would. This does nothing for an in-memory store.
     fn restart(&mut self) {
         if self.directory.is_some() {
             self.store.close().unwrap();
@@ -84,7 +84,7 @@ impl Fixture {
     }
 }
 
-/// Everything that can be seen of a store: revision, every byte of every object, index, history.
+/// The whole observable state of a store: its revision, the bytes of every object, the index and the history.
 #[derive(Debug, PartialEq, Eq)]
 struct Seen {
     revision: u64,

@@ -1,4 +1,4 @@
-//! Random transactions, aborts and restarts against a plain map.
+//! Compares the store with a plain map under random transactions, aborts and restarts.
 
 use proptest::prelude::*;
 

@@ -38,7 +38,9 @@ fn lists_in_key_order_and_pages(
 }
 
 #[rstest]
-fn a_put_stamps_and_a_version_keeps_its_birth(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
+fn put_sets_the_resource_version_and_keeps_the_creation_revision(
+    #[values(Backing::Memory, Backing::Disk)] backing: Backing,
+) {
     let mut fixture = Fixture::new(backing);
     assert_eq!(fixture.store.revision(), 1);
     let created = fixture.put(PODS, pod("d", "p", 1));
@@ -62,7 +64,7 @@ fn a_put_stamps_and_a_version_keeps_its_birth(#[values(Backing::Memory, Backing:
 #[case(json!({"kind": "Pod", "metadata": {"namespace": "d", "name": "p"}}), false)]
 #[case(json!({"metadata": 1}), false)]
 #[case(json!(null), false)]
-fn a_put_that_changes_nothing_is_told_apart(#[case] mut candidate: Value, #[case] same: bool) {
+fn a_put_that_changes_nothing_is_detected(#[case] mut candidate: Value, #[case] same: bool) {
     let stored = Fixture::new(Backing::Memory).put(PODS, pod("d", "p", 1));
     assert_eq!(stored.is_same_but_version(&mut candidate), same);
     let mut parsed = stored.parse().unwrap();
@@ -108,9 +110,7 @@ fn a_transaction_sees_its_own_changes(#[values(Backing::Memory, Backing::Disk)] 
 }
 
 #[rstest]
-fn a_refused_transaction_leaves_everything_as_it_was(
-    #[values(Backing::Memory, Backing::Disk)] backing: Backing,
-) {
+fn an_aborted_transaction_changes_nothing(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
     let mut fixture = Fixture::new(backing);
     fixture.put(PODS, pod("d", "p", 1));
     fixture.put(NODES, node("n"));
@@ -158,7 +158,7 @@ fn a_panic_in_a_transaction_changes_nothing(#[values(Backing::Memory, Backing::D
     json!({"metadata": {"name": "a", "namespace": "n".repeat(16385)}}),
     ObjectError::BadKey { field: "namespace", reason: "it is longer than 16384 bytes" }
 )]
-fn what_can_not_be_a_key_is_refused(#[case] object: Value, #[case] expected: ObjectError) {
+fn an_object_without_a_valid_key_is_rejected(#[case] object: Value, #[case] expected: ObjectError) {
     let fixture = Fixture::new(Backing::Memory);
     let refused = fixture.store.write(|tx| tx.put(PODS, object));
     assert!(matches!(refused, Err(WriteError::Aborted(error)) if error == expected));
@@ -166,7 +166,7 @@ fn what_can_not_be_a_key_is_refused(#[case] object: Value, #[case] expected: Obj
 }
 
 #[rstest]
-fn odd_names_come_back(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
+fn unusual_names_survive_a_restart(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
     let mut fixture = Fixture::new(backing);
     for name in ["a/b", "..", "ü", "\u{1}", &"n".repeat(16384)] {
         fixture.put(PODS, pod("d/e", name, 1));
@@ -177,7 +177,7 @@ fn odd_names_come_back(#[values(Backing::Memory, Backing::Disk)] backing: Backin
 }
 
 #[test]
-fn unknown_resources_and_absent_objects_are_refused() {
+fn unknown_resources_and_absent_objects_are_rejected() {
     let fixture = Fixture::new(Backing::Memory);
     let refused = fixture.store.write(|tx| {
         assert_eq!(tx.put(ResourceId(2), node("n")).unwrap_err(), ObjectError::UnknownResource(2));

@@ -1,4 +1,4 @@
-//! Watches: in order, without a gap, and an honest `Gone`.
+//! Tests that watches deliver events in order and without gaps, and return `Gone` when events are no longer available.
 
 use std::{collections::BTreeMap, task::Poll, thread};
 
@@ -9,7 +9,9 @@ use super::*;
 
 #[rstest]
 #[tokio::test]
-async fn a_watch_sees_what_follows_its_list(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
+async fn a_watch_delivers_the_events_after_its_list(
+    #[values(Backing::Memory, Backing::Disk)] backing: Backing,
+) {
     let fixture = Fixture::new(backing);
     fixture.put(PODS, pod("d", "one", 1));
     let (objects, revision, mut watch) = fixture.store.list_and_watch(PODS, None);
@@ -35,7 +37,7 @@ async fn a_watch_sees_what_follows_its_list(#[values(Backing::Memory, Backing::D
 }
 
 #[tokio::test]
-async fn progress_follows_the_store_once_all_is_handed_out() {
+async fn progress_follows_the_store_once_all_events_are_delivered() {
     let fixture = Fixture::new(Backing::Memory);
     let mut watch = fixture.store.watch(PODS, 1).unwrap();
     fixture.put(NODES, node("n"));
@@ -48,7 +50,7 @@ async fn progress_follows_the_store_once_all_is_handed_out() {
 }
 
 #[tokio::test]
-async fn a_dropped_wait_loses_nothing_and_other_resources_do_not_wake() {
+async fn a_cancelled_wait_loses_no_event_and_other_resources_do_not_wake_it() {
     let fixture = Fixture::new(Backing::Memory);
     let mut watch = fixture.store.watch(PODS, 1).unwrap();
     {
@@ -63,7 +65,7 @@ async fn a_dropped_wait_loses_nothing_and_other_resources_do_not_wake() {
 }
 
 #[tokio::test]
-async fn a_follower_that_fell_behind_lists_again_and_goes_on() {
+async fn list_watch_relists_after_falling_behind() {
     let history = History { max_events: 4, max_bytes: usize::MAX, min_events: 0 };
     let fixture = Fixture::with_history(Backing::Memory, history);
     let revision =
@@ -83,7 +85,9 @@ async fn a_follower_that_fell_behind_lists_again_and_goes_on() {
 
 #[rstest]
 #[tokio::test]
-async fn what_fell_off_the_log_is_gone(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
+async fn a_watch_from_an_evicted_revision_is_gone(
+    #[values(Backing::Memory, Backing::Disk)] backing: Backing,
+) {
     let history = History { max_events: 4, max_bytes: usize::MAX, min_events: 0 };
     let mut fixture = Fixture::with_history(backing, history);
     let mut slow = fixture.store.watch(PODS, 1).unwrap();
@@ -96,7 +100,7 @@ async fn what_fell_off_the_log_is_gone(#[values(Backing::Memory, Backing::Disk)]
     assert_eq!(gone.to_string(), "too old resource version: 1 (4)");
     assert_eq!(fixture.store.watch(PODS, 3).err(), Some(Gone { requested: 3, oldest: 4 }));
     assert_eq!(fixture.store.watch(PODS, 4).unwrap().poll().unwrap().len(), 4);
-    // What happened to another resource does not age this one.
+    // Events of another resource do not evict the history of this one.
     assert_eq!(fixture.store.watch(NODES, 1).unwrap().poll().unwrap().len(), 1);
     fixture.restart();
     if backing == Backing::Disk {
@@ -120,7 +124,7 @@ fn the_log_is_bounded_in_bytes() {
     assert_eq!(fixture.store.read(|view| view.oldest_revision(PODS)), 48);
 }
 
-/// Writers create, update and delete at once; every watcher, wherever it starts, ends with exactly what is there.
+/// Writers create, update and delete concurrently. Every watcher ends up with exactly the stored state, whichever revision it starts at.
 #[rstest]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_writers_leave_no_gap(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {

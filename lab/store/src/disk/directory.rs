@@ -1,4 +1,4 @@
-//! The data directory as a directory: whether it is one, may be used, and is nobody else's.
+//! Manages the data directory: checks that it is a usable directory that no other program or process uses, and names its files.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -11,12 +11,12 @@ use crate::error::StoreError;
 /// A data directory that this process holds the lock of.
 pub(super) struct Directory {
     pub(super) path: PathBuf,
-    /// Held, not used: the lock goes with it, also when the process is killed.
+    /// Held only for its file lock, which is released when the file is closed or the process is killed.
     _lock: File,
 }
 
 impl Directory {
-    /// Makes the directory if need be, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub(super) fn claim(path: &Path) -> Result<Self, StoreError> {
         if path.exists() && !path.is_dir() {
             return Err(StoreError::NotADirectory { path: path.to_owned() });
@@ -48,27 +48,27 @@ impl Directory {
         Ok(Self { path: path.to_owned(), _lock: lock })
     }
 
-    /// The witness of how far the store had come.
+    /// The path of the head file, which records the revision that the store has reached.
     pub(super) fn head(&self) -> PathBuf {
         self.path.join("head")
     }
 
-    /// The database.
+    /// The path of the database.
     pub(super) fn objects(&self) -> PathBuf {
         self.path.join("objects")
     }
 
-    /// A database that is to take the place of one that failed.
+    /// The path of a new database that is being built to replace a failed one.
     pub(super) fn fresh(&self) -> PathBuf {
         self.path.join("objects.fresh")
     }
 
-    /// A database that failed, until the one in its place is there.
+    /// The path where a failed database is kept until its replacement is in place.
     pub(super) fn failed(&self) -> PathBuf {
         self.path.join("objects.failed")
     }
 
-    /// Ends an exchange of databases that a death of the process broke off.
+    /// Cleans up after a database replacement that was interrupted by a crash.
     pub(super) fn settle(&self) -> Result<(), StoreError> {
         let (objects, failed) = (self.objects(), self.failed());
         for original in [&failed, &self.found()] {
@@ -82,7 +82,7 @@ impl Directory {
         Ok(())
     }
 
-    /// The database's files as they were found, while it is being opened.
+    /// The path of the backup of the database's files that is kept while the database is being opened.
     pub(super) fn found(&self) -> PathBuf {
         self.path.join("found")
     }
@@ -99,7 +99,7 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     to.parent().map_or(Ok(()), sync_directory)
 }
 
-/// Removes a directory, if it is there.
+/// Removes a directory, if it exists.
 pub(super) fn remove(directory: &Path) -> io::Result<()> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -107,7 +107,7 @@ pub(super) fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// A directory that nobody else can look into, whatever the umask. One that is there already is closed to others.
+/// Creates a directory that only its owner can access, regardless of the umask. An existing one loses its group and other permissions.
 pub(super) fn private_directory(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
@@ -125,7 +125,7 @@ pub(super) fn private_directory(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
-/// How to open a file for writing that nobody else can read, if it is made.
+/// Returns options that open a file for writing. If the file is created, only its owner can access it.
 pub(super) fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true);
@@ -137,7 +137,7 @@ pub(super) fn private_file() -> OpenOptions {
     options
 }
 
-/// Takes the rights of others from all files below a directory: the database makes its own as the umask has it.
+/// Removes the group and other permissions from all files below a directory, because the database creates its files with the umask.
 pub(super) fn close_to_others(directory: &Path) -> io::Result<()> {
     #[cfg(unix)]
     for entry in fs::read_dir(directory)? {

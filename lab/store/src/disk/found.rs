@@ -1,5 +1,5 @@
-//! The database's files as they were found. Opening the database cuts a journal off where it can not read on, and removes
-//! what it takes for leftovers; when that turns out to have lost an answered write, the files go back as they were.
+//! A backup of the database's files from before it was opened. Opening the database truncates a journal at the first unreadable entry, and
+//! removes files that look like leftovers. If that turns out to have lost an acknowledged write, the files are restored.
 
 use std::{
     ffi::OsStr,
@@ -10,8 +10,8 @@ use std::{
 
 use super::directory::{private_directory, private_file, remove, rename, sync_directory};
 
-/// The files of one database, set aside: its journals, which are written in place, as copies, and everything else, which is
-/// written once, as second names.
+/// The backup of one database. Journals are copied, because they are modified in place. All other files are written only once, so they are
+/// hard-linked.
 pub(super) struct Found {
     objects: PathBuf,
     aside: PathBuf,
@@ -20,14 +20,14 @@ pub(super) struct Found {
 const CHUNK: usize = 1 << 20;
 
 impl Found {
-    /// Sets the files of `objects` aside, in the place of what is there from a start that did not end.
+    /// Backs up the files of `objects` in `aside`, replacing any backup that an interrupted startup left there.
     pub(super) fn set_aside(objects: &Path, aside: &Path) -> io::Result<Self> {
         remove(aside)?;
         set_aside(objects, aside)?;
         Ok(Self { objects: objects.to_owned(), aside: aside.to_owned() })
     }
 
-    /// Puts the files back as they were.
+    /// Restores the files from the backup.
     pub(super) fn put_back(&self) -> io::Result<()> {
         let spoilt = self.aside.with_extension("spoilt");
         remove(&spoilt)?;
@@ -37,7 +37,7 @@ impl Found {
         remove(&spoilt)
     }
 
-    /// Lets go of what was set aside.
+    /// Deletes the backup.
     pub(super) fn discard(&self) -> io::Result<()> {
         remove(&self.aside)
     }
@@ -85,14 +85,14 @@ fn set_aside(from: &Path, to: &Path) -> io::Result<()> {
         } else if is_journal(&path) {
             copy_without_tail(&path, &target)?;
         } else if fs::hard_link(&path, &target).is_err() {
-            // Not every file system has second names.
+            // Not every file system supports hard links.
             fs::copy(&path, &target)?;
         }
     }
     Ok(())
 }
 
-/// Copies a file, with a hole for the zeros at its end: a new journal is 64 MiB of them.
+/// Copies a file, leaving a hole in place of its trailing zeros. A new journal consists of 64 MiB of zeros.
 fn copy_without_tail(from: &Path, to: &Path) -> io::Result<()> {
     let mut source = File::open(from)?;
     let mut target = private_file().create(true).truncate(true).open(to)?;

@@ -1,5 +1,5 @@
-//! The head: one small file, written in place after every commit, that says how far the store had come. It is the witness
-//! against which the journal is checked: a journal that lost its tail looks like a shorter journal, and nothing in it tells.
+//! The head file: a small file that is overwritten after every commit and records the revision that the store has reached. The journal is
+//! checked against it, because a journal that lost its tail is otherwise indistinguishable from a shorter one.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -19,28 +19,28 @@ pub(super) const FORMAT: u32 = 1;
 const MAGIC: &[u8; 8] = b"SCMSTORE";
 const LENGTH: usize = 64;
 
-/// Which boot of the machine this is. `None` where the system does not say.
+/// Identifies the current boot of the machine. `None` if the operating system provides no boot ID.
 pub(super) type BootId = Option<[u8; 16]>;
 
-/// Where a data directory is in its life.
+/// The lifecycle phase of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Being created: nothing was ever answered from it.
+    /// The directory is being created, and no write has been acknowledged yet.
     Creating,
     /// In use, or its process was killed.
     Open,
-    /// Closed in order: all of it is synced.
+    /// The directory was closed cleanly, and all data is synced.
     Closed,
 }
 
-/// What the head file says.
+/// The contents of the head file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) phase: Phase,
     pub(super) boot: BootId,
-    /// The last revision that may have been answered.
+    /// The last revision that may have been acknowledged.
     pub(super) committed: u64,
-    /// The last revision that is known to be proof against power loss.
+    /// The last revision that is known to be durable against a power loss.
     pub(super) synced: u64,
     /// [`super::record::Summary::digest`] at `committed`.
     pub(super) digest: u64,
@@ -123,7 +123,7 @@ impl HeadFile {
         Ok(Some(Self { path: path.to_owned(), file, head }))
     }
 
-    /// Makes a head whole or not at all, and proof against power loss.
+    /// Creates the head file atomically and durably.
     pub(super) fn create(path: &Path, head: Head) -> Result<Self, StoreError> {
         let failed = |error| StoreError::io(path, "create", error);
         let draft = path.with_extension("new");
@@ -133,7 +133,7 @@ impl HeadFile {
         Ok(Self { path: path.to_owned(), file, head })
     }
 
-    /// Writes `self.head` in place; in the hands of the system when it returns.
+    /// Overwrites the file with `self.head`. When this returns, the operating system has the data, but has not necessarily synced it.
     pub(super) fn write(&mut self) -> Result<(), StoreError> {
         self.file
             .seek(SeekFrom::Start(0))
@@ -141,7 +141,7 @@ impl HeadFile {
             .map_err(|error| StoreError::io(&self.path, "write", error))
     }
 
-    /// Makes what was written proof against power loss.
+    /// Makes the written head durable against a power loss.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.file.sync_data().map_err(|error| StoreError::io(&self.path, "sync", error))
     }
@@ -152,7 +152,7 @@ impl HeadFile {
     }
 }
 
-/// Asks the system which boot this is (Linux; `None` elsewhere).
+/// Reads the boot ID on Linux. Returns `None` on other systems.
 pub(super) fn boot_id() -> BootId {
     let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     uuid::Uuid::try_parse(text.trim()).ok().map(uuid::Uuid::into_bytes)

@@ -1,4 +1,4 @@
-//! Reading everything back at start, and the proof that it is everything.
+//! Loads all objects at startup, and verifies that none is missing.
 
 use std::{
     panic::{self, AssertUnwindSafe},
@@ -16,17 +16,17 @@ use super::{
 };
 use crate::{backend::Loaded, error::StoreError, types::ResourceId};
 
-/// Records are handed from the thread that reads to the one that parses in chunks of this many.
+/// The number of records in each chunk that the reading thread sends to the parsing thread.
 const CHUNK: usize = 256;
 
-/// A database that is open and known to be whole.
+/// An open database that was verified to be complete.
 pub(super) struct Contents {
     pub(super) database: Database,
     pub(super) objects: Keyspace,
     pub(super) summary: Summary,
 }
 
-/// Opens the database, hands every object to `take`, and checks the whole against the summary and the head.
+/// Opens the database, passes every object to `take`, and checks the loaded objects against the summary and the head.
 pub(super) fn load(
     path: &Path,
     names: &[String],
@@ -51,7 +51,7 @@ pub(super) fn load(
     Ok(Contents { database, objects, summary })
 }
 
-/// The summary that is written, and that of what is there.
+/// Reads all records. Returns the stored summary, and the summary that was computed from the records.
 fn read_all(
     path: &Path,
     objects: &Keyspace,
@@ -107,17 +107,16 @@ fn read_records(
             body: record.body,
         });
         if chunk.len() == CHUNK && sender.send(std::mem::take(&mut chunk)).is_err() {
-            // The other side has found something wrong and says so itself.
+            // The parsing thread has found an error, and reports it itself.
             return Ok(said);
         }
     }
-    // As above.
+    // If this fails, the parsing thread also reports its own error.
     sender.send(chunk).ok();
     Ok(said)
 }
 
-/// Whether anything that was answered is missing. Only a machine that went down may have lost writes, and only those
-/// after the last sync.
+/// Checks that no acknowledged write is missing. Writes may be lost only if the machine went down, and only those after the last sync.
 fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreError> {
     if head.phase == Phase::Creating || summary.revision > head.committed {
         return Ok(());

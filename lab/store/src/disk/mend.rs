@@ -1,7 +1,7 @@
-//! Going on after the disk failed: a database with what is in memory takes the place of the one that failed.
+//! Recovers from a disk failure by replacing the failed database with a new one that is written from memory.
 //!
-//! What a failed database holds, and what of a refused transaction reaches the disk after all, nobody can say; what was
-//! answered is known, for it is in memory. So nothing of the old one is used.
+//! The contents of a failed database are unknown, and parts of a rejected transaction may still reach the disk. Memory holds exactly the
+//! acknowledged writes, so nothing of the old database is reused.
 
 use std::{path::Path, sync::Arc};
 
@@ -20,7 +20,7 @@ use crate::{error::StoreError, types::Stored};
 const BATCH_BYTES: usize = 4 << 20;
 
 impl Disk {
-    /// Exchanges the database for one with exactly these objects. After an error it can be tried again.
+    /// Replaces the database with one that holds exactly these objects. It is safe to retry after an error.
     pub(super) fn exchange(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
         self.syncer.stop();
         if let Some(database) = self.database.take() {
@@ -30,7 +30,7 @@ impl Disk {
         let summary = match write_fresh(&fresh, &self.names, objects, revision) {
             Ok(summary) => summary,
             Err(error) => {
-                // What was written takes the room that is lacking.
+                // Remove the partial database, because the disk may be short of space.
                 let _ = remove(&fresh);
                 return Err(error);
             }
@@ -52,8 +52,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Puts the fresh database in the place of the failed one. Wherever the process dies meanwhile, the next start finds
-    /// one of the two.
+    /// Moves the new database into the place of the failed one. If the process crashes at any point, the next startup finds one of the two.
     fn swap(&self, fresh: &Path) -> Result<(), StoreError> {
         let (path, failed) = (self.directory.objects(), self.directory.failed());
         let io = |action| {
@@ -69,7 +68,7 @@ impl Disk {
     }
 }
 
-/// Writes a database with these objects, proof against power loss, and closes it.
+/// Writes a database with these objects, syncs it, and closes it.
 fn write_fresh(
     path: &Path,
     names: &[String],

@@ -1,16 +1,16 @@
-//! The store on disk: a log-structured database (fjall) for the objects, and a witness beside it that notices what the
-//! database would lose without a word.
+//! The disk backend: a log-structured database (fjall) for the objects, and a head file that detects writes which the database would lose
+//! silently.
 //!
 //! ```text
-//! DIR/lock      held while a process uses the directory; says which
-//! DIR/head      how far the store had come, and what all objects together come to (see `head`)
+//! DIR/lock      locked while a process uses the directory; contains its process ID
+//! DIR/head      the last committed revision, and the checksum of all objects (see `head`)
 //! DIR/objects/  the database: one record per object and one summary, written in one atomic batch per transaction
-//! DIR/found/    the database as it was found, only while it is being opened
-//! DIR/objects.fresh/, DIR/objects.failed/   only while a database that failed is exchanged (see `mend`)
+//! DIR/found/    a backup of the database, only while it is being opened
+//! DIR/objects.fresh/, DIR/objects.failed/   only while a failed database is being replaced (see `mend`)
 //! ```
 //!
-//! Every transaction is in the hands of the system before it is answered, so the death of the process loses nothing. A
-//! background thread makes it proof against power loss about once a second.
+//! Every transaction is passed to the operating system before it is acknowledged, so a process crash loses nothing. A background thread
+//! syncs the data about once a second, which makes it durable against a power loss.
 
 mod directory;
 mod found;
@@ -49,7 +49,7 @@ use super::{
     types::{EventType, Stored},
 };
 
-/// Revisions that are skipped after a power loss, so that none that was answered and lost is used again.
+/// The number of revisions that are skipped after a power loss, so that an acknowledged but lost revision is never reused.
 const LOST_REVISIONS: u64 = 1_000_000;
 
 /// The database's cache. Blocks are read once, at load.
@@ -58,7 +58,7 @@ const CACHE_BYTES: u64 = 1 << 20;
 /// The database's write buffer; up to four are held while the disk is slow.
 const MEMTABLE_BYTES: u64 = 8 << 20;
 
-/// The smallest limit of all journals together that the database takes.
+/// The limit on the total size of the journals. This is the smallest value that the database accepts.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
 /// The open data directory.
@@ -71,20 +71,19 @@ pub(super) struct Disk {
     sync: Sync,
     syncer: Syncer,
     trouble: Arc<Trouble>,
-    /// Declared last: the lock goes when everything else is closed.
+    /// This field is declared last, so that the lock is released after everything else is closed.
     directory: Directory,
 }
 
-/// Where a load got to.
+/// The result of opening a data directory.
 pub(super) struct Opened {
     pub(super) disk: Disk,
-    /// The revision to go on from.
+    /// The revision at which the store continues.
     pub(super) revision: u64,
 }
 
 impl Disk {
-    /// Opens `path` and hands every object to `take`, which may say what is wrong with it. `first` is the revision of a
-    /// new store.
+    /// Opens `path` and passes every object to `take`, which can reject it with a message. `first` is the revision of a new store.
     pub(super) fn open(
         path: &Path,
         names: &[String],
@@ -123,7 +122,7 @@ impl Disk {
     }
 }
 
-/// Everything is loaded and sound: settles the revision to go on from, and says on disk that the store is open.
+/// Finishes opening after a successful load: determines the revision to continue at, and records on disk that the store is open.
 fn go_on(
     directory: &Directory,
     contents: &Contents,
@@ -200,7 +199,7 @@ impl Backend for Disk {
         self.syncer.stop();
         let Some(database) = self.database.take() else { return Ok(()) };
         if let Some(failure) = self.syncer.failure() {
-            // What a failed write left in the database's buffer must not reach the disk after all.
+            // Skip the destructor, so that data which a failed write left in the database's buffer never reaches the disk.
             std::mem::forget(database);
             return Err(failure);
         }
@@ -215,8 +214,8 @@ impl Backend for Disk {
 }
 
 impl Disk {
-    /// Notes in the head how far the store has come. The transaction is on disk already: that the head can not be written
-    /// must not undo it, so it is only said.
+    /// Records the committed revision in the head file. The transaction is already on disk and must not be undone, so a failure to write
+    /// the head is only logged.
     fn witness(&mut self) {
         let mut head = self.head.lock();
         head.head.committed = self.summary.revision;
@@ -238,7 +237,7 @@ impl Drop for Disk {
     }
 }
 
-/// Begins a data directory, from nothing or from a start that did not end.
+/// Initializes a new data directory, or one whose creation was interrupted.
 fn create(directory: &Directory, unfinished: bool) -> Result<HeadFile, StoreError> {
     let objects = directory.objects();
     if objects.exists() {
@@ -267,7 +266,7 @@ fn check_names(names: &[String]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Opens the database with small buffers: it is written all the time and read once.
+/// Opens the database with small buffers, because it is written constantly but read only once.
 fn open_database(path: &Path) -> fjall::Result<(Database, Keyspace)> {
     let database = Database::builder(path)
         .cache_size(CACHE_BYTES)

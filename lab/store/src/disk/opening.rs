@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::open_database;
 use crate::error::StoreError;
 
-/// How long the database may take to end its threads.
+/// How long to wait for the database to stop its threads.
 const LETTING_GO: Duration = Duration::from_secs(10);
 /// The format of fjall 3.
 const FJALL_FORMAT: u8 = 3;
@@ -75,7 +75,7 @@ fn unsupported_format(path: &Path) -> Option<StoreError> {
     Some(StoreError::io(path, "open", io::Error::new(io::ErrorKind::Unsupported, message)))
 }
 
-/// Closes a database that failed. Whether it can end its threads is not certain; nobody waits for ever.
+/// Closes a failed database. Its threads may never stop, so the wait has a timeout.
 pub(super) fn let_go(database: (Database, Keyspace)) {
     let (ended, end) = channel();
     let dropping = thread::Builder::new().name("store-drop".to_owned()).spawn(move || {

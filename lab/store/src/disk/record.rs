@@ -1,4 +1,4 @@
-//! How an object and the summary of all objects are written: keys, values, checksums. No I/O.
+//! The on-disk encoding of objects and of their summary: keys, values and checksums. This module does no I/O.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
@@ -8,7 +8,7 @@ use crate::types::Stored;
 /// The key of the [`Summary`]; no resource's name begins with a NUL byte.
 pub(super) const SUMMARY_KEY: &[u8] = b"\0summary";
 
-/// Revision, created revision and checksum in front of the JSON.
+/// The length of the header that precedes the JSON: the revision, the creation revision and the checksum.
 const HEADER: usize = 24;
 
 /// `resource NUL namespace NUL name`.
@@ -23,7 +23,7 @@ pub(super) fn key(resource: &str, namespace: &str, name: &str) -> Vec<u8> {
     key
 }
 
-/// The three parts of a key, if it is one.
+/// Splits a key into its three parts. Returns `None` if it is not a valid object key.
 pub(super) fn split_key(key: &[u8]) -> Option<(&str, &str, &str)> {
     let mut parts = str::from_utf8(key).ok()?.split('\0');
     let found = (parts.next()?, parts.next()?, parts.next()?);
@@ -55,7 +55,7 @@ pub(super) fn encode(stored: &Stored, checksum: u64) -> Vec<u8> {
     value
 }
 
-/// One record, read back.
+/// A decoded record.
 pub(super) struct Record {
     pub(super) revision: u64,
     pub(super) created_revision: u64,
@@ -63,7 +63,7 @@ pub(super) struct Record {
     pub(super) body: Bytes,
 }
 
-/// Reads a record and checks it against its key; says what is wrong with it.
+/// Decodes a record and verifies its checksum, which also covers the key. The error describes the damage.
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<Record, &'static str> {
     let (header, body) = value.split_at_checked(HEADER).ok_or("the record is too short")?;
     let [revision, created_revision, expected] = words(header).ok_or("the record is too short")?;
@@ -73,7 +73,7 @@ pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<Record, &'static str> {
     Ok(Record { revision, created_revision, checksum: expected, body: Bytes::copy_from_slice(body) })
 }
 
-/// What all records together must come to; written with every transaction.
+/// The expected count and checksum of all records. It is written with every transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     /// The revision of the last transaction.
@@ -85,13 +85,13 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// Takes an object in.
+    /// Adds an object to the summary.
     pub(super) fn add(&mut self, checksum: u64) {
         self.count += 1;
         self.digest = self.digest.wrapping_add(checksum);
     }
 
-    /// Takes an object out.
+    /// Removes an object from the summary.
     pub(super) fn remove(&mut self, checksum: u64) {
         self.count = self.count.wrapping_sub(1);
         self.digest = self.digest.wrapping_sub(checksum);

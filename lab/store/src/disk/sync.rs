@@ -1,5 +1,4 @@
-//! The thread that makes writes proof against power loss, about once a second, without holding anyone up; and the memory
-//! of a disk that failed.
+//! The background thread that syncs writes about once a second without blocking writers. This module also records disk failures.
 
 use std::{
     fs::File,
@@ -33,7 +32,7 @@ struct SyncState {
 #[derive(Default)]
 struct State {
     stopping: bool,
-    /// The first thing that went wrong: after it nothing can be promised, so nothing is taken.
+    /// The first disk failure. After it, durability cannot be guaranteed, so all writes are rejected.
     failure: Option<String>,
 }
 
@@ -62,14 +61,14 @@ impl Syncer {
         error
     }
 
-    /// The failure since which nothing is taken, if there was one.
+    /// Returns the failure that causes writes to be rejected, if there was one.
     pub(super) fn failure(&self) -> Option<StoreError> {
         let state = self.shared.state.lock();
         let cause = state.failure.clone()?;
         Some(StoreError::Failed { cause })
     }
 
-    /// Ends the thread and waits for it.
+    /// Stops the thread and waits for it to exit.
     pub(super) fn stop(&mut self) {
         self.shared.state.lock().stopping = true;
         self.shared.wake.notify_all();
@@ -105,7 +104,7 @@ fn run(shared: &SyncState, head: &Mutex<HeadFile>) {
     }
 }
 
-/// Syncs what was committed before now, and says so in the head.
+/// Syncs everything that was committed so far, and records that in the head file.
 fn sync_once(objects: &Path, head: &Mutex<HeadFile>) -> Result<(), StoreError> {
     let (target, handle) = {
         let head = head.lock();
@@ -123,8 +122,8 @@ fn sync_once(objects: &Path, head: &Mutex<HeadFile>) -> Result<(), StoreError> {
     handle.sync_data().map_err(|error| StoreError::io(objects, "sync", error))
 }
 
-/// Syncs the journal files through handles of our own: the database would hold up every writer meanwhile. One that is gone
-/// has been flushed to tables, which are synced before a journal is removed.
+/// Syncs the journal files through our own handles, because syncing through the database would block every writer. A missing journal has
+/// been flushed to tables, which are synced before a journal is removed.
 fn sync_journals(objects: &Path) -> io::Result<()> {
     for path in journals(objects)? {
         match File::open(&path) {

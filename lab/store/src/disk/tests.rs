@@ -1,4 +1,5 @@
-//! Data directories that are locked, foreign, damaged or from another time. Every refusal says why and changes nothing.
+//! Tests of data directories that are locked, foreign, damaged, outdated or in another format. Every rejection gives its reason and changes
+//! nothing.
 
 use std::{
     cell::Cell,
@@ -65,7 +66,7 @@ fn copy(from: &Path, to: &Path) {
     for path in files(from) {
         let target = to.join(path.strip_prefix(from).unwrap());
         fs::create_dir_all(target.parent().unwrap()).unwrap();
-        // Without the zeros a journal is preallocated with: nothing is read from there.
+        // Omit the zeros with which a journal is preallocated, because they are never read.
         let mut bytes = fs::read(&path).unwrap();
         if path.extension().is_some_and(|extension| extension == "jnl") {
             bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
@@ -81,7 +82,7 @@ fn journal(path: &Path) -> PathBuf {
         .unwrap()
 }
 
-/// What a `kill -9` leaves: everything that is in the hands of the system, nothing closed.
+/// Returns a directory as `kill -9` leaves it: with everything that was passed to the operating system, but never closed.
 fn killed(objects: usize) -> TempDir {
     let (alive, dead) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let store = open(alive.path()).unwrap();
@@ -99,14 +100,14 @@ fn edit_head(path: &Path, edit: impl FnOnce(&mut Head)) {
 }
 
 #[test]
-fn a_killed_store_has_everything_that_was_answered() {
+fn a_killed_store_keeps_every_acknowledged_write() {
     let directory = killed(50);
     let store = open(directory.path()).unwrap();
     assert_eq!((contents(&store).len(), store.revision()), (50, 51));
 }
 
 #[test]
-fn the_last_handle_closes() {
+fn dropping_the_last_handle_closes_the_store() {
     let directory = TempDir::new().unwrap();
     drop(open(directory.path()).unwrap());
     assert_eq!(HeadFile::open(&directory.path().join("head")).unwrap().unwrap().head.phase, Phase::Closed);
@@ -114,7 +115,7 @@ fn the_last_handle_closes() {
 }
 
 #[test]
-fn a_second_process_is_told_who_has_it() {
+fn opening_a_locked_directory_reports_the_owning_process() {
     let directory = TempDir::new().unwrap();
     let _first = open(directory.path()).unwrap();
     let error = refusal(directory.path());
@@ -123,7 +124,7 @@ fn a_second_process_is_told_who_has_it() {
 }
 
 #[test]
-fn what_is_not_a_data_directory_is_left_alone() {
+fn a_path_that_is_not_a_data_directory_is_rejected_unchanged() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("letter");
     fs::write(&file, "dear").unwrap();
@@ -140,7 +141,7 @@ fn what_is_not_a_data_directory_is_left_alone() {
 #[case(std::io::ErrorKind::ReadOnlyFilesystem, "must be writable")]
 #[case(std::io::ErrorKind::StorageFull, "no space left")]
 #[case(std::io::ErrorKind::Other, "cannot open")]
-fn what_the_system_refuses_is_said_in_words(#[case] kind: std::io::ErrorKind, #[case] words: &str) {
+fn io_errors_have_actionable_messages(#[case] kind: std::io::ErrorKind, #[case] words: &str) {
     let direct = StoreError::io(Path::new("/d"), "open", kind.into());
     let nested = fjall::Error::Storage(fjall::LsmError::Io(kind.into()));
     for error in [direct, StoreError::database(Path::new("/d"), "open", nested)] {
@@ -149,7 +150,7 @@ fn what_the_system_refuses_is_said_in_words(#[case] kind: std::io::ErrorKind, #[
 }
 
 #[test]
-fn an_unfinished_creation_is_begun_again() {
+fn an_interrupted_creation_is_restarted() {
     let directory = TempDir::new().unwrap();
     drop(open(directory.path()).unwrap());
     edit_head(directory.path(), |head| head.phase = Phase::Creating);
@@ -214,7 +215,7 @@ fn objects_of_a_resource_that_is_not_served_are_kept() {
 #[case(&["pods", "pods"])]
 #[case(&[""])]
 #[case(&["a\0b"])]
-fn resource_names_must_be_names(#[case] names: &[&str]) {
+fn invalid_resource_names_are_rejected(#[case] names: &[&str]) {
     let directory = TempDir::new().unwrap();
     let options = StoreOptions::in_memory(names.iter().copied()).with_data_dir(directory.path());
     assert!(matches!(Store::open(&options, Nothing).err(), Some(StoreError::Options(_))));
@@ -241,7 +242,7 @@ fn a_missing_or_damaged_head_is_noticed() {
 }
 
 #[test]
-fn a_journal_without_its_tail_is_refused_and_left_as_it_was() {
+fn a_truncated_journal_is_rejected_and_left_unchanged() {
     let directory = killed(20);
     let path = journal(directory.path());
     let whole = fs::read(&path).unwrap();
@@ -256,7 +257,7 @@ fn a_journal_without_its_tail_is_refused_and_left_as_it_was() {
 }
 
 #[test]
-fn an_older_copy_of_the_objects_is_refused() {
+fn an_older_copy_of_the_objects_is_rejected() {
     let (directory, older) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     put(&open(directory.path()).unwrap(), "p", 1);
     copy(directory.path(), older.path());
@@ -266,7 +267,7 @@ fn an_older_copy_of_the_objects_is_refused() {
     assert!(matches!(refusal(directory.path()), StoreError::LostWrites { found: 2, answered: 3, .. }));
 }
 
-/// The machine went down: what was not synced may be gone, what was synced may not, and no revision comes twice.
+/// After a power loss, unsynced writes may be missing, but synced writes may not. No revision is reused.
 #[test]
 fn after_a_power_cut_only_unsynced_writes_may_be_missing() {
     let directory = killed(5);
@@ -285,7 +286,7 @@ fn after_a_power_cut_only_unsynced_writes_may_be_missing() {
 }
 
 #[test]
-fn the_same_boot_may_not_have_lost_anything() {
+fn missing_writes_are_rejected_without_a_reboot() {
     let directory = killed(5);
     edit_head(directory.path(), |head| {
         assert_eq!(head.boot, boot_id());
@@ -340,14 +341,14 @@ fn a_foreign_directory_among_the_keyspaces_is_rejected() {
     assert!(matches!(&error, StoreError::Corrupted { path: named, .. } if *named == path), "{error}");
 }
 
-/// What becomes of a file.
+/// A way to damage a file.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
-    /// A byte is another one.
+    /// The given bits of one byte are flipped.
     Flipped(u8),
-    /// The rest is gone.
+    /// The file is truncated.
     Cut,
-    /// As much is zero as a disk writes at a time, or less.
+    /// This many bytes are zeroed, at most one disk block.
     Zeroed(usize),
 }
 
@@ -359,7 +360,7 @@ fn damage() -> impl Strategy<Value = Damage> {
     ]
 }
 
-/// Damage anywhere: the store says so, or has lost nothing; it never panics.
+/// Wherever a file is damaged, the store either reports it or has lost nothing. It never panics.
 #[test]
 fn no_damage_goes_unnoticed() {
     let pristine = grown();
