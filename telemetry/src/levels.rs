@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_of_its_own_leaves_the_others_alone() {
+    fn a_controller_level_does_not_affect_other_controllers() {
         let levels = Levels { all: 0, of: BTreeMap::from([(Controller::Endpoints, 4)]) };
         let filter = levels.filter(false);
         assert!(filter.contains(",service_controllers::endpoints=debug"), "{filter}");

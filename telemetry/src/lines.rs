@@ -1,4 +1,4 @@
-//! Takes the lines that the controllers write about reconciles out of the log, whatever else is logged.
+//! Captures the controllers' log lines about reconciles for the web UI, regardless of the log level.
 
 use serde_json::{Map, Value};
 use service_page::Reconciles;
@@ -14,12 +14,12 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-/// Where the controllers are.
+/// The prefix of the controllers' log targets.
 const CONTROLLERS: &str = "service_controllers";
 /// A line about a reconcile has this field.
 const CONTROLLER: &str = "controller";
 
-/// The layer that hands the lines about reconciles to a page.
+/// Returns the layer that passes the lines about reconciles to the web UI.
 pub(crate) fn layer<S>(reconciles: Reconciles) -> impl Layer<S> + Send + Sync
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
@@ -27,7 +27,7 @@ where
     Taker(reconciles).with_filter(Wanted)
 }
 
-/// Whether a place in the code writes lines about reconciles.
+/// Whether a callsite logs lines about reconciles.
 fn is_about_reconciles(metadata: &Metadata<'_>) -> bool {
     metadata.is_event()
         && *metadata.level() <= Level::INFO
@@ -35,7 +35,7 @@ fn is_about_reconciles(metadata: &Metadata<'_>) -> bool {
         && metadata.fields().field(CONTROLLER).is_some()
 }
 
-/// Keeps all else from the layer, whatever is logged.
+/// A filter that passes only the lines about reconciles to the layer, regardless of the log level.
 struct Wanted;
 
 impl<S> Filter<S> for Wanted {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_about_reconciles_are_taken_whatever_is_logged() {
+    fn lines_about_reconciles_are_captured_at_any_log_level() {
         let (reconciles, quiet) = (Reconciles::default(), fmt::layer().with_filter(LevelFilter::OFF));
         let subscriber = tracing_subscriber::registry().with(quiet).with(layer(reconciles.clone()));
         tracing::subscriber::with_default(subscriber, || {

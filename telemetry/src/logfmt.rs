@@ -1,7 +1,7 @@
-//! Lines in the form of logfmt: `ts=... level=info msg="..." key=value ...`.
+//! Formats log lines as logfmt: `ts=... level=info msg="..." key=value ...`.
 //!
-//! Owns how a value is quoted; `unquoted` takes that back. (Form: as Go's `kr/logfmt` reads it; values with blanks, quotes,
-//! `=` or control characters stand in quotes, with the escapes of JSON.)
+//! This module defines how values are quoted, and `unquoted` reverses that. The format is the one that Go's `kr/logfmt` parses: values with
+//! spaces, quotes, `=` or control characters are quoted, with the escapes of JSON.
 
 use std::fmt::{self, Write as _};
 
@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Writes lines and fields in that form.
+/// Formats events and fields as logfmt.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Logfmt;
 
@@ -100,7 +100,7 @@ impl Visit for Fields<'_, '_> {
     }
 }
 
-/// Writes a key and its value, after a blank.
+/// Writes a space, followed by a key and its value.
 pub fn pair(out: &mut impl fmt::Write, key: &str, value: &str) -> fmt::Result {
     write!(out, " {key}=")?;
     quoted(out, value)
@@ -126,8 +126,8 @@ pub fn quoted(out: &mut impl fmt::Write, value: &str) -> fmt::Result {
     out.write_char('"')
 }
 
-/// Takes a value off the front of a text: what it says, and what is left. None if quotes are not closed, or an escape is
-/// none.
+/// Parses the value at the start of `text`, and returns it with the remaining text. Returns `None` if a quote is not closed or an escape is
+/// invalid.
 #[must_use]
 pub fn unquoted(text: &str) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
@@ -152,7 +152,7 @@ pub fn unquoted(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// What stands behind `\u`: four digits, or as Rust writes it up to six in braces.
+/// Parses the code point after `\u`: either four hex digits, or up to six in braces, as Rust writes it.
 fn escaped(chars: &mut std::str::Chars<'_>) -> Option<char> {
     let text = chars.as_str();
     let (digits, rest) = match text.strip_prefix('{') {
@@ -177,7 +177,7 @@ mod tests {
 
     #[rstest]
     #[case("plain", "plain")]
-    // Whoever reads a line takes white space off its end.
+    // Parsers trim whitespace from the end of a line, so it must be quoted.
     #[case("\u{a0}", "\"\u{a0}\"")]
     #[case("10.0.0.1:80", "10.0.0.1:80")]
     #[case("", "\"\"")]
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_no_escape_is_no_value() {
+    fn unclosed_quotes_and_invalid_escapes_are_rejected() {
         for text in ["\"open", "\"a\\", "\"a\\q\"", "\"\\u12\"", "\"\\ud800\"", "\"\\u{zz}\""] {
             assert_eq!(unquoted(text), None, "{text}");
         }

@@ -1,4 +1,4 @@
-//! What the process takes of the machine, under the names that every client of Prometheus gives it.
+//! The resource usage of the process, under the metric names that all Prometheus client libraries use.
 
 use std::fmt;
 
@@ -8,11 +8,11 @@ use prometheus_client::{
     metrics::{counter::ConstCounter, gauge::ConstGauge},
 };
 
-/// Reads it when somebody scrapes; where the system does not tell, the series is left out.
+/// Reads the usage at each scrape. A series is omitted if the operating system does not provide its value.
 #[derive(Debug, Clone, Copy)]
 pub struct ProcessMetrics;
 
-/// What was read.
+/// One reading of the resource usage.
 #[derive(Debug, Clone, Copy, Default)]
 struct Usage {
     cpu_seconds: Option<f64>,

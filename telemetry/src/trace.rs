@@ -1,4 +1,4 @@
-//! The log of the process: set up once, its levels changed while it runs.
+//! Sets up logging once, and changes the log levels at runtime.
 
 use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::text_fields::TextFields;
 /// Overrides the levels, for instance `service_lab=debug`.
 const FILTER_VARIABLE: &str = "SCM_LOG";
 
-/// A log that cannot be set up.
+/// Why logging cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
     /// The filter is invalid.
@@ -45,10 +45,10 @@ struct Inner {
     levels: Mutex<AllLevels>,
 }
 
-/// A verbosity that cannot be changed.
+/// Why the log level cannot be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum VerbosityError {
-    /// There is no log.
+    /// Logging has not been set up.
     #[error("logging is not initialised")]
     NoLog,
     /// The filter cannot be replaced.

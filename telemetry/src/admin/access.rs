@@ -1,7 +1,7 @@
-//! Who may ask for what: a bearer token is shown to the API server (TokenReview), and so is what its owner asks for
-//! (SubjectAccessReview), as kube-controller-manager delegates both. Who shows no token is `system:anonymous`.
+//! Delegates authentication (TokenReview) and authorization (SubjectAccessReview) to the API server, as kube-controller-manager does. A
+//! request without a bearer token is from `system:anonymous`.
 //!
-//! Owns the answers of the last seconds; never decides anything itself but which paths are open to all.
+//! This module caches the results for a few seconds. The only decision that it makes itself is which paths are open to everyone.
 
 use std::{collections::HashMap, fmt, time::Duration};
 
@@ -20,42 +20,42 @@ use tokio::{
 
 use crate::args::OpenPath;
 
-/// An answer counts for so long, as upstream's flags for it have it by default.
+/// How long a result is cached. This is the default of upstream's flags for it.
 const KEPT: Duration = Duration::from_secs(10);
-/// And so many are kept.
+/// The maximum number of cached results.
 const MOST_KEPT: usize = 256;
-/// So many reviews are under way at once; who asks more often waits.
+/// The maximum number of concurrent reviews. Further requests wait.
 const REVIEWS: usize = 4;
-/// A review that takes longer has failed.
+/// The timeout of a review.
 const REVIEW: Duration = Duration::from_secs(10);
 const ANONYMOUS: &str = "system:anonymous";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 
-/// Why a request is not answered.
+/// Why a request is denied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// The token is nobody's.
+    /// The token could not be authenticated.
     #[error("Unauthorized: {0}")]
     Unauthorized(String),
-    /// Its owner may not.
+    /// The user lacks the permission.
     #[error("forbidden: User {user:?} cannot {verb} path {path:?}{reason}")]
     Forbidden {
-        /// Who asks.
+        /// The name of the user.
         user: String,
-        /// For what.
+        /// The requested verb.
         verb: String,
-        /// Of which path.
+        /// The requested path.
         path: String,
-        /// What the API server adds, after a colon.
+        /// The API server's reason, prefixed with a colon, or empty if there is none.
         reason: String,
     },
-    /// The API server does not say.
+    /// The review failed or timed out.
     #[error("failed to check permissions with the API server: {0}")]
     Unknown(String),
 }
 
 impl Denied {
-    /// The status code of the answer.
+    /// Returns the status code of the response.
     pub const fn status(&self) -> StatusCode {
         match self {
             Self::Unauthorized(_) => StatusCode::UNAUTHORIZED,
@@ -65,12 +65,12 @@ impl Denied {
     }
 }
 
-/// What was asked: token, verb, path.
+/// The cache key: the token, the verb and the path.
 type Question = (String, String, String);
-/// What the API server said, and when.
+/// A cached result, with the time of its review.
 type Answer = (Instant, Result<(), Denied>);
 
-/// Asks the API server who may do what.
+/// Checks requests with the API server.
 pub struct Access {
     client: Client,
     open: Vec<OpenPath>,
@@ -85,12 +85,12 @@ impl fmt::Debug for Access {
 }
 
 impl Access {
-    /// Asks by a client; who asks for an open path is let through unasked.
+    /// Creates a checker that sends its reviews with `client`. Requests for the `open` paths are allowed without a review.
     pub fn new(client: Client, open: Vec<OpenPath>) -> Self {
         Self { client, open, answers: Mutex::default(), reviews: Semaphore::new(REVIEWS) }
     }
 
-    /// Whether a request is let through.
+    /// Checks whether a request is allowed.
     pub async fn check(&self, method: &Method, path: &str, headers: &HeaderMap) -> Result<(), Denied> {
         if self.open.iter().any(|open| open.includes(path)) {
             return Ok(());
@@ -105,7 +105,7 @@ impl Access {
             return answer.clone();
         }
         let reviewed = async {
-            // It is never closed.
+            // This cannot fail, because the semaphore is never closed.
             let _permit = self.reviews.acquire().await;
             self.review(&question).await
         };
@@ -188,7 +188,7 @@ fn anonymous() -> UserInfo {
     UserInfo { username: Some(ANONYMOUS.to_owned()), groups, ..UserInfo::default() }
 }
 
-/// The token of a request, if it shows one.
+/// Returns the bearer token of a request, if it has one.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()).filter(|token| !token.is_empty())
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn tokens_and_rights_are_the_api_servers() {
+    async fn authentication_and_authorization_are_delegated_to_the_api_server() {
         let asked = Arc::new(AtomicUsize::new(0));
         let open = vec!["/healthz".parse().unwrap(), "/debug/o*".parse().unwrap()];
         let access = Access::new(server(Arc::clone(&asked)), open);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_without_reviews_lets_nobody_in_and_it_is_said_why() {
+    async fn requests_are_denied_with_a_reason_if_the_review_apis_are_missing() {
         let service = service_fn(|_: Request<Body>| async {
             let body = r#"{"kind":"Status","status":"Failure","reason":"NotFound","code":404,"message":"the server could not find the requested resource"}"#;
             Ok::<_, std::convert::Infallible>(
@@ -306,7 +306,7 @@ mod tests {
     #[case("/a*b")]
     #[case("*")]
     #[case("")]
-    fn no_path(#[case] text: &str) {
+    fn invalid_open_paths_are_rejected(#[case] text: &str) {
         assert!(text.parse::<OpenPath>().is_err());
     }
 }

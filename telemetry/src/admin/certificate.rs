@@ -1,5 +1,5 @@
-//! The certificate of the port: made here by default, and made anew before it runs out; or from files, which are read again
-//! when they change.
+//! The serving certificate of the secure port. By default, it is generated and rotated before it expires. It can also come from files,
+//! which are reloaded when they change.
 
 use std::{
     fmt,
@@ -19,38 +19,38 @@ use rustls::{
 };
 use service_tls::{Authority, TlsError, reload};
 
-/// One that is made here holds for a year at least, and is made anew after so long.
+/// The rotation period of a generated certificate, which is valid for at least a year.
 const RENEW: Duration = Duration::from_hours(24 * 180);
 
-/// A certificate that cannot be had.
+/// Why no certificate is available.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// One that is made here.
+    /// The certificate could not be generated.
     #[error(transparent)]
     Make(#[from] TlsError),
-    /// A file that cannot be read, or has something else in it.
+    /// A file cannot be read or has invalid content.
     #[error("{flag} {file}: {reason}")]
     File {
-        /// The flag that names it.
+        /// The flag that specifies the file.
         flag: &'static str,
         /// The file.
         file: PathBuf,
-        /// Why not.
+        /// The underlying error.
         reason: String,
     },
-    /// TLS cannot be spoken with it.
+    /// rustls rejects the certificate or its key.
     #[error("--tls-cert-file and --tls-private-key-file: {0}")]
     Rustls(#[from] rustls::Error),
 }
 
-/// Where it comes from.
+/// Where the certificate comes from.
 #[derive(Debug, Clone)]
 enum Source {
     Made(Vec<IpAddr>),
     Files { certificate: PathBuf, key: PathBuf },
 }
 
-/// The certificate that is shown now.
+/// The certificate that the server currently presents.
 pub struct Certificate {
     source: Source,
     shown: RwLock<Arc<CertifiedKey>>,
@@ -69,12 +69,12 @@ impl ResolvesServerCert for Certificate {
 }
 
 impl Certificate {
-    /// One that is made here, for `localhost` and some addresses. Nobody can check it.
+    /// Generates a certificate for `localhost` and `addresses`. Clients cannot verify it, because its CA is discarded.
     pub fn made(addresses: &[IpAddr]) -> Result<Arc<Self>, CertificateError> {
         Self::of(Source::Made(addresses.to_vec()))
     }
 
-    /// The one in a file, with the rest of its chain, and its key in another.
+    /// Loads a certificate chain and its key from two files.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Arc<Self>, CertificateError> {
         Self::of(Source::Files { certificate: certificate.to_owned(), key: key.to_owned() })
     }
@@ -84,7 +84,7 @@ impl Certificate {
         Ok(Arc::new(Self { source, shown }))
     }
 
-    /// What a server needs to show it; ALPN offers HTTP/2 first.
+    /// Returns a server configuration that presents this certificate. ALPN offers HTTP/2 first.
     pub fn server_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, CertificateError> {
         self.server_config_with(|_| true)
     }
@@ -155,12 +155,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_again() {
+    fn certificate_files_are_reloaded() {
         let dir = tempfile::tempdir().unwrap();
         let (certificate, key) = (dir.path().join("tls.crt"), dir.path().join("tls.key"));
         let missing = Certificate::from_files(&certificate, &key).unwrap_err().to_string();
         assert!(missing.starts_with("--tls-cert-file ") && missing.contains("tls.crt"), "{missing}");
-        // An authority on disk is a pair of such files.
+        // The files of a stored CA serve as a certificate and its key.
         Authority::load_or_generate(dir.path()).unwrap();
         std::fs::rename(dir.path().join("ca.crt"), &certificate).unwrap();
         std::fs::rename(dir.path().join("ca.key"), &key).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_made_is_made_anew() {
+    fn a_generated_certificate_is_rotated() {
         let shown = Certificate::made(&["127.0.0.1".parse().unwrap()]).unwrap();
         let first = shown.shown.read().cert.clone();
         shown.renew().unwrap();

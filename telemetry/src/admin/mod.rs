@@ -1,7 +1,7 @@
-//! The port for people and scrapers: `/livez`, `/readyz`, `/metrics`, `/debug`. It answers TLS only, and who asks
-//! needs the right to, as at kube-controller-manager's secure port.
+//! The secure port for operators and scrapers, which serves `/livez`, `/readyz`, `/metrics` and `/debug`. Like kube-controller-manager's
+//! secure port, it accepts only TLS and requires clients to be authorized.
 //!
-//! Owns the listener and its connections; `routes` has what is served, `access` who may have it.
+//! This module owns the listener and its connections. `routes` has the handlers, and `access` authorizes requests.
 
 mod access;
 mod certificate;
@@ -31,7 +31,7 @@ pub struct Bound {
     address: SocketAddr,
 }
 
-/// A port that cannot be had.
+/// Why a port cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {address}: {source}; choose another with {flag}")]
 pub struct BindError {
@@ -40,8 +40,8 @@ pub struct BindError {
     source: io::Error,
 }
 
-/// Binds the port. `0.0.0.0` and `::` both mean all addresses of both families, as for kube-controller-manager; where the
-/// system knows one family only, those of that.
+/// Binds the port. As for kube-controller-manager, `0.0.0.0` and `::` both mean all addresses of both IP families. On a system without
+/// IPv6, they mean all IPv4 addresses.
 pub async fn bind(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Bound, BindError> {
     const FLAG: &str = "--secure-port";
     let listener = listen(ip, port, FLAG).await?;
@@ -69,7 +69,7 @@ pub fn bind_shared(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Boun
     bound.map_err(|source| BindError { flag: "--secure-port", address: SocketAddr::new(ip, port), source })
 }
 
-/// Binds a port as [`bind`] does; `flag` is the one that names it.
+/// Binds a port as [`bind`] does. `flag` is the flag that sets the port, for the error message.
 pub async fn listen(ip: IpAddr, port: u16, flag: &'static str) -> Result<TcpListener, BindError> {
     let address = SocketAddr::new(ip, port);
     let listener = if ip.is_unspecified() {
@@ -86,12 +86,12 @@ pub async fn listen(ip: IpAddr, port: u16, flag: &'static str) -> Result<TcpList
 }
 
 impl Bound {
-    /// Where it listens.
+    /// Returns the address that the port is bound to.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves until the token is cancelled, then ends the open connections.
+    /// Serves until the token is cancelled, and then closes the open connections.
     pub async fn serve(self, shown: Shown, shutdown: CancellationToken) {
         let options = Options { grace: Duration::ZERO, ..Options::default() };
         let Self { listener, tls, .. } = self;

@@ -1,4 +1,4 @@
-//! What the port serves, and what it asks `access` before.
+//! The handlers of the secure port, and the middleware that checks requests with `access`.
 
 use std::sync::Arc;
 
@@ -24,18 +24,18 @@ use super::access::Access;
 use crate::levels::{AllLevels, find};
 use crate::trace::{Verbosity, VerbosityError};
 
-/// What the port shows, and to whom.
+/// The state that the port serves, and its access control.
 #[derive(Debug, Clone)]
 pub struct Shown {
     /// Whether the process is ready.
     pub readiness: Readiness,
-    /// Its metrics.
+    /// The metrics of the process.
     pub metrics: Arc<RwLock<Registry>>,
-    /// How much it logs.
+    /// The log levels of the process.
     pub verbosity: Verbosity,
-    /// Who may ask.
+    /// Authorizes requests.
     pub access: Arc<Access>,
-    /// What is served beside these paths and asks by itself who may look, if anything.
+    /// The routes of the web UI, if any. They are served under `/page` and do their own authorization.
     pub page: Option<Router>,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn router(mut shown: Shown) -> Router {
     paths.into_iter().fold(guarded, |all, path| all.route(path, answer.clone()))
 }
 
-/// Lets a request through, or says why not.
+/// Passes an allowed request on, and responds to any other with the reason for its denial.
 async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     match access.check(request.method(), request.uri().path(), request.headers()).await {
         Ok(()) => next.run(request).await,
@@ -69,7 +69,7 @@ async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) 
     }
 }
 
-/// Short, or with a line for each check if the query asks for it (`?verbose`), as Kubernetes' components answer.
+/// Reports readiness as Kubernetes components do: briefly, or with a line for each check if the query has `?verbose`.
 async fn readyz(State(shown): State<Shown>, RawQuery(query): RawQuery) -> (StatusCode, String) {
     let pending = shown.readiness.pending();
     let mut asked = query.iter().flat_map(|query| query.split('&'));
@@ -93,7 +93,7 @@ async fn metrics(State(shown): State<Shown>) -> Response {
 
 type Said = (StatusCode, String);
 
-/// The level that a body says, or what is wrong with it.
+/// Parses the log level in a request body, or returns the error response.
 fn level(body: &str) -> Result<u8, Said> {
     let wrong = |_| {
         (StatusCode::BAD_REQUEST, format!("{:?} is not a valid log level: expected a number\n", body.trim()))
@@ -101,12 +101,12 @@ fn level(body: &str) -> Result<u8, Said> {
     body.trim().parse().map_err(wrong)
 }
 
-#[allow(clippy::needless_pass_by_value)] // as `map_err` gives it
+#[allow(clippy::needless_pass_by_value)] // `map_err` passes the error by value
 fn failed(error: VerbosityError) -> Said {
     (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
 }
 
-/// Changes how much is logged, as the components of Kubernetes let it be changed.
+/// Changes the log level, through the same endpoint as in Kubernetes components.
 async fn verbosity(State(shown): State<Shown>, body: String) -> Result<String, Said> {
     let level = level(&body)?;
     shown.verbosity.set(level).map_err(failed)?;
@@ -114,7 +114,7 @@ async fn verbosity(State(shown): State<Shown>, body: String) -> Result<String, S
     Ok(format!("successfully set klog.logging.verbosity to {level}\n"))
 }
 
-/// The level of all, and those of controllers that have one of their own.
+/// Returns the global log level, and the levels of the controllers that override it.
 async fn levels(State(shown): State<Shown>) -> Json<Value> {
     let AllLevels { all, of } = shown.verbosity.all_levels();
     let of: Value =
@@ -122,7 +122,7 @@ async fn levels(State(shown): State<Shown>) -> Json<Value> {
     Json(json!({"v": all, "controllers": of}))
 }
 
-/// Gives a controller a level of its own.
+/// Sets the log level of one controller.
 async fn own_level(
     State(shown): State<Shown>,
     Path(name): Path<String>,
@@ -133,7 +133,7 @@ async fn own_level(
     Ok(format!("{name} logs at {level}\n"))
 }
 
-/// Takes it back: from now on the level of all is that of the controller.
+/// Removes a controller's own log level, so that it uses the global level again.
 async fn no_own_level(State(shown): State<Shown>, Path(name): Path<String>) -> Result<String, Said> {
     set_own(&shown, &name, None)?;
     Ok(format!("{name} logs at the global level\n"))

@@ -1,4 +1,4 @@
-//! The port as a client sees it.
+//! Tests of the secure port from a client's point of view.
 
 use axum::body::Bytes;
 use http::{Request, Response};
@@ -26,7 +26,7 @@ async fn ask(address: SocketAddr, path: &str) -> String {
     send(address, &format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")).await
 }
 
-/// A port that is open but for /metrics and the flags, which nobody may have: the API server has no reviews.
+/// Binds a port on which the comma-separated paths in `open` are open. All others are denied, because the API server has no review APIs.
 async fn bound(ip: &str, open: &str) -> (Bound, Shown) {
     let nothing = service_fn(|_: Request<Body>| async {
         let body = Bytes::from_static(br#"{"kind":"Status","code":404,"reason":"NotFound"}"#);
@@ -45,7 +45,7 @@ async fn bound(ip: &str, open: &str) -> (Bound, Shown) {
 }
 
 #[tokio::test]
-async fn readiness_and_metrics_are_shown_until_the_end() {
+async fn readiness_and_metrics_are_served_until_shutdown() {
     let (bound, shown) = bound("127.0.0.1", "/readyz,/metrics").await;
     let (address, shutdown) = (bound.address(), CancellationToken::new());
     let caches = shown.readiness.wait_for("caches");
@@ -66,7 +66,7 @@ async fn readiness_and_metrics_are_shown_until_the_end() {
 }
 
 #[tokio::test]
-async fn who_has_no_right_or_speaks_no_tls_is_told_so() {
+async fn unauthorized_and_plain_http_requests_are_rejected_with_a_reason() {
     let (bound, shown) = bound("127.0.0.1", "/livez").await;
     let address = bound.address();
     let serving = tokio::spawn(bound.serve(shown, CancellationToken::new()));
@@ -97,7 +97,7 @@ async fn the_verbosity_is_changed_by_a_put() {
         refused.starts_with("HTTP/1.1 400") && refused.contains("\"many\" is not a valid log level"),
         "{refused}"
     );
-    // Nothing is logged in this process.
+    // Logging is not initialized in this process, so the level cannot be changed.
     let refused = send(address, &put("4")).await;
     assert!(refused.starts_with("HTTP/1.1 500") && verbosity.set(4).is_err(), "{refused}");
     assert!(send(address, "GET /debug/flags/v HTTP/1.0\r\n\r\n").await.contains("405"));
@@ -112,7 +112,7 @@ async fn the_verbosity_is_changed_by_a_put() {
 }
 
 #[tokio::test]
-async fn no_address_is_every_address_of_both_families() {
+async fn an_unspecified_address_binds_both_ip_families() {
     for ip in ["0.0.0.0", "::"] {
         let (bound, shown) = bound(ip, "/livez").await;
         let (port, both) = (bound.address().port(), bound.address().is_ipv6());

@@ -1,4 +1,4 @@
-//! What is logged and how.
+//! The flags that set the log level and format.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 

@@ -1,15 +1,15 @@
-//! Paths of `run`'s port that anybody may ask for.
+//! The paths of `run`'s secure port that need no authorization.
 
 use std::str::FromStr;
 
-/// A path that is open to all: as it is, or with a `*` at the end for all that begin so.
+/// A path that is open to everyone. It matches exactly, or as a prefix if it ends with `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenPath {
     text: String,
     prefix: bool,
 }
 
-/// No such path.
+/// An invalid open path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a valid path: it must start with `/` and may have one `*`, at the end")]
 pub struct OpenPathError(String);

@@ -1,12 +1,12 @@
 //! The file of `--tracing-config-file`: a `TracingConfiguration` as the components of Kubernetes read it.
 //!
-//! Pure: text in, a checked configuration out. (apiserver.config.k8s.io/v1 `TracingConfiguration`.)
+//! This module is pure: it turns text into a validated configuration (apiserver.config.k8s.io/v1 `TracingConfiguration`).
 
 use serde::Deserialize;
 
-/// Where spans go if the file does not say: OTLP's port for gRPC.
+/// The default endpoint, on OTLP's port for gRPC.
 const ENDPOINT: &str = "localhost:4317";
-/// All traces are kept.
+/// The sampling rate at which all traces are kept.
 const MILLION: i32 = 1_000_000;
 
 /// Where spans go and how many traces are kept.
@@ -14,22 +14,22 @@ const MILLION: i32 = 1_000_000;
 pub struct TracingConfig {
     /// The collector, as a URL.
     pub endpoint: String,
-    /// Of a million traces so many are kept, 0 to 1,000,000.
+    /// The number of traces that are sampled per million, from 0 to 1,000,000.
     pub sampling_rate_per_million: u32,
 }
 
-/// A file that is no configuration of traces.
+/// Why a file is not a valid tracing configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TracingConfigError {
-    /// It is no YAML, or has fields that nobody knows.
+    /// The file is not valid YAML, or has unknown fields.
     #[error("{0}")]
     Yaml(String),
     /// It is another kind of object.
     #[error("{api_version} {kind} is not apiserver.config.k8s.io/v1 TracingConfiguration (or v1beta1)")]
     Kind {
-        /// What it says to be.
+        /// The file's `apiVersion`.
         api_version: String,
-        /// Likewise.
+        /// The file's `kind`.
         kind: String,
     },
     /// An endpoint that cannot be used.
@@ -53,7 +53,7 @@ impl TracingConfig {
     /// Reads a file's text, YAML or JSON.
     ///
     /// # Errors
-    /// If it is no `TracingConfiguration` or says what cannot be done.
+    /// Fails if the text is not a `TracingConfiguration`, or has an invalid endpoint or rate.
     pub fn parse(text: &str) -> Result<Self, TracingConfigError> {
         let file: File = serde_saphyr::from_str(text).map_err(|error| {
             TracingConfigError::Yaml(
@@ -71,7 +71,8 @@ impl TracingConfig {
         Ok(Self { endpoint, sampling_rate_per_million })
     }
 
-    /// Whether the trace with this number is kept. The numbers are spread evenly; a trace is kept at every higher rate too.
+    /// Whether the trace with this ID is sampled. IDs are uniformly distributed, and a trace that is sampled at one rate is also sampled at
+    /// every higher rate.
     #[must_use]
     pub fn keeps(&self, id: u64) -> bool {
         let limit = (u128::from(self.sampling_rate_per_million) << 64) / 1_000_000;
@@ -79,7 +80,7 @@ impl TracingConfig {
     }
 }
 
-/// The URL of `HOST:PORT`, in front of which upstream takes `dns:` too.
+/// Converts `HOST:PORT` to a URL. Like upstream, this also accepts a `dns:` prefix.
 fn url(endpoint: &str) -> Result<String, TracingConfigError> {
     let bad = || TracingConfigError::Endpoint(endpoint.to_owned());
     let rest =
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_file_does_not_say_is_upstreams_default() {
+    fn omitted_fields_have_upstreams_defaults() {
         let config = parse("").unwrap();
         assert_eq!(config.endpoint, "http://localhost:4317/");
         assert!(!config.keeps(0), "no trace is kept unless a rate is given");
@@ -127,13 +128,13 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_is_refused() {
+    fn another_kind_is_rejected() {
         let error = TracingConfig::parse("apiVersion: v1\nkind: Service\n").unwrap_err();
         assert!(error.to_string().starts_with("v1 Service is not"), "{error}");
     }
 
     #[test]
-    fn a_rate_keeps_its_share() {
+    fn the_sampled_share_matches_the_rate() {
         let config = parse("samplingRatePerMillion: 250000").unwrap();
         let kept = (0..1000_u64).filter(|n| config.keeps(n * (u64::MAX / 1000) + u64::MAX / 2000)).count();
         assert_eq!(kept, 250);

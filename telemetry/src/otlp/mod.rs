@@ -1,7 +1,7 @@
-//! Traces over OTLP: spans that have ended go to a collector, in batches, by gRPC.
+//! Exports traces over OTLP: finished spans are sent to a collector in batches, over gRPC.
 //!
-//! Owns the way to the collector; what a span says is decided where it is made. Sending never holds anybody up: what a
-//! collector does not take in time is dropped, counted and told.
+//! This module owns the connection to the collector, and the code that creates a span decides its content. Sending never blocks the caller:
+//! spans that the collector does not accept in time are dropped and counted, and the loss is logged.
 
 mod config;
 mod reconciles;
@@ -26,14 +26,14 @@ use tokio::runtime::Handle;
 pub use config::{TracingConfig, TracingConfigError};
 pub use reconciles::Reconciles;
 
-/// So many spans may wait; more are dropped.
+/// The maximum number of queued spans. Further spans are dropped.
 const WAITING: usize = 4096;
 /// The longest that a span waits for its batch.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-/// A request that takes longer has failed.
+/// The timeout of an export request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The way to a collector that cannot be set up.
+/// The exporter could not be set up.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot export traces to {endpoint}: {why}")]
 pub struct OtlpError {
@@ -41,34 +41,34 @@ pub struct OtlpError {
     why: String,
 }
 
-/// Traces that cannot be sent as they are configured.
+/// Why tracing cannot be started as configured.
 #[derive(Debug, thiserror::Error)]
 pub enum TracingError {
     /// The file cannot be read.
     #[error("cannot read --tracing-config-file {}: {source}", .file.display())]
     File {
-        /// Which.
+        /// The path of the file.
         file: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file says what cannot be done.
+    /// The file is not a valid configuration.
     #[error("invalid --tracing-config-file {}: {source}", .file.display())]
     Config {
-        /// Which.
+        /// The path of the file.
         file: PathBuf,
-        /// What.
+        /// The underlying error.
         source: TracingConfigError,
     },
-    /// There is no way to the collector.
+    /// The exporter could not be set up.
     #[error(transparent)]
     Otlp(#[from] OtlpError),
 }
 
-/// Begins to send traces of reconciles as a file says. Has to be called on the runtime.
+/// Starts to export traces of reconciles as configured in `file`. This must be called within the Tokio runtime.
 ///
 /// # Errors
-/// If the file cannot be read, or what it says cannot be done.
+/// Fails if the file cannot be read or is invalid, or if the exporter cannot be set up.
 pub fn start_by(file: &Path) -> Result<(Reconciles, Sending), TracingError> {
     let text = std::fs::read_to_string(file)
         .map_err(|source| TracingError::File { file: file.to_owned(), source })?;
@@ -117,10 +117,10 @@ impl Sending {
     }
 }
 
-/// Begins to send spans where `config` says. Has to be called on the runtime.
+/// Starts to export spans to the endpoint in `config`. This must be called within the Tokio runtime.
 ///
 /// # Errors
-/// If the endpoint is none.
+/// Fails if the endpoint is invalid.
 pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
     let built =
         SpanExporter::builder().with_tonic().with_endpoint(&config.endpoint).with_timeout(TIMEOUT).build();

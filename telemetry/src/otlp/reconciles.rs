@@ -51,7 +51,7 @@ impl Listener for Reconciles {
 fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) -> Vec<SpanData> {
     let Times { gathering, queued, planning, writing } = reconcile.times;
     let of = Trace { id: reconcile.id, scope };
-    // From the first event on, times are offsets.
+    // The reported times are offsets from the first event.
     let began = now - reconcile.times.total();
     let at = |offset: Duration| began + offset;
     let mut whole = of.span(0, "reconcile".into(), (began, now), SpanKind::Internal, about(reconcile));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reconcile_is_one_trace_with_its_parts_in_their_order() {
+    fn a_reconcile_is_one_trace_with_its_phases_in_order() {
         let key = Key::new(Controller::Slices, &"demo".into(), &"hello".into());
         let (trigger, id) = (Trigger::of(Event::ServiceAdded), Told::default().begin().id);
         let written = Written {

@@ -1,4 +1,4 @@
-//! The way to a collector that is away; one that is there stands in the tests of the whole binary.
+//! Tests of the export to an unreachable collector. The tests of the whole binary cover a working collector.
 
 use std::{borrow::Cow, time::SystemTime};
 
@@ -40,7 +40,7 @@ fn config(endpoint: &str) -> TracingConfig {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_a_collector_that_is_away() {
+async fn an_unreachable_collector_does_not_block_the_caller() {
     let (spans, sending) = start(&config("127.0.0.1:1")).unwrap();
     (0..2 * WAITING as u64).for_each(|number| spans.send(span(number + 1)));
     assert_eq!(spans.counts.lock().lost, WAITING);
