@@ -1,15 +1,15 @@
-//! Why an announcer stops.
+//! The errors that stop an announcer.
 
 use std::io;
 
-/// Why an announcer stopped before it was told to.
+/// An error that stopped an announcer before shutdown was requested.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The process may not send and receive Ethernet frames.
+    /// The process lacks the permission to send and receive Ethernet frames.
     #[error("cannot open a packet socket: {0}; run as root with the capability NET_RAW")]
     PacketSocket(#[source] io::Error),
-    /// The kernel does not report the node's interfaces or routes.
+    /// The node's interfaces or routes cannot be read from the kernel.
     #[error("cannot read the network interfaces and routes: {0}")]
     Interfaces(#[source] io::Error),
     /// The thread that handles packets did not start, or panicked.

@@ -24,7 +24,7 @@ pub struct AnnouncerMetrics {
 }
 
 impl AnnouncerMetrics {
-    /// Registers them.
+    /// Creates the metrics and adds them to `registry`.
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self::default();
         let registry = registry.sub_registry_with_prefix("service_announcer");
@@ -68,7 +68,7 @@ impl AnnouncerMetrics {
         new
     }
 
-    /// Replaces what is recorded about an address.
+    /// Updates the metrics for an address whose election result has changed from `old` to `new`.
     pub(crate) fn update(&self, address: IpAddr, old: Option<&Standing>, new: Option<&Standing>) {
         let is_held = |standing| matches!(standing, Some(&Standing::Held { .. }));
         if is_held(new) && !is_held(old) {

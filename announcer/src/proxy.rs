@@ -19,7 +19,8 @@ const RESTART: Duration = Duration::from_secs(10);
 const ENDPOINT_INTERVAL: Duration = Duration::from_millis(50);
 const ENDPOINT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Reports each change of the proxy's state, and never returns. `starting` ends when the proxy is healthy or overdue.
+/// Reports each change of the proxy's state, and never returns. `starting` is dropped when the proxy is healthy or has taken too long to
+/// start.
 pub(crate) async fn follow(address: SocketAddr, starting: Pending, report: impl Fn(ProxyState)) {
     let mut starting = Some(starting);
     let mut last_healthy = Instant::now();
@@ -59,7 +60,7 @@ pub(crate) async fn follow(address: SocketAddr, starting: Pending, report: impl 
     }
 }
 
-/// Waits briefly until these health check node ports report a local endpoint. A port that does not respond cannot tell.
+/// Waits briefly until these health check node ports report a local endpoint. A port that does not respond is skipped.
 pub(crate) async fn until_endpoints_are_served(ports: &[SocketAddr]) {
     let wait = async {
         for port in ports {

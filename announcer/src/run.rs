@@ -28,13 +28,13 @@ const API_BURST: u32 = 200;
 const RETRY: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How an announcer runs.
+/// The settings of an announcer.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Settings {
     /// The name of this node's Node object.
     pub node_name: String,
-    /// The `spec.loadBalancerClass` that it serves. `None` serves the Services without a class.
+    /// The `spec.loadBalancerClass` that the announcer serves. `None` serves the Services without a class.
     pub class: Option<String>,
     /// The namespace of MetalLB's IPAddressPools and L2Advertisements. `None` ignores them.
     pub metallb_namespace: Option<String>,
@@ -44,18 +44,18 @@ pub struct Settings {
     pub proxy_healthz: Option<SocketAddr>,
     /// The timers of the election.
     pub timers: Timers,
-    /// Its own metrics.
+    /// The announcer's own metrics.
     pub metrics: AnnouncerMetrics,
     /// The metrics of its watches, requests and work queue.
     pub runtime_metrics: Metrics,
-    /// It is ready once it has joined the election, and stays ready in an API outage.
+    /// The announcer is ready once it has joined the election, and stays ready during an outage of the API server.
     pub readiness: Readiness,
     /// Notified when the client's credentials were reloaded.
     pub renewed: Arc<Notify>,
 }
 
 impl Settings {
-    /// The defaults for a node.
+    /// Returns the default settings for a node.
     pub fn new(node_name: impl Into<String>) -> Self {
         Self { node_name: node_name.into(), ..Self::default() }
     }
@@ -63,7 +63,7 @@ impl Settings {
 
 /// Announces addresses until `shutdown`, and then until other announcers have taken them over.
 ///
-/// It uses the network namespace of the thread that polls it, so poll it with `block_on` if threads differ in that.
+/// The announcer uses the network namespace of the thread that polls this future, so use `block_on` if threads are in different namespaces.
 pub async fn run(client: kube::Client, settings: Settings, shutdown: CancellationToken) -> Result<(), Error> {
     node::check_permission()?;
     let starting = settings.readiness.wait_for("election");
@@ -97,7 +97,7 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
         ignore_exclude_label: settings.ignore_exclude_label,
     };
     let cluster = Cluster::add_to(&mut runtime, scope, settings.metrics);
-    // If the thread has ended, `packets` says why.
+    // A send error can be ignored: if the thread has exited, `packets` returns the cause.
     let send = |input| _ = inputs.send(input);
     let proxy = settings.proxy_healthz.map(|address| {
         send(Input::Proxy(ProxyState::Unknown));
@@ -122,7 +122,7 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     let packets = async {
         packets.await?;
         if has_started.is_cancelled() {
-            // `follow_cluster` ends when it has written the last conditions.
+            // `follow_cluster` returns when it has written the last conditions.
             std::future::pending::<()>().await;
         }
         Ok(())
@@ -142,7 +142,8 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     }
 }
 
-/// Identifies the announcers that elect together, because several clusters and classes can share a link.
+/// Returns the ID of the announcers that take part in the same election. It is needed because several clusters and classes can share a
+/// link.
 async fn cluster_id(client: &kube::Client, class: Option<&str>) -> ClusterId {
     let namespaces = kube::Api::<Namespace>::all(client.clone());
     let mut failures = 0_u32;

@@ -1,4 +1,4 @@
-//! What the announcer keeps of Services, EndpointSlices and Nodes.
+//! The fields of Services, EndpointSlices and Nodes that the announcer caches.
 
 use std::net::IpAddr;
 
@@ -19,7 +19,7 @@ use crate::plan::model::NodeId;
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
-/// Which objects an announcer serves.
+/// The settings that select the objects that an announcer serves.
 #[derive(Debug)]
 pub(crate) struct Scope {
     pub(crate) node_name: String,
@@ -28,7 +28,7 @@ pub(crate) struct Scope {
     pub(crate) ignore_exclude_label: bool,
 }
 
-/// A LoadBalancer of the announcer's class.
+/// The cached fields of a LoadBalancer Service of the announcer's class.
 #[derive(Debug, PartialEq)]
 pub(super) struct ServiceFacts {
     pub(super) uid: Option<String>,
@@ -39,7 +39,7 @@ pub(super) struct ServiceFacts {
     pub(super) health_check_port: Option<u16>,
     /// The names of the pools from which the addresses were assigned.
     pub(super) pools: Vec<String>,
-    /// Whether load-balancer-controller vouches for the addresses, even if no pool contains them any more.
+    /// Whether load-balancer-controller reports the addresses as assigned, even if no pool contains them any more.
     pub(super) is_assigned: bool,
     pub(super) announced: Option<Condition>,
     pub(super) announced_addresses: Vec<IpAddr>,
@@ -89,7 +89,8 @@ impl Scope {
     }
 }
 
-/// The addresses that an announcer has held. Without the condition, the annotation may come from a copied manifest.
+/// Returns the addresses that an announcer has held. The annotation is ignored if the Service has no `Announced` condition, because it may
+/// then come from a copied manifest.
 fn announced_addresses(service: &Service) -> Vec<IpAddr> {
     let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
     match service.metadata.annotations.as_ref().and_then(|all| all.get(ANNOUNCED_RECORD)) {
@@ -101,7 +102,7 @@ fn announced_addresses(service: &Service) -> Vec<IpAddr> {
     }
 }
 
-/// The addresses that a node is sure to have on its interfaces. An `ExternalIP` may be that of a load balancer in front of it.
+/// Returns the addresses that a node certainly has on its interfaces. An `ExternalIP` may belong to a load balancer in front of the node.
 fn own_addresses(listed: &[NodeAddress]) -> Vec<IpAddr> {
     let is_internal = |one: &NodeAddress| one.type_ == "InternalIP";
     let has_internal = listed.iter().any(is_internal);

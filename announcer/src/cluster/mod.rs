@@ -1,4 +1,4 @@
-//! The announcer's side of the API server: its caches, and the writer of the `Announced` condition.
+//! The part of the announcer that uses the API server: the caches, and the writer of the `Announced` condition.
 
 mod facts;
 mod state;
@@ -55,8 +55,8 @@ impl Cluster {
         Self(state)
     }
 
-    /// Sends changes to the election, and applies its reports. Call it when the caches are filled.
-    /// `starting` ends when this process has joined the election. It returns after the election has ended.
+    /// Sends changes to the election, and applies its reports. Call this once the caches are synced.
+    /// `starting` is dropped when this process has joined the election. The function returns after the election has stopped.
     pub(crate) async fn exchange(
         self,
         inputs: &UnboundedSender<Input>,
@@ -64,7 +64,7 @@ impl Cluster {
         health: WatchHealth,
         starting: Pending,
     ) {
-        // If the thread has ended, `reports` closes.
+        // A send error can be ignored: if the thread has exited, `reports` closes.
         let send = |input| _ = inputs.send(input);
         let send_changes = |is_first: bool| {
             let state = &mut *self.0.lock();

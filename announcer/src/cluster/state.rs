@@ -1,4 +1,4 @@
-//! The caches. A watch event marks the addresses that it affects, and only their candidates are computed again.
+//! The caches. A watch event marks the addresses that it affects, and only their candidates are recomputed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ type Watched<K> = WatchEvent<Lenient<K>>;
 struct Tracked {
     eligible: Result<Eligible, Obstacle>,
     standing: Standing,
-    /// The advertisements of the last pool that contained it. They still apply when that pool shrinks or is deleted.
+    /// The advertisements of the last pool that contained the address. They still apply when that pool shrinks or is deleted.
     advertisements: Option<Vec<Advertisement>>,
     was_announced: bool,
 }
@@ -41,21 +41,21 @@ struct Tracked {
 /// The last condition that this process wrote for a Service.
 pub(super) struct Written {
     pub(super) verdict: Verdict,
-    /// How often in a row.
+    /// How many times in a row this process has written the condition.
     pub(super) count: u8,
     pub(super) time: Instant,
 }
 
-/// A true condition that this process has sent for a Service. The response and the watch event may both be outstanding.
+/// A condition with the status `True` that this process has sent for a Service. The response and the watch event may both be outstanding.
 pub(super) struct Sent {
     /// The resource version that the patch replaces.
     pub(super) replaces: Option<String>,
     pub(super) message: String,
 }
 
-/// What the condition of a Service should be.
+/// The desired `Announced` condition of a Service.
 pub(super) enum Wanted {
-    /// This process has no say.
+    /// This process must not change the condition.
     Unchanged,
     Absent,
     Present(Verdict),
@@ -71,7 +71,7 @@ pub(super) struct State {
     own_pools: Cache<LoadBalancerPool>,
     metallb_pools: Cache<IPAddressPool>,
     advertisements: Cache<L2Advertisement>,
-    /// `None` after a change of the objects that define them.
+    /// All pools, or `None` if the objects that define them have changed since they were computed.
     pools: Option<Vec<Pool>>,
     services_by_address: BTreeSet<(IpAddr, ObjectName)>,
     slices_by_service: BTreeSet<(ObjectName, ObjectName)>,
@@ -85,7 +85,7 @@ pub(super) struct State {
     outdated: BTreeSet<IpAddr>,
     are_all_outdated: bool,
     changes: Vec<(IpAddr, Option<Eligible>)>,
-    /// Notified when there is something for [`Self::take_changes`].
+    /// Notified when [`Self::take_changes`] may have changes to return.
     pub(super) changed: Arc<Notify>,
 }
 
@@ -200,7 +200,7 @@ impl State {
         }
     }
 
-    /// The Nodes, if one has changed since the last call.
+    /// Returns the IDs of all Nodes, if a Node has changed since the last call.
     pub(super) fn take_nodes(&mut self) -> Option<BTreeSet<NodeId>> {
         std::mem::take(&mut self.have_nodes_changed)
             .then(|| self.nodes.values().map(|node| node.id).collect())
@@ -249,7 +249,7 @@ impl State {
             .filter_map(|(_, name)| self.services.get_key_value(name))
     }
 
-    /// What the caches say about an address, or `None` if it is not ours.
+    /// Computes the state of an address from the caches. Returns `None` if the announcer does not manage the address.
     fn track(&self, address: IpAddr, old: Option<&Tracked>) -> Option<Tracked> {
         let pool = self.pools.iter().flatten().find(|pool| pool.contains(address));
         let services: Vec<_> =
@@ -279,7 +279,8 @@ impl State {
         })
     }
 
-    /// Who may announce an address. If its advertisements are unknown, any node may, but only in the address's own subnet.
+    /// Returns the nodes that may announce an address. If its advertisements are unknown, any node may, but only in the address's own
+    /// subnet.
     fn eligible(
         &self,
         address: IpAddr,
@@ -374,7 +375,7 @@ impl State {
         }
     }
 
-    /// Whether a Service says, or is about to say, that this process announces an address that it has abandoned.
+    /// Whether a Service's stored condition, or a patch in flight, states that this process announces an address that it has abandoned.
     pub(super) fn has_outdated_condition(&self) -> bool {
         self.services.iter().any(|(name, service)| {
             let first = service.addresses.iter().find_map(|address| self.tracked.get(address));
@@ -388,7 +389,7 @@ impl State {
         })
     }
 
-    /// Passes a new standing on to the log, the metrics and the writer.
+    /// Logs a change of an address's election result, updates the metrics, and enqueues the Services that use the address.
     fn record(&self, address: IpAddr, old: Option<&Standing>, new: Option<&Standing>) {
         self.metrics.update(address, old, new);
         let node = self.scope.node_name.as_str();
@@ -409,7 +410,7 @@ impl State {
         }
     }
 
-    /// Call [`Self::refresh`] first.
+    /// Returns the desired condition of a Service. Call [`Self::refresh`] first.
     pub(super) fn wanted(&self, name: &ObjectName, service: &ServiceFacts) -> Wanted {
         let states = service.addresses.iter().filter_map(|&address| {
             let Tracked { eligible, standing, advertisements, .. } = self.tracked.get(&address)?;
@@ -418,7 +419,7 @@ impl State {
                 Standing::HeldBy(node, _) => Some(*node),
                 _ => None,
             };
-            // A holder that is no candidate is about to be replaced.
+            // A holder that is not a candidate is about to be replaced.
             let mut candidates = eligible.iter().flat_map(|eligible| &eligible.candidates);
             let holder =
                 holder.filter(|holder| service.is_local && candidates.any(|one| one.node == *holder));
@@ -442,7 +443,7 @@ impl State {
         verdict(&states, &writer).map_or(Wanted::Unchanged, Wanted::Present)
     }
 
-    /// The value of the annotation that lists the addresses of a Service that need no further check.
+    /// Returns the value of the annotation that lists the addresses of a Service that need no further check for conflicts.
     pub(super) fn announced_record(&self, service: &ServiceFacts) -> Option<String> {
         let is_announced = |address: &&IpAddr| match self.tracked.get(address).map(|one| &one.standing) {
             Some(Standing::Held { .. } | Standing::HeldBy(..) | Standing::Abandoned) => true,
@@ -464,7 +465,7 @@ impl State {
     }
 }
 
-/// An object without the metadata that a write of its status changes.
+/// Returns the object without the metadata that changes with every status update.
 fn unversioned<K: kube::Resource>(mut object: K) -> K {
     let meta = object.meta_mut();
     meta.resource_version = None;

@@ -21,9 +21,10 @@ use crate::plan::condition::{ANNOUNCED, Verdict};
 
 /// The shortest time between two writes of a Service.
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
-/// How often in a row the same condition is written. Nodes that cannot hear each other would otherwise never stop.
+/// How many times in a row the same condition may be written. Nodes that cannot hear each other would otherwise overwrite each other's
+/// condition forever.
 const MAX_WRITES: u8 = 4;
-/// The limit for a doubtful condition is lower, so that the node that can serve the address has the last word.
+/// The limit is lower for a condition that may be wrong, so that the node that can serve the address writes last.
 const MAX_DOUBTFUL_WRITES: u8 = 2;
 /// After this long, a write no longer counts against these limits.
 const FORGET_WRITES: Duration = Duration::from_mins(1);
@@ -44,7 +45,7 @@ impl Reconciler<ObjectName> for ConditionWriter {
         attempt.decided(|| {
             verdict.as_ref().map_or("remove the condition", |verdict| &verdict.message).to_owned()
         });
-        // The patch names the resource version, so it cannot reach a Service that is no longer a LoadBalancer.
+        // The patch specifies the resource version, so it cannot be applied to a Service that is no longer a LoadBalancer.
         let target = (Resource::Services, &service);
         if !self.patcher.strategic_merge(attempt, target, Some("status"), patch).await? {
             return Ok(None);
@@ -65,14 +66,14 @@ impl Reconciler<ObjectName> for ConditionWriter {
     }
 }
 
-/// How often in a row this process has recently written a condition.
+/// Returns how many times in a row this process has recently written this condition.
 fn recent_writes(state: &State, name: &ObjectName, verdict: &Verdict) -> u8 {
     let last = state.written.get(name).filter(|last| last.time.elapsed() < FORGET_WRITES);
     last.filter(|last| last.verdict.message == verdict.message).map_or(0, |last| last.count)
 }
 
 impl ConditionWriter {
-    /// The Service to patch, the patch, and what its condition says.
+    /// Returns the Service to patch, the patch, and the content of the new condition, or `None` if no write is needed.
     fn decide(&self, name: &ObjectName) -> Option<(Service, Value, Option<Verdict>)> {
         let state = &mut *self.state.lock();
         state.refresh();
@@ -92,7 +93,7 @@ impl ConditionWriter {
                 if same_status.is_some_and(|stored| {
                     stored.reason == verdict.reason && stored.message == verdict.message
                 }) {
-                    // After an upgrade, the condition of the previous process counts as this one's.
+                    // After an upgrade, this process treats the condition that the previous process wrote as its own.
                     let count = recent_writes(state, name, &verdict);
                     state.written.insert(name.clone(), Written { verdict, count, time: Instant::now() });
                     return None;
@@ -125,7 +126,8 @@ impl ConditionWriter {
             resource_version: service.resource_version.clone(),
             ..ObjectMeta::default()
         };
-        // A true condition covers all addresses, so the exported manifest of a working Service has no record to become outdated.
+        // A condition with the status `True` covers all addresses and needs no annotation. The exported manifest of a working Service
+        // therefore has no annotation that could become outdated.
         let record = state.announced_record(service).filter(|_| condition["status"] == "False");
         let annotations = json!({ANNOUNCED_RECORD: record});
         let patch = json!({"metadata": {"annotations": annotations}, "status": {"conditions": [condition]}});

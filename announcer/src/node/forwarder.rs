@@ -1,4 +1,5 @@
-//! The thread that installs forwarding rules. A transaction can wait for that of a proxy, which must not delay heartbeats.
+//! The thread that installs forwarding rules. It is separate because its transactions can block on those of a proxy, which must not delay
+//! heartbeats.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,13 +22,13 @@ use crate::metrics::AnnouncerMetrics;
 use crate::plan::model::{Families, Forward, LinkId, NodeId};
 use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packets};
 
-/// The kernel takes a transaction in one piece. This is enough for 30,000 rules.
+/// A transaction must be sent to the kernel in one message. This size is enough for 30,000 rules.
 const SEND_BUFFER: usize = 16 << 20;
 /// The time between two readings of the counters.
 const POLL: Duration = Duration::from_millis(500);
-/// If this many packets were diverted but not sent, this node drops them. Fewer may still be on their way.
+/// If this many packets were diverted but not sent, this node is dropping them. A smaller number may still be in flight.
 const BLOCKED_PACKETS: u64 = 3;
-/// For how long nothing is forwarded after a failure.
+/// How long forwarding is suspended after a failure.
 const SUSPENSION: Duration = Duration::from_mins(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +54,7 @@ pub(super) enum Request {
     Suspend(Families),
 }
 
-/// Starts the thread. Its rules disappear when the returned sender or the process does.
+/// Starts the thread. The kernel deletes its rules when the returned sender is dropped or the process exits.
 pub(super) fn start(
     instance: u32,
     metrics: AnnouncerMetrics,
@@ -61,14 +62,14 @@ pub(super) fn start(
 ) -> io::Result<mpsc::Sender<Request>> {
     let (sender, requests) = mpsc::channel();
     let run = move || {
-        // The receiver is gone only while the announcer stops.
+        // The channel is closed only while the announcer shuts down.
         let notify = |input| _ = inputs.upgrade().map(|inputs| inputs.send(input));
         let name = format!("service-announcer-{instance:08x}");
         let mut ipv4 = Writer::open(&name, Ipv4Addr::UNSPECIFIED.into());
         let mut ipv6 = Writer::open(&name, Ipv6Addr::UNSPECIFIED.into());
         let mut families = Families { ipv4: ipv4.is_ok(), ipv6: ipv6.is_ok() };
         notify(Input::CanForward(families));
-        // The capability may be withheld on purpose, so this is no warning.
+        // An administrator may have withheld the capability on purpose, so this is not a warning.
         if let (Err(error), _) | (_, Err(error)) = (&ipv4, &ipv6) {
             let families = if ipv4.is_ok() {
                 "IPv6"
@@ -128,7 +129,7 @@ struct Writer {
     socket: OwnedFd,
     table: Table,
     installed: Vec<Forward>,
-    /// The setting for which those rules were written.
+    /// The kernel's IP forwarding setting at the time when the installed rules were written.
     has_ip_forwarding: bool,
     counts: Counts,
     /// Whether packets were sent between the last two readings.
@@ -147,7 +148,8 @@ struct Counts {
 }
 
 impl Counts {
-    /// Whether this node has dropped packets since an earlier reading. Its firewall may allow other ports or addresses.
+    /// Whether this node has dropped some packets since an earlier reading. Others may pass, because a firewall can allow only certain
+    /// ports or addresses.
     fn is_blocked_since(self, old: Self) -> bool {
         let missing = |counts: Self| counts.diverted.saturating_sub(counts.sent);
         // At a high rate, some packets are always between the two counters.
@@ -157,7 +159,8 @@ impl Counts {
 }
 
 impl Writer {
-    /// Fails unless the kernel accepts a sample rule. It matches no packet, because no interface has the index 0.
+    /// Opens the socket, and fails unless the kernel accepts a sample rule.
+    /// That rule matches no packet, because no interface has the index 0.
     fn open(name: &str, unspecified: IpAddr) -> io::Result<Self> {
         let socket =
             socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(NETFILTER))?;
@@ -226,7 +229,7 @@ impl Writer {
 
     fn set(&mut self, all: &[Forward]) -> io::Result<()> {
         let wanted = all.iter().filter(|one| one.address.is_ipv4() == self.table.is_ipv4);
-        // Only a previous holder gets packets that it may have to return.
+        // Only a previous holder receives packets that it may have to send back.
         let links: BTreeSet<LinkId> =
             wanted.clone().filter(|one| one.holder.is_some()).map(|one| one.link).collect();
         // Kubernetes needs IP forwarding, so it counts as enabled if the setting cannot be read.
@@ -250,7 +253,7 @@ impl Writer {
         Ok(std::fs::read_to_string(path)?.trim() != "0")
     }
 
-    /// The kernel processes a transaction within the system call, and replies only with errors.
+    /// Sends a transaction and returns its first error. The kernel processes it within the system call, and replies only with errors.
     fn transact(&self, transaction: &[u8]) -> io::Result<()> {
         send(&self.socket, transaction, SendFlags::empty())?;
         let mut first_error = None;

@@ -14,7 +14,7 @@ const GROUPS_PER_SOCKET: usize = 200;
 /// The groups that one interface has joined.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// Each with the number of its groups.
+    /// The sockets, each with the number of groups that it has joined.
     sockets: Vec<(Socket, usize)>,
     /// The index of each group's socket.
     joined: BTreeMap<Ipv6Addr, usize>,

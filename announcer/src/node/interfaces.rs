@@ -1,4 +1,4 @@
-//! Follows the node's Ethernet interfaces, and its routes to subnets and gateways.
+//! Watches the node's Ethernet interfaces, and its routes to subnets and gateways.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ use crate::plan::model::{LinkId, Mac};
 /// The shortest time between two readings. Each new pod causes several notifications.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Sends the interfaces now and whenever they change. It returns only if it fails.
+/// Sends the interfaces immediately and whenever they change. Returns only on an error.
 pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Result<()> {
     use MulticastGroup::{Ipv4Ifaddr, Ipv4Route, Ipv6Ifaddr, Ipv6Route, Link};
     let (listener, _handle, notifications) =
@@ -37,7 +37,7 @@ pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Re
         loop {
             let interfaces = read(&routes(&handle).await.map_err(io::Error::other)?)?;
             if known.as_ref() != Some(&interfaces) {
-                // If the thread has ended, its own result says why.
+                // A send error can be ignored: if the thread has exited, its own result has the cause.
                 let _ = inputs.send(Input::Interfaces(known.insert(interfaces).clone()));
             }
             tokio::time::sleep(PAUSE).await;
@@ -94,7 +94,7 @@ fn subnet_route(route: &RouteMessage) -> Option<(IpNet, LinkId)> {
     (is_main(route) && subnet.prefix_len() < subnet.max_prefix_len()).then_some((subnet, link?))
 }
 
-/// The routes of the main table that matter here.
+/// The relevant routes of the main table.
 #[derive(Default)]
 struct Routes {
     /// The interfaces and next hops of each family's default route with the lowest metric.
@@ -111,7 +111,7 @@ async fn routes(handle: &Handle) -> Result<Routes, rtnetlink::Error> {
     let mut found = Routes::default();
     for (request, unspecified) in families {
         let family = request.header.address_family;
-        // A kernel without IPv6 answers with the routes of all other families.
+        // A kernel without IPv6 responds with the routes of all other families.
         let is_wanted = |route: &RouteMessage| {
             let is_used = is_default(route) || subnet_route(route).is_some();
             std::future::ready(is_used && route.header.address_family == family)

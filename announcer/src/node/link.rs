@@ -16,7 +16,7 @@ use crate::plan::interfaces::Interface;
 use crate::plan::model::ClusterId;
 use crate::wire::frame::{PORT, Station};
 
-/// The kernel may grant less.
+/// The requested size of the socket buffers. The kernel may grant less.
 const BUFFER_BYTES: usize = 2 << 20;
 pub(super) const MAX_FRAME_BYTES: usize = 2048;
 
@@ -83,24 +83,24 @@ impl Link {
         socket.attach_filter(&filter())?;
         socket.set_recv_buffer_size(BUFFER_BYTES)?;
         socket.set_send_buffer_size(BUFFER_BYTES)?;
-        // The replacement is unsafe, and `Socket` owns its descriptor as that requires.
+        // The replacement of this function is `unsafe`. Its requirement is met, because `Socket` owns its descriptor.
         #[allow(deprecated)]
         let socket = AsyncFd::new(socket)?;
         Ok(Self { socket, station, groups: Groups::default() })
     }
 
-    /// A frame that cannot be sent counts as lost, which the protocols tolerate.
+    /// Sends a frame. One that cannot be sent counts as lost, which the protocols tolerate.
     pub(super) fn send(&self, frame: &[u8]) {
         let _ = self.socket.get_ref().send(frame);
     }
 
-    /// The next frame that is waiting. An error only says that the interface is down, which netlink reports too.
+    /// Returns the next queued frame. Errors are ignored, because they only mean that the interface is down, which netlink reports too.
     pub(super) fn receive<'a>(&self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
         let length = self.socket.get_ref().read(buffer).ok()?;
         buffer.get(..length)
     }
 
-    /// Is ready if frames have arrived since it was last ready.
+    /// Returns `Ready` if frames have arrived since it last returned `Ready`.
     pub(super) fn poll_arrival(&self, context: &mut Context<'_>) -> Poll<()> {
         self.socket
             .poll_read_ready(context)

@@ -1,4 +1,4 @@
-//! What the thread that handles packets receives and reports.
+//! The messages to and from the thread that handles packets.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -24,14 +24,15 @@ pub(crate) enum Input {
     /// The response to [`Report::NewEndpoints`].
     EndpointsServed(IpAddr),
     CanForward(Families),
-    /// The forwarding rules that the kernel has now.
+    /// The forwarding rules that are now installed in the kernel.
     Installed(Vec<Forward>),
-    /// The families in which packets were forwarded since the last such message, and in which one has ever arrived.
+    /// `sent` has the IP families in which packets were forwarded since the last such message. `arrivals` has those in which a forwarded
+    /// packet has ever arrived.
     Traffic {
         sent: Families,
         arrivals: Families,
     },
-    /// Hand the addresses over, and end.
+    /// The request to hand over all addresses and exit.
     Leave,
 }
 
@@ -40,11 +41,11 @@ pub(crate) enum Input {
 pub(crate) enum Report {
     Standings(Vec<(IpAddr, Standing)>),
     Membership(Membership),
-    /// Each address with each previous holder to which this node forwards its connections.
+    /// The pairs of an address and a previous holder to which this node forwards that address's connections.
     Forwarding(BTreeSet<(IpAddr, NodeId)>),
-    /// No planned move brings this address here until these health check node ports report the new local endpoints.
+    /// A planned move of the address to this node must wait until these health check node ports report the new local endpoints.
     NewEndpoints(IpAddr, Vec<SocketAddr>),
-    /// An interface cannot be used, or not fully.
+    /// An interface is partly or completely unusable.
     Failure {
         interface: String,
         error: std::io::Error,

@@ -1,4 +1,4 @@
-//! The announcer's side of the kernel: interfaces, sockets, and the thread that handles packets.
+//! The part of the announcer that uses the kernel: interfaces, sockets, and the thread that handles packets.
 
 mod forwarder;
 mod groups;

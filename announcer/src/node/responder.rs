@@ -30,7 +30,7 @@ use crate::wire::frame::{Question, Statement, Station, solicited_node};
 /// How many frames of a link are read before the election advances, so that a flood cannot stop the heartbeats.
 const BATCH: usize = 2000;
 
-/// Starts the thread, which inherits the caller's network namespace. It ends after [`Input::Leave`], or without senders.
+/// Starts the thread, which inherits the caller's network namespace. It exits after [`Input::Leave`], or when all senders are dropped.
 pub(crate) fn start(
     (cluster, node): (ClusterId, NodeId),
     timers: Timers,
@@ -68,7 +68,7 @@ pub(crate) fn start(
 /// An address that takes part in the election.
 struct Known {
     eligible: Eligible,
-    /// The interfaces that were chosen for it.
+    /// The interfaces that were chosen for the address.
     chosen: Vec<(LinkId, Attachment)>,
     awaits_proxy: bool,
 }
@@ -95,7 +95,7 @@ impl Responder {
             let now = self.now();
             let output = self.election.advance(now);
             self.send(output);
-            // Questions come last: after a stall, a later frame may show that another node has taken over.
+            // ARP and NDP requests are answered last, because after a stall a later frame may show that another node has taken over.
             for (index, question) in questions {
                 if let Some((link, holder)) =
                     self.links.get(&index).zip(self.election.answer(index, question.address))
@@ -128,7 +128,7 @@ impl Responder {
         self.started.elapsed().as_millis().try_into().unwrap_or(Millis::MAX)
     }
 
-    /// Passes the waiting frames to the election. Returns the questions among them, and whether more frames may wait.
+    /// Passes the queued frames to the election. Returns the ARP and NDP requests among them, and whether more frames may be queued.
     fn receive(&mut self) -> (Vec<(LinkId, Question)>, bool) {
         let mut questions = Vec::new();
         let mut has_more = false;
@@ -154,15 +154,15 @@ impl Responder {
                     self.election.hear_heartbeat(index, from, heartbeat, now);
                 }
                 if let Some(Statement { address, mac, holder, proxied_to }) = received.statement {
-                    // A switch that suppresses ARP may answer in the name of this node.
+                    // A switch with ARP suppression may reply on behalf of this node.
                     let is_foreign = is_remote && mac != link.station.mac;
-                    // MetalLB's NDP replies look like those of a proxy, so a node's reply always counts.
+                    // MetalLB's NDP replies look like those of an NDP proxy, so a node's reply always counts.
                     let needs_proof = self.addresses.contains_key(&address)
                         && (address.is_ipv4() || !self.election.is_peer(mac));
                     if holder.is_some() || (is_foreign && !(needs_proof && proxied_to.is_some())) {
                         self.election.hear_answer(index, address, mac, holder, now);
                     } else if is_foreign && proxied_to == Some(self.source_for(index, address).into()) {
-                        // A host that answers has finished its own check, so an ARP probe cannot harm it.
+                        // A host that replies has finished its own conflict detection, so an ARP probe cannot make it give up the address.
                         let anonymous = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..link.station };
                         link.send(&anonymous.probe(address, Some(mac)));
                     }
@@ -218,12 +218,14 @@ impl Responder {
         }
     }
 
-    /// The sender of ARP requests for an address. A host may ignore another subnet, but must answer an ARP probe.
+    /// Returns the sender address of ARP requests for `address`. A host may ignore a sender in another subnet, but must answer an ARP
+    /// probe, whose sender is unspecified.
     fn source_for(&self, index: LinkId, address: IpAddr) -> Ipv4Addr {
         self.interface(index).and_then(|one| one.ipv4_next_to(address)).unwrap_or(Ipv4Addr::UNSPECIFIED)
     }
 
-    /// Asks for the address of a gateway or a node as the kernel would, and never from the unspecified address.
+    /// Sends an ARP or NDP request for the address of a gateway or a node. Like the kernel, it never uses the unspecified address as the
+    /// source.
     fn resolve(&self, interface: &Interface, address: IpAddr, host: Option<Mac>) {
         let Some(link) = self.links.get(&interface.index) else { return };
         let station =
@@ -235,7 +237,7 @@ impl Responder {
     }
 
     fn report(&self, report: Report) {
-        // The receiver is gone only while the announcer stops.
+        // The channel is closed only while the announcer shuts down.
         let _ = self.reports.send(report);
     }
 
@@ -295,7 +297,7 @@ impl Responder {
     fn set_eligible(&mut self, address: IpAddr, mut eligible: Eligible) {
         let mut awaits_proxy = false;
         if let Some(before) = self.addresses.remove(&address) {
-            // A holder that is no longer a candidate answers where it did, until a successor takes over.
+            // A holder that is no longer a candidate keeps answering on the same interfaces until a successor takes over.
             if eligible.interfaces == Allowed::default() {
                 eligible.interfaces = before.eligible.interfaces;
             }

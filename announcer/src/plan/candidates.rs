@@ -11,13 +11,13 @@ use super::interfaces::Allowed;
 use super::model::{Candidate, NodeId};
 use super::rank::Placement;
 
-/// What matters of a Node.
+/// The fields of a Node that affect the election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NodeFacts {
     pub(crate) id: NodeId,
     pub(crate) labels: Labels,
     pub(crate) addresses: Vec<IpAddr>,
-    /// Its network is unavailable, or a label excludes it from load balancers.
+    /// Whether the node's network is unavailable, or a label excludes the node from load balancers.
     pub(crate) is_excluded: bool,
     pub(crate) is_cordoned: bool,
     pub(crate) is_ready: bool,
@@ -26,9 +26,9 @@ pub(crate) struct NodeFacts {
 /// The best endpoint of a Service on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Endpoint {
-    /// It gets no new connections, but may still have some.
+    /// The endpoint gets no new connections, but may still have established ones.
     NotServing,
-    /// It is terminating, but still serves.
+    /// The endpoint is terminating, but still serving.
     Terminating,
     Ready,
 }
@@ -39,31 +39,31 @@ impl Endpoint {
     }
 }
 
-/// One of the Services that have an address.
+/// One of the Services that use an address.
 #[derive(Debug)]
 pub(crate) struct User<'a> {
     pub(crate) labels: &'a Labels,
-    /// The nodes of its endpoints, if it has `externalTrafficPolicy: Local`.
+    /// The best endpoint on each node, if the Service has `externalTrafficPolicy: Local`.
     pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
 }
 
 /// Why no node may announce an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    /// It belongs to the Node of this name.
+    /// The address belongs to the Node with this name.
     NodeAddress(String),
     NoAdvertisement,
     NoEligibleNode,
-    /// `is_on_ineligible_node` says whether there are endpoints, but only on nodes that may not announce.
+    /// No eligible node has a serving endpoint. `is_on_ineligible_node` is true if a node that may not announce has one.
     NoLocalEndpoint {
         is_on_ineligible_node: bool,
     },
 }
 
-/// Who may announce an address.
+/// The nodes that may announce an address, and what the election needs to know about them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Eligible {
-    /// In order of preference.
+    /// The candidates, in order of preference.
     pub(crate) candidates: Vec<Candidate>,
     /// The interfaces that this node may use.
     pub(crate) interfaces: Allowed,
@@ -71,9 +71,10 @@ pub(crate) struct Eligible {
     pub(crate) health_checks: Vec<SocketAddr>,
     /// Whether an announcer had held the address when this process first saw it.
     pub(crate) was_announced: bool,
-    /// Under the `Local` policy, the nodes with an endpoint in any state. Of several Services, the worst served one counts.
+    /// Under the `Local` policy, the nodes with an endpoint in any state. If several Services share the address, a node has the worst of
+    /// their states.
     pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
-    /// The nodes that are not `Ready`, including those that are no candidates.
+    /// The nodes that are not `Ready`, including those that are not candidates.
     pub(crate) unready_nodes: BTreeSet<NodeId>,
 }
 

@@ -1,6 +1,7 @@
-//! Decides what the `Announced` condition of a Service says, and which process writes it.
+//! Decides the content of a Service's `Announced` condition, and which process writes it.
 //!
-//! The holder of the Service's first address writes it. If there is none, the reporter does.
+//! The holder of the Service's first address writes it. If there is no holder, the reporter does, which is the running process with the
+//! lowest ID.
 
 use std::net::IpAddr;
 
@@ -31,9 +32,9 @@ pub(crate) struct AddressState<'a> {
     pub(crate) address: IpAddr,
     pub(crate) obstacle: Option<&'a Obstacle>,
     pub(crate) standing: &'a Standing,
-    /// `None` if its pool is no longer known.
+    /// The advertisements of the address's pool, or `None` if that pool is no longer known.
     pub(crate) advertisements: Option<&'a [Advertisement]>,
-    /// Whether its holder cannot serve this Service, and is a candidate only because of others that share the address.
+    /// Whether the holder cannot serve this Service, and is a candidate only because of other Services that share the address.
     pub(crate) is_held_for_others: bool,
 }
 
@@ -44,11 +45,11 @@ pub(crate) struct Verdict {
     pub(crate) message: String,
     /// The reason of a warning Event about an address that is announced.
     pub(crate) warning: Option<&'static str>,
-    /// Whether a process that this one cannot hear may know better.
+    /// Whether the condition may be wrong, because a process that this one cannot hear may have better information.
     pub(crate) is_doubtful: bool,
 }
 
-/// The process that decides.
+/// The process that computes the condition.
 pub(crate) struct Writer<'a> {
     pub(crate) node_name: &'a str,
     pub(crate) membership: Membership,
@@ -57,7 +58,7 @@ pub(crate) struct Writer<'a> {
     pub(crate) name_of: &'a dyn Fn(NodeId) -> Option<&'a str>,
 }
 
-/// The condition, unless another process writes it or an election is in progress.
+/// Returns the condition, or `None` if another process writes it or an election is in progress.
 pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Option<Verdict> {
     let first = addresses.first()?;
     let Membership { peers, has_link, is_reporter, .. } = writer.membership;
@@ -65,7 +66,7 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
         Standing::Held { .. } | Standing::Abandoned => true,
         Standing::Electing | Standing::HeldBy(..) => false,
         Standing::Vacant { has_candidate } if first.obstacle.is_none() && writer.is_announced_elsewhere => {
-            // A node that lacks a link, or lacks an interface and hears nobody, would not hear the holder either.
+            // A node that has no link, or that has no suitable interface and hears no peer, would not hear the holder either.
             is_reporter && (peers > 0 || (has_link && !has_candidate))
         }
         Standing::Vacant { .. } | Standing::Configured(_) | Standing::Conflict(_) => is_reporter,

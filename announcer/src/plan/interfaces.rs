@@ -16,17 +16,18 @@ pub(crate) struct Interface {
     pub(crate) has_carrier: bool,
     /// Its addresses, each with its prefix length.
     pub(crate) subnets: Vec<IpNet>,
-    /// The subnets that the kernel routes through it. Of several interfaces in one subnet, only one has that subnet here.
+    /// The subnets that the kernel routes through the interface. If several interfaces are in one subnet, only one of them lists it here.
     pub(crate) routed: Vec<IpNet>,
-    /// The next hops of the preferred default routes that use it. A route without one has the unspecified address.
+    /// The next hops of the preferred default routes that use the interface. A route without a next hop has the unspecified address.
     pub(crate) gateways: Vec<IpAddr>,
 }
 
-/// Which interfaces the advertisements of an address allow. The two parts add up.
+/// The interfaces that the advertisements of an address allow: the named ones in addition to the automatically chosen ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Allowed {
     pub(crate) named: Vec<String>,
-    /// Those whose subnet contains the address, or else the one with a direct route to it, or else that of the default route.
+    /// Whether to choose the interfaces whose subnet contains the address, or else the one with a direct route to it, or else that of the
+    /// default route.
     pub(crate) automatic: bool,
     /// Rules out the default route, for an address whose pool is no longer known.
     pub(crate) needs_subnet: bool,
@@ -46,13 +47,13 @@ impl Interface {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
-    /// Whether packets to a host need a gateway. An interface without an address cannot tell, because it may be changing it.
+    /// Whether packets to a host need a gateway. Returns false for an interface without an address, because its address may be changing.
     pub(crate) fn is_in_other_subnet(&self, host: Ipv4Addr) -> bool {
         let has_address = self.subnets.iter().any(|subnet| subnet.addr().is_ipv4());
         has_address && !self.has_subnet_of(host.into()) && self.route_to(host.into()).is_none()
     }
 
-    /// Its own IPv4 address in the subnet of another one.
+    /// Returns the interface's own IPv4 address in the subnet that contains `address`.
     pub(crate) fn ipv4_next_to(&self, address: IpAddr) -> Option<Ipv4Addr> {
         self.subnets.iter().find_map(|subnet| match subnet {
             IpNet::V4(own) if subnet.contains(&address) => Some(own.addr()),
@@ -83,7 +84,7 @@ impl Interface {
 impl Allowed {
     /// The interfaces for an address, with or without carrier. A failed link is not replaced by an unrelated one.
     pub(crate) fn choose(&self, address: IpAddr, all: &[Interface]) -> Vec<(LinkId, Attachment)> {
-        // An interface without even a link-local address has IPv6 turned off.
+        // If an interface does not even have a link-local address, IPv6 is disabled on it.
         let usable =
             all.iter().filter(|one| address.is_ipv4() || one.subnets.iter().any(|own| own.addr().is_ipv6()));
         let best = usable.clone().filter_map(|one| one.attachment(address, all)).max();

@@ -1,4 +1,4 @@
-//! What announcers tell each other, and what the election takes and reports.
+//! The messages that announcers exchange, and the inputs and results of the election.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,7 +11,7 @@ use super::timers::Millis;
 /// The index of a network interface.
 pub(crate) type LinkId = u32;
 
-/// Identifies the announcers that elect together.
+/// Identifies the announcers that take part in the same election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClusterId(pub(crate) u64);
 
@@ -53,7 +53,7 @@ pub(crate) struct Neighbour {
 }
 
 impl Neighbour {
-    /// Its own address in the family of `address`.
+    /// Returns the neighbour's own address in the IP family of `address`.
     pub(crate) fn next_hop(self, address: IpAddr) -> Option<IpAddr> {
         let own: IpAddr = if address.is_ipv4() { self.ipv4.into() } else { self.ipv6.into() };
         (!own.is_unspecified()).then_some(own)
@@ -72,7 +72,7 @@ pub(crate) struct Forward {
 }
 
 impl Forward {
-    /// A packet's TTL has room to count this many previous holders.
+    /// The number of previous holders that a packet's TTL can encode.
     pub(crate) const MAX_PREVIOUS: usize = 6;
 }
 
@@ -92,7 +92,8 @@ impl Families {
 /// A process that answers for an address. Of two holders, the greater one keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Holder {
-    /// It rises with each move. It is 0 if the holder heard nobody when it took the address, and so may be cut off.
+    /// The term increases with each move. It is 0 if the holder heard no other node and no gateway when it took the address, and so may be
+    /// cut off.
     pub(crate) term: u32,
     pub(crate) process: ProcessId,
 }
@@ -101,13 +102,13 @@ pub(crate) struct Holder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     Keep,
-    /// It is cordoned, cut off or without a proxy. Only announcers of release 0.2, which know no ranks, act on this.
+    /// The holder is cordoned, cut off or without a proxy. Only announcers of release 0.2, which have no ranks, act on this.
     Offer,
-    /// It is stopping or no longer a candidate, so any candidate should take over.
+    /// The holder is shutting down or is no longer a candidate, so any candidate should take over.
     Release,
 }
 
-/// What a process says about an address.
+/// What a process reports about an address in its heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
     Holds {
@@ -116,11 +117,11 @@ pub(crate) enum Claim {
         /// `None` from an announcer of release 0.2.
         rank: Option<Rank>,
     },
-    /// A host that is no announcer answers for it.
+    /// A host that is not an announcer answers for the address.
     Conflict(Mac),
 }
 
-/// Who had an address before its holder. The holder lists them, so that its successors know them too.
+/// A node or host that had an address before its holder. The holder lists its predecessors, so that its successors know them too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Predecessor {
     /// A previous holder, which may still have connections.
@@ -129,16 +130,16 @@ pub(crate) enum Predecessor {
     Host(Mac),
 }
 
-/// The stage of a process's life.
+/// The lifecycle stage of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Its caches are not filled yet, or it still listens to the others.
+    /// The caches are not synced yet, or the process is still only listening to its peers.
     Starting,
     Running,
     Leaving,
 }
 
-/// The sign of life of a process.
+/// The periodic message that shows that a process is alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     pub(crate) sender: ProcessId,
@@ -155,7 +156,7 @@ pub(crate) struct Heartbeat {
     pub(crate) wants_reply: bool,
     /// The sender has just lost an address to a second holder, so neighbours may have cached the wrong one.
     pub(crate) has_yielded: bool,
-    /// It changes with the sender's claims.
+    /// A counter that changes whenever the sender's claims change.
     pub(crate) generation: u32,
     pub(crate) page: Option<Page>,
 }
@@ -200,11 +201,11 @@ pub(crate) enum Lack {
     HostAddress,
 }
 
-/// The outcome of the election of an address, as one process sees it.
+/// The result of the election of an address, as one process sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Standing {
     Electing,
-    /// This process answers. `rival` is another host that answers too.
+    /// This process answers for the address. `rival` is another host that answers too.
     Held {
         interfaces: Vec<String>,
         rival: Option<Host>,
@@ -212,29 +213,29 @@ pub(crate) enum Standing {
         /// Whether a better holder may exist that this process cannot hear.
         is_doubtful: bool,
     },
-    /// This process answered, and is exiting without a successor.
+    /// This process held the address, and is exiting without a successor.
     Abandoned,
     HeldBy(NodeId, Attachment),
-    /// No announcer answers, and this node's kernel has the address on the interface of this name.
+    /// No announcer answers for the address, and it is configured on this node's interface with this name.
     Configured(String),
-    /// Another host answers, so no announcer does.
+    /// Another host answers for the address, so no announcer does.
     Conflict(Host),
-    /// Nobody answers. `has_candidate` says whether an announcer runs on one of the candidates.
+    /// No host answers for the address. `has_candidate` is true if an announcer runs on one of the candidates.
     Vacant {
         has_candidate: bool,
     },
 }
 
-/// What one process knows about the others.
+/// What one process knows about its peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Membership {
-    /// Whether it has listened for long enough to take addresses, and is not leaving.
+    /// Whether the process has listened for long enough to take addresses, and is not shutting down.
     pub(crate) has_joined: bool,
     /// The number of other nodes that it hears.
     pub(crate) peers: usize,
     /// The number of nodes that answer its probes although their heartbeats do not arrive.
     pub(crate) blocked_peers: usize,
-    /// Whether it has a link on which it could hear them.
+    /// Whether it has a link on which it could hear other nodes.
     pub(crate) has_link: bool,
     /// Whether it writes the conditions of the Services that have no holder.
     pub(crate) is_reporter: bool,

@@ -5,11 +5,11 @@ use super::timers::{Millis, Timers};
 /// How a node reaches the network of an address.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Attachment {
-    /// It falls back to the interface of the other IP family's default route.
+    /// The node falls back to the interface of the other IP family's default route.
     OtherFamily,
-    /// It falls back to the interface of its default route.
+    /// The node falls back to the interface of its default route.
     DefaultRoute,
-    /// It has an interface in the address's subnet, one with a direct route there, or one that the pool names.
+    /// The node has an interface in the address's subnet, one with a direct route to it, or one that the pool names.
     #[default]
     Attached,
 }
@@ -17,9 +17,9 @@ pub(crate) enum Attachment {
 /// The part of a rank that is the same for all addresses of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Health {
-    /// Its Service proxy passes its health check, or no check is configured.
+    /// Whether the node's Service proxy passes its health check, or no check is configured.
     pub(crate) has_proxy: bool,
-    /// Its watches of the API server work.
+    /// Whether the node's watches of the API server work.
     pub(crate) is_fresh: bool,
 }
 
@@ -34,7 +34,8 @@ pub(crate) struct Placement {
     pub(crate) weight: i32,
 }
 
-/// A node with a higher rank takes an address over. Equal ranks never do.
+/// The rank of a node for one address. A node takes the address over from a holder with a lower rank, but never from one with an equal
+/// rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) attachment: Attachment,
@@ -47,7 +48,7 @@ pub(crate) struct Rank {
 impl Rank {
     /// How long a node must keep this rank before it replaces a holder. `None` unless it outranks the holder.
     ///
-    /// A difference that often passes by itself, such as the restart of a proxy, has the longest delay.
+    /// A difference that is often temporary, such as the restart of a proxy, has the longest delay.
     pub(crate) fn delay_over(self, holder: Self, timers: Timers) -> Option<Millis> {
         let own = self.placement;
         let other = holder.placement;
@@ -63,12 +64,12 @@ impl Rank {
     }
 }
 
-/// What the health check of this node's Service proxy has shown.
+/// The result of the health check of this node's Service proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProxyState {
     Healthy,
     /// The proxy is starting or restarting, or the cluster has no proxy with a health check.
     Unknown,
-    /// It has responded before, and has now been unhealthy for longer than a restart takes.
+    /// The proxy has responded before, and has now been unhealthy for longer than a restart takes.
     Failed,
 }

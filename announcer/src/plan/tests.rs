@@ -54,7 +54,7 @@ fn a_local_address_prefers_ready_endpoints_and_serves_most_of_its_services() {
 }
 
 #[test]
-fn advertisements_add_up_and_order_the_nodes_by_preference() {
+fn advertisements_are_combined_and_order_the_nodes_by_preference() {
     let node = |number: &str| json!({"matchLabels": {"n": number}});
     let of = |specs: &[Value]| candidates(&[None], &advertisements(specs));
     for (first, second) in [(1, 2), (2, 1)] {
@@ -150,7 +150,7 @@ fn of_two_interfaces_in_one_subnet_only_the_one_with_the_route_is_used() {
 }
 
 #[test]
-fn only_the_holder_of_the_first_address_or_a_reporter_that_can_know_writes() {
+fn only_the_holder_of_the_first_address_or_a_connected_reporter_writes_the_condition() {
     let reason = |standings: &[Standing], peers, has_link, is_reporter| {
         let states = standings.iter().map(|standing| AddressState {
             address: [10, 0, 0, 1].into(),

@@ -5,7 +5,8 @@ use std::time::Duration;
 /// Milliseconds on a monotonic clock, or a difference of them.
 pub(crate) type Millis = u64;
 
-/// How quickly a failed node is replaced. Nodes may differ in this, because each heartbeat says how long it is valid.
+/// The timers that determine how quickly a failed node is replaced. They may differ between nodes, because each heartbeat specifies its own
+/// lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
     /// The time between the heartbeats of a holder, and between the turns of two candidates.
@@ -14,7 +15,7 @@ pub struct Timers {
     pub(crate) timeout: Millis,
 }
 
-/// Timers with which an election cannot work.
+/// The reason why a combination of timers is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TimersError {
@@ -33,7 +34,7 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// From the time between a holder's heartbeats, and the silence after which it is replaced.
+    /// Validates the time between a holder's heartbeats and the silence after which the holder is replaced, and returns the timers.
     pub fn new(heartbeat_interval: Duration, failover_timeout: Duration) -> Result<Self, TimersError> {
         let within = |time: Duration, least, most| {
             Millis::try_from(time.as_millis()).ok().filter(|time| (least..=most).contains(time))
@@ -43,7 +44,7 @@ impl Timers {
         Ok(Self { interval, timeout })
     }
 
-    /// How long a candidate waits for the answer to a probe.
+    /// How long a candidate waits for the reply to a probe.
     pub(crate) const fn probe(self) -> Millis {
         self.interval / 2
     }

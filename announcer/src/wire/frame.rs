@@ -1,7 +1,7 @@
 //! ARP (RFC 826 and 5227), neighbour discovery (RFC 4861), and the UDP broadcasts that carry heartbeats.
 //!
-//! An announcer signs its answers, after the ARP packet or in an NDP option. Other hosts ignore the signature. Peers use it
-//! to tell each other from foreign hosts, and to settle on one holder even if heartbeats are blocked.
+//! An announcer signs its replies, after the ARP packet or in an NDP option. Other hosts ignore the signature. Peers use it to distinguish
+//! each other from foreign hosts, and to agree on one holder even if heartbeats are blocked.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -25,7 +25,7 @@ const TARGET_MAC_OPTION: u8 = 2;
 /// An option type that RFC 4727 reserves for experiments.
 const SIGNATURE_OPTION: u8 = 253;
 
-/// What a frame says. An ARP request is both a question and a statement about its sender.
+/// The content of a frame. An ARP request is both a request for its target and a statement about its sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) source: Mac,
@@ -34,17 +34,17 @@ pub(crate) struct Received {
     pub(crate) heartbeat: Option<(Neighbour, Heartbeat)>,
 }
 
-/// A host asks who has an address.
+/// An ARP request or a neighbour solicitation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Question {
     pub(crate) address: IpAddr,
     asker: IpAddr,
     pub(crate) asker_mac: Mac,
-    /// Whether the host wants the address for itself, and would give it up after an answer.
+    /// Whether the host wants the address for itself, and would give it up after a reply.
     pub(crate) is_check: bool,
 }
 
-/// A host says that it has an address.
+/// A host's statement that it has an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Statement {
     pub(crate) address: IpAddr,
@@ -118,7 +118,7 @@ impl Station {
                 Some(Question { address: target.into(), asker: sender.into(), asker_mac: mac, is_check });
         }
         let holder = heartbeat::signer(self.cluster, trailer);
-        // A proxy ignores ARP probes. Gratuitous replies, and some hosts' replies to a probe, have their sender as the target.
+        // An ARP proxy ignores ARP probes. Gratuitous replies, and some hosts' replies to a probe, have their sender as the target.
         let is_ordinary = !target.is_unspecified() && target != sender && arp.target_mac != arp.sender_mac;
         let proxied_to = (arp.operation == ArpOperation::REPLY && is_ordinary).then_some(target.into());
         let statement = Statement { address: sender.into(), mac, holder, proxied_to };
@@ -161,7 +161,7 @@ impl Station {
             }
             Icmpv6Type::NeighborAdvertisement(flags) => {
                 require(!(flags.solicited && header.destination_addr().is_multicast()))?;
-                // A proxy does not set the flag Override (RFC 4861, 7.2.8).
+                // An NDP proxy does not set the Override flag (RFC 4861, 7.2.8).
                 let proxied_to = (!flags.r#override).then(|| header.destination_addr().into());
                 received.statement = Some(Statement { address, mac, holder, proxied_to });
             }
@@ -194,9 +194,9 @@ impl Station {
         frame
     }
 
-    /// Asks one host or all hosts who has an address, without changing what any neighbour has cached for it.
+    /// Builds a request for an address, to one host or to all. It does not change what any neighbour has cached for the address.
     ///
-    /// Without a source address this is an ARP probe, which a host that is checking the same address takes for a conflict.
+    /// Without a source address this is an ARP probe, which a host that is checking the same address treats as a conflict.
     pub(crate) fn probe(&self, address: IpAddr, host: Option<Mac>) -> Vec<u8> {
         match address {
             IpAddr::V4(address) => {
@@ -218,7 +218,7 @@ impl Station {
         }
     }
 
-    /// Tells one host or all hosts that this interface has an address. Only the Ethernet destination differs.
+    /// Builds an announcement that this interface has an address, to one host or to all. Only the Ethernet destination differs.
     pub(crate) fn announcement(&self, address: IpAddr, holder: Holder, host: Option<Mac>) -> Vec<u8> {
         match address {
             IpAddr::V4(address) => {

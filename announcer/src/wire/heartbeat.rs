@@ -206,7 +206,7 @@ fn put_page(out: &mut Vec<u8>, page: &Page) {
     }
 }
 
-/// The heartbeat and its sender's IPv6 address, unless it is of another cluster.
+/// Decodes a heartbeat and its sender's IPv6 address. Returns `None` if the heartbeat belongs to another cluster.
 pub(super) fn decode(
     cluster: ClusterId,
     mut input: &[u8],

@@ -105,8 +105,8 @@ const CT_ESTABLISHED: u32 = 2;
 const CT_NEW: u32 = 8;
 const CT_UNTRACKED: u32 = 64;
 
-/// Data or an ACK renews the conntrack entry of its connection for at least two minutes. An entry with no more than this many
-/// milliseconds left is that of a closed connection whose port the client has reused. conntrack does not always call that invalid.
+/// Data or an ACK renews the conntrack entry of its connection for at least two minutes. An entry with no more than this many milliseconds
+/// left belongs to a closed connection whose port the client has reused. conntrack does not always mark such a packet as invalid.
 const CLOSED_EXPIRATION: u32 = 119_000;
 
 const RELAYED_TTL: u8 = 193;
@@ -119,11 +119,11 @@ const OFFERED: (u8, u8) = (0b1110_0011, 0b1010_0011);
 
 /// Counts the packets that the rules have tried to send to another node.
 pub(crate) const DIVERTED: &str = "diverted";
-/// Counts those of them that have passed this node's firewall, and go directly to that node.
+/// Counts the diverted packets that have passed this node's firewall and go directly to the other node.
 pub(crate) const SENT: &str = "sent";
-/// Counts the packets that a holder has offered.
+/// Counts the packets that a holder has offered to this node.
 pub(crate) const ARRIVED: &str = "arrived";
-/// Counts those of them that belong to a connection of this node.
+/// Counts the offered packets that belong to a connection of this node.
 pub(crate) const RECEIVED: &str = "received";
 
 /// The table of one IP family.
@@ -290,7 +290,7 @@ impl Table {
         }
     }
 
-    /// Adds a rule that sends stray packets to another node. `condition` finds their TTL in the register.
+    /// Adds a rule that sends stray packets to another node. Their TTL is in the register when the expressions of `condition` run.
     fn add_diversion(
         &self,
         out: &mut Vec<u8>,
@@ -397,7 +397,7 @@ impl Attributes {
         })
     }
 
-    /// Ends the rule for any other protocol.
+    /// Loads the TCP flags. The rule does not match any other protocol.
     fn load_tcp_flags(&mut self) -> &mut Self {
         self.load_meta(META_L4PROTO).compare(EQUAL, &[TCP]);
         self.load_payload(TRANSPORT_HEADER, TCP_FLAGS_OFFSET, 1)

@@ -28,7 +28,7 @@ fn station(number: u8) -> Station {
 }
 
 #[test]
-fn a_gratuitous_arp_reply_is_not_taken_for_that_of_a_proxy() {
+fn a_gratuitous_arp_reply_is_not_mistaken_for_proxy_arp() {
     let mut frame = station(2).announcement([192, 0, 2, 100].into(), HOLDER, None);
     let (operation, target_mac) = (20..22, 32..38);
     frame[operation].copy_from_slice(&etherparse::ArpOperation::REPLY.0.to_be_bytes());
@@ -161,7 +161,7 @@ fn heartbeats_of_earlier_releases_are_read_and_later_ones_only_add_flags_and_tra
 }
 
 #[test]
-fn the_arp_probe_of_a_peer_is_not_the_check_of_another_host() {
+fn the_arp_probe_of_a_peer_is_not_mistaken_for_conflict_detection() {
     let frame = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..station(1) }.probe([192, 0, 2, 100].into(), None);
     let is_check = |frame| station(2).read(frame).unwrap().question.unwrap().is_check;
     assert!(!is_check(&frame));
@@ -187,7 +187,7 @@ proptest! {
     }
 
     #[test]
-    fn a_probe_gets_a_signed_answer(address in addresses(), is_unicast: bool) {
+    fn a_probe_gets_a_signed_reply(address in addresses(), is_unicast: bool) {
         let frame = station(1).probe(address, is_unicast.then_some(station(2).mac));
         prop_assert_eq!(station(3).read(&frame).unwrap().question.is_none(), is_unicast);
         let probe = station(2).read(&frame).unwrap();
@@ -212,7 +212,7 @@ proptest! {
         }
     }
 
-    /// Checksums would stop these before they reach the parser.
+    /// This test damages the payload directly, because in a whole frame the checksums would reject the damage before it reaches the parser.
     #[test]
     fn a_damaged_heartbeat_is_dropped_or_harmless(beat in heartbeats(), edits: [(Index, u8); 3], length: Option<Index>) {
         let encoded = heartbeat::encode(CLUSTER, &beat, station(1).ipv6);

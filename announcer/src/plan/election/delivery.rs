@@ -1,13 +1,14 @@
-//! Whether the network delivers forwarded packets. They keep the client's source address, which a switch or hypervisor may forbid.
+//! Detects whether the network delivers forwarded packets. They keep the client's source address, which a switch or hypervisor may forbid.
 
 use crate::plan::timers::Millis;
 
-/// In how many readings of the counters packets must have been sent. A few may arrive before their target counts them.
+/// The number of counter readings that must show sent packets before they count as lost. A few packets may arrive before their target
+/// counts them.
 const READINGS: u8 = 3;
 /// How long a target may need to report an arrival.
 const REPORT: Millis = 3000;
 
-/// What is known about one IP family.
+/// The delivery state of one IP family.
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
     /// Whether any node has reported an arrival.

@@ -1,4 +1,4 @@
-//! The hosts whose frames have arrived lately. Unlike the state of a link, this outlasts a loss of carrier.
+//! The hosts whose frames have arrived recently. Unlike the state of a link, this is kept during a loss of carrier.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hosts_that_were_heard_last_are_remembered() {
+    fn the_most_recently_heard_hosts_are_remembered() {
         let mac = |number: u16| {
             let [high, low] = number.to_be_bytes();
             Mac([2, 0, 0, 0, high, low])

@@ -1,4 +1,4 @@
-//! Whether the kernels of previous holders answer ARP or NDP. A kernel serves its connections even without an announcer.
+//! Checks whether the kernels of previous holders answer ARP or NDP. A kernel serves its connections even without an announcer.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use crate::plan::timers::Millis;
 /// The time to the next request after one that was answered, and after one that was not.
 const INTERVAL: Millis = 1000;
 const RETRY: Millis = 250;
-/// After this many unanswered requests, a node is gone.
+/// After this many unanswered requests, a node counts as gone.
 const MAX_MISSES: u8 = 4;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,9 +28,9 @@ pub(super) struct Hops(BTreeMap<(LinkId, IpAddr), Check>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HopState {
     Returns,
-    /// Its proxy gets the packet, because its announcer is not running or cannot forward.
+    /// The node's proxy gets the packet, because its announcer is not running or cannot forward.
     Keeps,
-    /// It has not been heard since it failed.
+    /// The node has not been heard since it failed.
     Unconfirmed,
     Gone,
 }
@@ -51,19 +51,19 @@ impl Hops {
         true
     }
 
-    /// Ends the checks that no address has used since the last call.
+    /// Removes the checks that no address has used since the last call.
     pub(super) fn forget_unused(&mut self) {
         self.0.retain(|_, check| std::mem::take(&mut check.is_used));
     }
 }
 
 impl Check {
-    /// When the last request was sent, if it has no answer.
+    /// When the last request was sent, if it has had no reply.
     pub(super) fn unanswered(&self) -> Option<Millis> {
         self.asked.filter(|_| self.answered < self.asked)
     }
 
-    /// When the next request is due. One from before `since` does not count.
+    /// When the next request is due. A request that was sent before `since` does not count.
     pub(super) fn next_request(&self, since: Millis) -> Millis {
         let pause = if self.unanswered().is_some() { RETRY } else { INTERVAL };
         self.asked.filter(|asked| *asked >= since).map_or(0, |asked| asked + pause)

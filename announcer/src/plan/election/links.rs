@@ -1,4 +1,4 @@
-//! Whether frames from other hosts arrive on the links of this node.
+//! Tracks whether frames from other hosts arrive on the links of this node.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const PORT_START: Millis = 60_000;
 struct Link {
     opened: Millis,
     has_gateway: bool,
-    /// When the switch was first seen to forward. If there is a gateway to ask, only its frames and those of other nodes count.
+    /// When the switch was first seen to forward frames. If the link has a gateway, only its frames and those of other nodes count.
     first_heard: Option<Millis>,
     last_heard: Option<Millis>,
     /// When another node or the gateway was last heard. Other frames may come from a guest on this node's own bridge.
@@ -71,7 +71,7 @@ impl Links {
         self.0.entry(id).and_modify(|link| link.has_gateway_answered = true);
     }
 
-    /// Does not count the time before a stall of this process as silence.
+    /// Restarts the silence timers after a stall of this process, so that the stall does not count as silence.
     pub(super) fn resume(&mut self, now: Millis) {
         for link in self.0.values_mut().filter(|link| !link.is_silent) {
             link.quiet_since = now;
@@ -88,7 +88,7 @@ impl Links {
         has_changed
     }
 
-    /// The links whose gateway should be probed now, to tell a quiet link from one on which nothing can arrive.
+    /// The links whose gateway should be probed now, to distinguish an idle link from one on which nothing can arrive.
     pub(super) fn take_quiet(&mut self, timers: Timers, now: Millis) -> Vec<LinkId> {
         let mut quiet = Vec::new();
         for (id, link) in &mut self.0 {
@@ -116,17 +116,17 @@ impl Links {
         self.of(ids).any(|link| link.last_witnessed >= Some(time))
     }
 
-    /// Whether an answer could have arrived since a time. Without a gateway, nothing can show otherwise.
+    /// Whether a reply could have arrived on the link since `time`. If no gateway has ever replied, the link is assumed to work.
     pub(super) fn has_worked_since(&self, id: LinkId, time: Millis) -> bool {
         self.of(&[id]).any(|link| link.last_heard >= Some(time) || !link.has_gateway_answered)
     }
 
-    /// Since when one of these links has had carrier.
+    /// The earliest time since which one of these links has had carrier.
     pub(super) fn opened(&self, ids: &[LinkId]) -> Option<Millis> {
         self.of(ids).map(|link| link.opened).min()
     }
 
-    /// By when the nodes that got their carrier together with this one should have been heard.
+    /// The time by which the nodes whose carrier came up together with this node's should have been heard.
     pub(super) fn settled_at(&self, ids: &[LinkId], timers: Timers) -> Option<Millis> {
         let forwards_at = |link: &Link| link.first_heard.unwrap_or(Millis::MAX).min(link.opened + PORT_START);
         self.of(ids).map(|link| forwards_at(link) + timers.timeout + timers.silence()).min()

@@ -1,7 +1,7 @@
 //! Elects one holder for each address, by heartbeats on the links where the addresses are announced.
 //!
-//! [`Election`] is the state of one process. It takes what arrives, and [`Election::advance`] returns what to send. While
-//! nothing changes, it only sends heartbeats and does not look at the addresses.
+//! [`Election`] is the state of one process. The caller passes in the frames that arrive, and [`Election::advance`] returns the frames to
+//! send. While nothing changes, it only sends heartbeats and does not process the addresses.
 
 mod address;
 mod delivery;
@@ -44,10 +44,10 @@ const RECOVERY: Millis = 60_000;
 /// What a step of the election sends and reports.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    /// To be sent on every link.
+    /// The heartbeats to send on every link.
     pub(crate) heartbeats: Vec<Heartbeat>,
     pub(crate) notices: Vec<(LinkId, IpAddr, Notice)>,
-    /// The links on which to probe the gateway, whose answer shows that this node is not cut off.
+    /// The links on which to probe the gateway, whose reply shows that this node is not cut off.
     pub(crate) gateway_probes: BTreeSet<LinkId>,
     /// All forwarding rules, if they have changed. Report their installation with [`Election::set_installed`].
     pub(crate) forwards: Option<Vec<Forward>>,
@@ -62,13 +62,13 @@ pub(crate) struct Election {
     timers: Timers,
     stage: Stage,
     is_stale: bool,
-    /// Until then, this node's fresh cache is no reason to replace a holder.
+    /// Until this time, this node's fresh cache is no reason to replace a holder.
     recovers_until: Millis,
     proxy: ProxyState,
     can_forward: Families,
     forwards: Vec<Forward>,
     arrivals: Families,
-    /// For IPv4 and for IPv6.
+    /// The delivery state of IPv4 and of IPv6.
     delivery: [Delivery; 2],
     /// The cluster's Nodes, once they are known.
     nodes: Option<BTreeSet<NodeId>>,
@@ -78,7 +78,7 @@ pub(crate) struct Election {
     hosts: HeardHosts,
     hops: Hops,
     membership: Membership,
-    /// Until then, this process only listens.
+    /// Until this time, this process only listens.
     listens_until: Millis,
     leaves_at: Option<Millis>,
     next_refresh: Millis,
@@ -89,7 +89,7 @@ pub(crate) struct Election {
     sender: Sender,
 }
 
-/// What this process tells the others, and when.
+/// The content and the schedule of this process's heartbeats.
 #[derive(Debug, Default)]
 struct Sender {
     claims: Vec<(IpAddr, Claim)>,
@@ -155,7 +155,7 @@ impl Election {
         self.changed();
     }
 
-    /// An outdated cache may lack a new Node, so then every sender counts.
+    /// Whether a sender counts as a Node of the cluster. An outdated cache may lack a new Node, so every sender counts while it is stale.
     fn is_node(&self, node: NodeId) -> bool {
         self.is_stale || self.nodes.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
@@ -215,7 +215,7 @@ impl Election {
         self.changed();
     }
 
-    /// Tells the neighbours on a link again, as after its carrier was briefly lost.
+    /// Announces the held addresses on a link again, for example after a brief loss of carrier.
     pub(crate) fn announce_again(&mut self, link: LinkId, now: Millis) {
         for known in self.addresses.values_mut().filter(|known| known.is_on(link)) {
             known.announce_again(now);
@@ -223,7 +223,7 @@ impl Election {
         self.changed();
     }
 
-    /// All addresses are set, so this process takes part from now on.
+    /// Makes this process take part in the election. Call this once all addresses are set.
     pub(crate) fn start(&mut self) {
         if self.stage == Stage::Starting {
             self.stage = Stage::Running;
@@ -248,7 +248,7 @@ impl Election {
         self.changed();
     }
 
-    /// After [`Self::leave`]: the last heartbeat, once there is nothing left to wait for.
+    /// After [`Self::leave`], returns the last heartbeat as soon as there is nothing left to wait for.
     pub(crate) fn farewell(&self, now: Millis) -> Option<Heartbeat> {
         let leaves_at = self.leaves_at?;
         let awaits_replacement = self.awaits_replacement(now);
@@ -263,7 +263,7 @@ impl Election {
             && self.peers.on(self.own.node, Stage::Starting).next().is_some()
     }
 
-    /// This process as the holder, if it answers for an address on this link.
+    /// Returns this process as the holder, if it answers for the address on this link.
     pub(crate) fn answer(&self, link: LinkId, address: IpAddr) -> Option<Holder> {
         let known = self.addresses.get(&address).filter(|known| known.is_on(link))?;
         Some(Holder { term: known.term()?, process: self.own })
@@ -297,7 +297,8 @@ impl Election {
             self.send_list_soon();
         }
         if heartbeat.sender.node != self.own.node && self.peers.connected_since(self.own.node).is_none() {
-            // While this node was alone, its neighbours may have learned another holder. It first asks whether that one remains.
+            // While this node was isolated, its neighbours may have cached another holder. Before it announces again, it requests the
+            // peers' claims to learn whether that holder remains.
             self.sender.wants_reply = true;
             self.send_list_soon();
             self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
@@ -311,7 +312,7 @@ impl Election {
         }
     }
 
-    /// Records that a host has answered for an address. `signer` is present if it says that it is an announcer of this cluster.
+    /// Records that a host has answered for an address. `signer` is present if the frame has the signature of an announcer of this cluster.
     pub(crate) fn hear_answer(
         &mut self,
         link: LinkId,
@@ -356,12 +357,12 @@ impl Election {
         }
     }
 
-    /// When to call [`Self::advance`] again, if nothing arrives before.
+    /// When to call [`Self::advance`] again, unless a frame or an input arrives earlier.
     pub(crate) const fn next_step(&self) -> Millis {
         self.next_step
     }
 
-    /// Does what is due. Call it after everything that has arrived was passed in.
+    /// Does the work that is due. Call this after passing in all frames that have arrived.
     pub(crate) fn advance(&mut self, now: Millis) -> Output {
         let mut output = Output::default();
         if now > self.next_step + self.timers.interval {
@@ -373,7 +374,8 @@ impl Election {
             self.changed();
         }
         if self.links.update(self.timers, now) {
-            // While a link was silent, its clients may have learned another holder. If that one remains, it is heard first.
+            // While a link was silent, its clients may have cached another holder. The delay lets this process hear that holder first, if
+            // it remains.
             self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
             self.changed();
         }
@@ -509,7 +511,7 @@ impl Election {
                 stage => stage,
             },
             health: Some(self.health()),
-            // Without its caches, it knows no address whose packets it could return.
+            // Until its caches are synced, this process knows no address whose packets it could return.
             can_forward: if self.stage == Stage::Starting { Families::default() } else { self.can_forward },
             arrivals: self.arrivals,
             lifetime: self.pace().1,

@@ -10,7 +10,7 @@ use crate::plan::model::{
 use crate::plan::rank::{Attachment, Health, Rank};
 use crate::plan::timers::Millis;
 
-/// Limits on what heartbeats can make this process store.
+/// Limits on the state that received heartbeats can make this process store.
 const MAX_PEERS: usize = 10_000;
 const MAX_PAGES: u16 = 2000;
 /// How long a node must answer probes without a heartbeat before its heartbeats count as blocked.
@@ -19,9 +19,9 @@ const BLOCKED_AFTER: Millis = 5000;
 /// The heartbeats of a peer on one link.
 #[derive(Debug)]
 struct Presence {
-    /// Since when they have arrived without interruption.
+    /// The time since which the heartbeats have arrived without interruption.
     since: Millis,
-    /// When the last one expires.
+    /// When the last heartbeat expires.
     expiry: Millis,
 }
 
@@ -32,16 +32,16 @@ struct Peer {
     since: Millis,
     links: BTreeMap<LinkId, Presence>,
     has_yielded: bool,
-    /// The generation of its last heartbeat, and the pages of that generation that have arrived.
+    /// The generation of the peer's last heartbeat, and the pages of that generation that have arrived.
     generation: u32,
     pages: BTreeMap<u16, Page>,
-    /// Its last complete list, and whether that is of `generation`.
+    /// The peer's last complete list of claims. `is_current` is true if that list belongs to `generation`.
     claims: BTreeMap<IpAddr, Claim>,
     predecessors: BTreeMap<IpAddr, Vec<Predecessor>>,
     is_current: bool,
 }
 
-/// What the heartbeats of a node on one link have shown.
+/// What this process has learned from the heartbeats of a node on one link.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Contact {
     pub(super) neighbour: Neighbour,
@@ -66,12 +66,12 @@ pub(super) struct PeerClaim {
     pub(super) is_leaving: bool,
     /// Whether the peer is heard on a link on which this process would answer.
     pub(super) is_on_link: bool,
-    /// Whether the peer has not changed its claims since.
+    /// Whether the claim belongs to the peer's latest generation of claims.
     pub(super) is_current: bool,
 }
 
 impl PeerClaim {
-    /// Whether the peer receives frames and means to keep the address.
+    /// Whether the peer receives frames and intends to keep the address.
     pub(super) fn seems_to_serve(self) -> bool {
         self.intent != Intent::Release && self.rank.is_none_or(|rank| rank.receives)
     }
@@ -94,7 +94,7 @@ pub(super) struct Peers {
     alive: BTreeMap<ProcessId, Peer>,
     /// The interfaces of other nodes. They stay known after their heartbeats have expired.
     neighbours: BTreeMap<(NodeId, LinkId), Contact>,
-    /// The first and the latest answer of each node since its last heartbeat.
+    /// The times of each node's first and latest ARP or NDP reply since its last heartbeat.
     answering: BTreeMap<NodeId, (Millis, Millis)>,
 }
 
@@ -182,13 +182,13 @@ impl Peers {
         self.answering.values().filter(is_blocked).count()
     }
 
-    /// Forgets the processes of all other nodes.
+    /// Forgets the processes of all nodes that are not in `nodes`.
     pub(super) fn retain(&mut self, nodes: &BTreeSet<NodeId>) {
         self.alive.retain(|process, _| nodes.contains(&process.node));
         self.neighbours.retain(|(node, _), _| nodes.contains(node));
     }
 
-    /// Who had an address before a holder, according to that holder.
+    /// The nodes and the host that had an address before `holder`, according to that holder.
     pub(super) fn predecessors(&self, holder: ProcessId, address: IpAddr) -> &[Predecessor] {
         self.alive.get(&holder).and_then(|peer| peer.predecessors.get(&address)).map_or(&[], Vec::as_slice)
     }
@@ -274,7 +274,7 @@ impl Peers {
         self.alive.iter().filter(|(_, peer)| peer.stage == Stage::Running).map(|(process, _)| *process)
     }
 
-    /// Since when another node than `own` has been heard without interruption.
+    /// The time since which a node other than `own` has been heard without interruption.
     pub(super) fn connected_since(&self, own: NodeId) -> Option<Millis> {
         self.alive.iter().filter(|(process, _)| process.node != own).map(|(_, peer)| peer.since).min()
     }

@@ -1,4 +1,4 @@
-//! What all addresses share in one pass over them.
+//! The state that all addresses share during one pass over them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,11 +14,11 @@ use crate::plan::timers::{Millis, Timers};
 /// A frame about an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// Asks one host or all hosts who answers for it. Wi-Fi and storm control drop broadcasts long before unicast.
+    /// An ARP or NDP request for the address, to one host or to all. Wi-Fi and storm control drop broadcasts long before unicast.
     Probe(Option<Mac>),
-    /// Asks a node's kernel for the node's own address.
+    /// A request to a node's kernel for the node's own address.
     Resolve(Mac),
-    /// Tells one host or all hosts that this process answers for it.
+    /// An announcement, to one host or to all, that this process answers for the address.
     Announce(Holder, Option<Mac>),
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Round<'a> {
     pub(super) links: &'a Links,
     pub(super) hosts: &'a HeardHosts,
     pub(super) hops: &'a mut Hops,
-    /// `Starting` also while this process listens before it takes part.
+    /// The stage of this process. It is also `Starting` while the process listens before it takes part.
     pub(super) stage: Stage,
     pub(super) health: Health,
     pub(super) proxy: ProxyState,
@@ -50,7 +50,7 @@ pub(super) struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Whether a time has come. Otherwise there will be a round at that time.
+    /// Whether `time` has been reached. If not, a round is scheduled for that time.
     pub(super) fn is_due(&mut self, time: Millis) -> bool {
         if time > self.now {
             self.next = self.next.min(time);
@@ -58,7 +58,7 @@ impl Round<'_> {
         time <= self.now
     }
 
-    /// Whether frames may be sent now that are due at a time. If so, they count against the budget.
+    /// Whether frames that are due at `time` may be sent now. If so, they count against the budget.
     pub(super) fn may_send_at(&mut self, time: Millis) -> bool {
         if !self.is_due(time) {
             return false;
@@ -115,8 +115,8 @@ impl Round<'_> {
             && contacts.any(|contact| contact.neighbour.next_hop(address).is_some())
     }
 
-    /// Keeps checking a node, and returns its own address in the family of `address`, with its state.
-    /// Only what was heard from `since` on confirms it.
+    /// Continues the ARP or NDP check of a node. Returns the node's own address in the family of `address`, and its state. Only frames that
+    /// were heard at `since` or later confirm that the node is alive.
     pub(super) fn check_hop(
         &mut self,
         address: IpAddr,
@@ -126,7 +126,7 @@ impl Round<'_> {
     ) -> Option<(IpAddr, HopState)> {
         let contact = self.peers.contact(node, link).filter(|_| self.can_forward.includes(address))?;
         let hop = contact.neighbour.next_hop(address)?;
-        // After a restart of the switch, the node's port may take longer than this one.
+        // After a restart of the switch, the other node's port may take longer to forward frames than this node's.
         let settled_at = self.links.settled_at(&[link], self.timers).unwrap_or(Millis::MAX);
         let check = self.hops.check(link, hop);
         if self.now >= check.next_request(since) {
@@ -136,12 +136,12 @@ impl Round<'_> {
             });
             check.ask(has_missed, self.now);
             self.notices.push((link, hop, Notice::Resolve(contact.neighbour.mac)));
-            // The gateway's answer shows whether the link is to blame.
+            // The gateway's reply shows whether the link is at fault.
             self.gateway_probes.extend(unanswered.map(|_| link));
         }
         self.next = self.next.min(check.next_request(since));
 
-        // Missing heartbeats only show that the announcer has stopped if the node is heard otherwise.
+        // Missing heartbeats show that the announcer has stopped only if the node's kernel still replies.
         let heard = contact.heard.max(check.answered.unwrap_or(0));
         let state = if check.has_failed() {
             HopState::Gone

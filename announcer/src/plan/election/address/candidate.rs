@@ -1,5 +1,5 @@
-//! The step of a process that does not hold an address: it fills a vacancy, or replaces a holder that it outranks.
-//! The two differ only in what they check first. Both end in `take`.
+//! The election step of a process that does not hold an address: it fills a vacancy, or replaces a holder that it outranks. The two cases
+//! differ only in what they check first. Both finish with `take`.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ const EARLY_TURNS: usize = 3;
 
 /// The result of checking whether this process may take an address.
 struct Progress {
-    /// Its phase until it does.
+    /// The phase of the process until it takes the address.
     phase: Phase,
     term: Option<Term>,
 }
@@ -27,7 +27,7 @@ struct Progress {
 #[derive(Clone, Copy)]
 enum Term {
     Next,
-    /// This node may be cut off, and its return must displace no holder.
+    /// Term 0. This node may be cut off, and must not displace a holder when it reconnects.
     Lowest,
 }
 
@@ -37,7 +37,7 @@ impl From<Phase> for Progress {
     }
 }
 
-/// How an address is checked for another user before it is taken.
+/// The probes that check whether another host uses an address before it is taken.
 #[derive(Debug, Clone, Copy)]
 struct Probes {
     count: u8,
@@ -49,7 +49,7 @@ struct Probes {
 impl Probes {
     /// RFC 5227, section 2.1.1.
     const FIRST_USE: Self = Self { count: 3, interval: 1000, wait: 2000 };
-    /// Outlasts a short absence of the host that is known to use the address.
+    /// These probes last longer than a short absence of the host that is known to use the address.
     const AFTER_CONFLICT: Self = Self { count: 9, ..Self::FIRST_USE };
 
     fn duration(self) -> Millis {
@@ -121,7 +121,8 @@ impl Address {
         Phase::Standby.into()
     }
 
-    /// If this node has lost its carrier since it heard the holder, the switch may have restarted. The holder then gets time to return.
+    /// Whether to wait for the last holder. If this node has lost its carrier since it heard the holder, the switch may have restarted, so
+    /// the holder gets time to return.
     fn awaits_last_holder(&mut self, round: &mut Round<'_>) -> bool {
         let links = &self.setup.links;
         let is_awaited =
@@ -147,7 +148,7 @@ impl Address {
     /// How long this process must outrank a holder before it takes over. `None` if it leaves the address to the holder.
     fn delay_over(&self, address: IpAddr, rank: Rank, claim: PeerClaim, round: &Round<'_>) -> Option<Millis> {
         if claim.intent == Intent::Release {
-            // With an outdated cache, this node may no longer be the candidate that it seems to be.
+            // If its cache is outdated, this node may no longer be a candidate.
             return (round.health.is_fresh || claim.is_leaving).then_some(0);
         }
         let node = claim.holder.process.node;
@@ -176,7 +177,7 @@ impl Address {
         as_claimed.or((is_outranked_in_cache && is_credible).then(|| round.timers.handover()))
     }
 
-    /// A planned move. The holder answers until it hears this process.
+    /// Checks whether a planned move may proceed. The holder keeps answering until it hears this process.
     fn check_holder(&mut self, address: IpAddr, claim: PeerClaim, round: &mut Round<'_>) -> Progress {
         self.rival = None;
         let node = claim.holder.process.node;
@@ -195,9 +196,9 @@ impl Address {
         let holder_receives = claim.rank.is_none_or(|held| held.receives);
         let may_proceed = match claim.rank {
             _ if claim.intent == Intent::Release => true,
-            // Its answer proves that the frames of this node reach the link.
+            // The holder's reply proves that the frames of this node reach the link.
             _ if holder_receives => has_answered,
-            // It has only missed some broadcasts.
+            // The holder does receive frames, and has only missed some broadcasts.
             _ if has_answered => {
                 self.outranks = None;
                 round.next = round.now;
@@ -212,7 +213,7 @@ impl Address {
         Progress { phase: Phase::Preparing { since, next_probe }, term: may_proceed.then_some(Term::Next) }
     }
 
-    /// An address that no announcer holds on this link may be taken, unless a host answers its probes.
+    /// Checks whether an address that no announcer holds on this link may be taken. It may, unless a host answers the probes for it.
     fn check_vacancy(
         &mut self,
         address: IpAddr,
@@ -243,14 +244,14 @@ impl Address {
             }
         };
         if let Some(node) = self.last_holder.filter(|node| *node != round.own.node) {
-            // Its kernel is asked during the probes, so that the wait for the answer does not delay the failover.
+            // The last holder's kernel is queried during the probes, so that waiting for its reply does not delay the failover.
             for link in &self.setup.links {
                 round.check_hop(address, *link, node, competing_since);
             }
         }
         if sent < probes.count && round.may_send_at(next) {
-            // A known host is asked directly, and the last probe looks for a different one. For a node it does not, because a switch
-            // that suppresses ARP answers broadcasts in the name of an earlier holder.
+            // A known host is probed by unicast, and the last probe is a broadcast that looks for a different host. If the known host is a
+            // node, the last probe is unicast too, because a switch with ARP suppression answers broadcasts on behalf of an earlier holder.
             let host =
                 self.blocked_by.filter(|mac| sent + 1 < probes.count || round.peers.node_of(*mac).is_some());
             round.send(address, &self.setup.links, Notice::Probe(host));
@@ -278,13 +279,13 @@ impl Address {
         Progress { phase: Phase::Probing { sent, next }, term: Some(term) }
     }
 
-    /// Whether the address has never been announced, or was given back. Only then can another host block it.
+    /// Whether the address has never been announced, or was given back to another host. Only then can another host block it.
     pub(super) const fn is_new(&self) -> bool {
         self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.eligible.was_announced)
     }
 
     fn probes(&self, round: &Round<'_>) -> Probes {
-        // A node that stops answering has not been unplugged: another load balancer was stopped there.
+        // If a node stops answering, it was not unplugged: another load balancer was stopped on it. So nodes do not get the longer wait.
         if self.blocked_by.is_some_and(|mac| round.peers.node_of(mac).is_none()) {
             Probes::AFTER_CONFLICT
         } else if self.is_new() {
@@ -300,17 +301,17 @@ impl Address {
         round.timers.vacancy() + if self.is_new() { 2 * self.probes(round).duration() } else { 0 }
     }
 
-    /// How long this process leaves an address to the better candidates. `probing` is how long they check a new address.
+    /// How long this process waits for the better candidates to take an address. `probing` is how long they check a new address.
     fn turn(&self, holder: Option<ProcessId>, probing: Millis, round: &Round<'_>) -> Millis {
         let interval = round.timers.interval;
-        // Peers do not say how they are attached, so a node that is worse than the last holder lets all others go first.
+        // Peers do not report how they are attached, so a node with a worse attachment than the last holder lets all others go first.
         let is_less_attached = self.setup.attachment < self.last_attachment;
         let handicap = if is_less_attached { (LAST_TURN as Millis + 1) * interval } else { 0 };
         // The node that had the address keeps it if it can, as after an upgrade or a restart of the switch.
         let head_start = match self.last_holder.filter(|node| self.placement(*node).is_some()) {
             Some(node) if node == round.own.node => return handicap,
             Some(node) if round.successor_on(node, holder).is_some() => round.timers.timeout,
-            // Candidates that have started together hear of each other first.
+            // Candidates that started together get time to discover each other first.
             _ if self.last_holder.is_none() => interval,
             _ => 0,
         };

@@ -37,22 +37,23 @@ use crate::plan::timers::Millis;
 const LIFETIME: Millis = 3_600_000;
 /// How long a move waits for its rules while the last holder's node still serves the clients.
 const INSTALLATION: Millis = 2000;
-/// For how long after a move the last holder may still offer packets, because it has yet to replace its rules.
+/// How long after a move the last holder may still offer packets, because it has not replaced its rules yet.
 const OVERLAP: Millis = 2000;
 
 #[derive(Debug, Clone, Copy)]
 struct Previous {
     node: NodeId,
     expiry: Millis,
-    /// It gets packets once it has been heard at this time or later.
+    /// The node gets packets only after it has been heard at this time or later.
     confirm_from: Millis,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Forwarding {
-    /// The oldest comes first, because the newest is the last to install its rule for returning packets.
+    /// The previous holders. The oldest comes first, because the newest is the last to install its rule for returning packets.
     previous: Vec<Previous>,
-    /// The address's links when it last had any. Rules outlast a loss of carrier, because packets arrive before its return is reported.
+    /// The address's links when it last had any. Rules are kept during a loss of carrier, because packets arrive again before the kernel
+    /// reports that the carrier is back.
     pub(super) links: Vec<LinkId>,
     pub(super) rules: Vec<Forward>,
     pub(super) installed: Vec<Forward>,
@@ -74,7 +75,7 @@ impl Forwarding {
 }
 
 impl Address {
-    /// The previous holders once a node has taken the address.
+    /// Returns the previous holders as they will be after the node `to` has taken the address.
     fn previous_after_move(&self, to: NodeId, now: Millis) -> Vec<Previous> {
         let mut all = self.forwarding.previous.clone();
         all.retain(|previous| previous.node != to && Some(previous.node) != self.last_holder);
@@ -153,7 +154,7 @@ impl Address {
         self.forwarding.rules = rules;
     }
 
-    /// The rules of the holder. The nodes that cannot have connections any more are removed from `previous`.
+    /// Returns the rules that this node needs as the holder. Removes from `previous` the nodes that cannot have connections any more.
     fn holder_rules(
         &self,
         address: IpAddr,
@@ -172,7 +173,7 @@ impl Address {
                 match state {
                     _ if self.has_lost_cluster(node, round) => {}
                     HopState::Returns => targets.push((node, hop)),
-                    // Without an endpoint that serves, its proxy would drop an unknown packet, and the client would get no reset.
+                    // Without a serving endpoint, the node's proxy would drop an unknown packet, and the client would get no reset.
                     HopState::Keeps if self.endpoint_behind(node) > Some(Endpoint::NotServing) => {
                         last = Some((node, hop));
                     }
@@ -191,13 +192,13 @@ impl Address {
         rules
     }
 
-    /// Whether neither the kubelet nor the announcer of a node reaches the API server. It then hardly reaches the pods either.
+    /// Whether neither the kubelet nor the announcer of a node reaches the API server. Such a node is unlikely to reach the pods either.
     fn has_lost_cluster(&self, node: NodeId, round: &Round<'_>) -> bool {
         self.setup.eligible.unready_nodes.contains(&node)
             && round.successor_on(node, None).is_none_or(|health| !health.is_fresh)
     }
 
-    /// The best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, all nodes are alike.
+    /// The best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, every node counts as having a ready one.
     fn endpoint_behind(&self, node: NodeId) -> Option<Endpoint> {
         let endpoints = self.setup.eligible.local_endpoints.as_ref();
         endpoints.map_or(Some(Endpoint::Ready), |all| all.get(&node).copied())

@@ -1,4 +1,4 @@
-//! The step of the process that answers for an address.
+//! The election step of the process that answers ARP or NDP for an address.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ const ARP_SERIES: &[Millis] = &[0, 200, 1000, 2000, 3500, 5000];
 const NDP_SERIES: &[Millis] = &[0, 1000, 5000];
 
 impl Address {
-    /// Returns `None` if this process stops answering.
+    /// Advances the holder's state. Returns `None` if this process stops answering for the address.
     pub(super) fn hold(
         &mut self,
         address: IpAddr,
@@ -34,7 +34,7 @@ impl Address {
             Intent::Keep
         };
         if self.must_yield(&mut hold, claims, round) {
-            // Only in a planned move have the neighbours heard the winner last.
+            // Only after a planned move is it certain that the neighbours have cached the winner. Otherwise it must announce again.
             round.has_yielded |= hold.intent == Intent::Keep || hold.beaten_by.is_none();
             self.is_overruled = true;
             return None;
@@ -61,7 +61,8 @@ impl Address {
         Some(hold)
     }
 
-    /// Settles a conflict with other holders. On one link the higher term wins, so a better attached holder raises its term.
+    /// Resolves a conflict with other holders, and returns whether this process must give up the address. On one link the higher term wins,
+    /// so a holder with a better attachment raises its term.
     fn must_yield(&mut self, hold: &mut Hold, claims: &[PeerClaim], round: &mut Round<'_>) -> bool {
         let is_releasing = hold.intent == Intent::Release;
         let mut is_ignored = false;
@@ -75,7 +76,7 @@ impl Address {
                     hold.restart_series(round.now);
                 }
             } else if is_stronger {
-                // A claim from another link counts only if this process is of no use on its own.
+                // A claim from another link counts only if this process cannot serve the address on its own link.
                 if other.is_on_link || is_releasing || (receives && !hold.rank.receives) {
                     return true;
                 }
@@ -83,7 +84,7 @@ impl Address {
                 is_ignored |= other.is_on_link && receives && other.intent != Intent::Release;
             }
         }
-        // A weaker holder that receives frames and persists gets none from this node, and so neither do the clients.
+        // If a weaker holder receives frames and still keeps the address, this node's frames reach neither it nor the clients.
         if is_ignored && hold.ignored_since.is_none() {
             hold.must_repeat = hold.series_began + round.timers.timeout < round.now;
         }
@@ -97,8 +98,8 @@ impl Address {
         let next = series.get(hold.series_sent).map(|delay| hold.series_began + delay);
         if next.or(hold.must_repeat.then_some(round.now)).is_some_and(|time| round.may_send_at(time)) {
             let holder = Holder { term: hold.term, process: round.own };
-            // A returning host would take a multicast for a conflict even before it has sent anything. Unicast can miss a
-            // client, and only IPv6 guarantees that such a client soon asks again.
+            // A returning host would treat a multicast as a conflict, even before it has sent anything. Unicast can miss a client, and only
+            // IPv6 guarantees that such a client soon resolves the address again.
             match self.absent_host(round.peers).filter(|_| address.is_ipv6()) {
                 Some(host) => round.announce_except_to(host, address, &self.setup.links, holder),
                 None => round.send(address, &self.setup.links, Notice::Announce(holder, None)),

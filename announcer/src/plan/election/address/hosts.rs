@@ -43,9 +43,9 @@ const HOST_CHECK: Millis = 2500;
 const MAX_DELAYS: u8 = 6;
 
 impl Address {
-    /// A host that is not an announcer has answered for the address.
+    /// Records that a host that is not an announcer has answered for the address.
     pub(in crate::plan::election) fn hear_rival(&mut self, Host { mac, node }: Host, now: Millis) {
-        // A switch that suppresses ARP answers in the name of a node, so that is not the return of a host.
+        // A switch with ARP suppression replies on behalf of a node, so a node's MAC address does not mean that a host has returned.
         if self.earlier_user == Some(mac) && node.is_none() && self.last_holder.is_some() {
             self.leave_to(mac, now, PROBE_AGAIN);
         } else if let Phase::Holding(hold) = &mut self.phase
@@ -54,7 +54,7 @@ impl Address {
             hold.defended = now;
             hold.must_repeat = true;
         }
-        // Of several hosts, always the same one is reported.
+        // If several hosts answer, the same one is always reported.
         let known = self.rival.filter(|known| known.mac < mac && now < known.heard + 2 * RIVAL_PROBE);
         self.rival = known.or(Some(Rival { mac, heard: now }));
         if self.is_new() {
@@ -65,7 +65,8 @@ impl Address {
         }
     }
 
-    /// A host is checking the address before it uses it. An answer or an ARP probe would make it give up.
+    /// Records that a host is checking the address for conflicts before using it. A reply or an ARP probe would make it give up the
+    /// address.
     pub(in crate::plan::election) fn hear_check(&mut self, Host { mac, node }: Host, now: Millis) {
         if self.earlier_user == Some(mac) || (self.blocked_by == Some(mac) && node.is_none()) {
             self.leave_to(mac, now, HOST_CHECK);
@@ -76,7 +77,8 @@ impl Address {
         }
     }
 
-    /// The earlier user, unless it is a node. There it was most likely another load balancer, which is not expected back.
+    /// Returns the earlier user of the address, unless it is a node. On a node it was most likely another load balancer, which is not
+    /// expected to return.
     pub(super) fn absent_host(&self, peers: &Peers) -> Option<Mac> {
         self.earlier_user.filter(|mac| peers.node_of(*mac).is_none())
     }
@@ -88,7 +90,8 @@ impl Address {
         self.rival = Some(Rival { mac, heard: now });
     }
 
-    /// Learns of a host that a peer has found. If that peer is the last holder, it has given the address back, and needs no successor.
+    /// Records a conflicting host that a peer has found. If that peer is the last holder, it has given the address back, and needs no
+    /// successor.
     pub(super) fn learn_of_conflict(&mut self, address: IpAddr, round: &Round<'_>) {
         for (node, mac) in round.peers.conflicts(address) {
             if self.last_holder.is_none_or(|holder| holder == node) {

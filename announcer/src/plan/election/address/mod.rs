@@ -1,7 +1,7 @@
 //! The election of one address. `holder` has the step of the process that answers for it, and `candidate` that of the others.
 //!
 //! ```text
-//! Standby -> Waiting (for its turn) -> Probing (nobody holds it) -----> `take` -> Holding
+//! Standby -> Waiting (for its turn) -> Probing (it has no holder) ----> `take` -> Holding
 //!                                   `> Preparing (a planned move) --^
 //! ```
 //!
@@ -34,12 +34,12 @@ use crate::plan::timers::{Millis, Timers};
 
 /// The time between two probes of an address for which a host answers without heartbeats.
 const PROBE_AGAIN: Millis = 1000;
-/// The time between two probes of a host that answers for a held address. It is forgotten after three.
+/// The time between two probes of a host that answers for a held address. The host is forgotten after three intervals without a reply.
 const RIVAL_PROBE: Millis = 3000;
-/// Real terms stay far below this. A higher one is not remembered, because no term could follow it for long.
+/// Real terms stay far below this limit. A higher term is not remembered, because the terms that follow it could soon reach the maximum.
 const PLAUSIBLE_TERM: u32 = u32::MAX / 2;
 
-/// What the cluster and this node's interfaces say about an address.
+/// The inputs of an address's election, which come from the cluster's objects and this node's interfaces.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) eligible: Eligible,
@@ -47,11 +47,11 @@ pub(crate) struct Setup {
     pub(crate) links: Vec<LinkId>,
     pub(crate) link_names: Vec<String>,
     pub(crate) attachment: Attachment,
-    /// Whether it is the broadcast address of one of those links.
+    /// Whether the address is the broadcast address of one of those links.
     pub(crate) is_broadcast: bool,
-    /// The interface of this node that has it as its own address.
+    /// The interface of this node on which the address is configured, if any.
     pub(crate) configured_on: Option<String>,
-    /// Whether this node's proxy has yet to show that it has rules for a new local endpoint.
+    /// Whether this node's proxy has not yet reported that it has rules for a new local endpoint.
     pub(crate) awaits_proxy: bool,
 }
 
@@ -107,7 +107,7 @@ struct Rival {
     heard: Millis,
 }
 
-/// What one process knows about one address.
+/// The election state of one address in one process.
 #[derive(Debug, Default)]
 pub(super) struct Address {
     setup: Setup,
@@ -117,32 +117,32 @@ pub(super) struct Address {
     last_holder: Option<NodeId>,
     /// The last holder with a term above 0, which was therefore not cut off.
     last_connected_holder: Option<NodeId>,
-    /// When a heartbeat with a claim to it last arrived on its links.
+    /// When a heartbeat with a claim to the address last arrived on its links.
     last_claim: Option<Millis>,
     last_attachment: Attachment,
-    /// Since when no announcer holds it.
+    /// The time since which no announcer has held the address.
     vacant_since: Option<Millis>,
-    /// Since when the present candidates could have taken it.
+    /// The time since which the current candidates could have taken the address.
     electing_since: Option<Millis>,
-    /// Since when this process has tried to fill a vacancy.
+    /// The time since which this process has tried to fill a vacancy.
     competing_since: Option<Millis>,
-    /// Since when only its forwarding rules have kept this process from taking it.
+    /// The time since which this process has been waiting only for its forwarding rules before it takes the address.
     installing_since: Option<Millis>,
     /// The holder that this process outranks, and since when.
     outranks: Option<(ProcessId, Millis)>,
-    /// Whether this process has lost the address since its candidates last changed, so that its cache may be wrong.
+    /// Whether this process has lost the address since the candidates last changed, which suggests that its cache is wrong.
     is_overruled: bool,
-    /// A peer that answered for it, and until when that counts as holding it.
+    /// A peer that answered for the address, and the time until which that peer counts as its holder.
     answered: Option<(Holder, Millis)>,
     last_answer: Option<Millis>,
     /// When this process may probe again although it does not compete.
     next_check: Millis,
-    /// How many checks by other hosts have delayed its first announcement.
+    /// How many conflict checks by other hosts have delayed the first announcement of the address.
     delays: u8,
     rival: Option<Rival>,
-    /// The host that kept the announcers from taking it.
+    /// The host that kept the announcers from taking the address.
     blocked_by: Option<Mac>,
-    /// The last such host. It gets the address back whenever it returns.
+    /// The last host that blocked the address. It gets the address back whenever it returns.
     earlier_user: Option<Mac>,
     forwarding: Forwarding,
 }
@@ -159,7 +159,7 @@ impl Address {
         if !setup.links.is_empty() {
             self.forwarding.links.clone_from(&setup.links);
         } else if let Some(node) = self.last_connected_holder.filter(|_| self.term() == Some(0)) {
-            // The kernel can report a loss of carrier so late that this process has taken it for a failure of the holder.
+            // The kernel can report a loss of carrier so late that this process has mistaken it for a failure of the holder.
             self.record_move(node, now);
         }
         self.is_overruled &= setup.eligible.candidates == self.setup.eligible.candidates;
@@ -187,7 +187,7 @@ impl Address {
         }
     }
 
-    /// Who had the address earlier, if this process holds it.
+    /// The nodes and the host that had the address earlier. Empty unless this process holds it.
     pub(super) fn predecessors(&self) -> impl Iterator<Item = Predecessor> {
         let nodes = self.forwarding.previous_holders().map(Predecessor::Node);
         nodes.chain(self.earlier_user.map(Predecessor::Host)).filter(|_| self.term().is_some())
@@ -197,7 +197,7 @@ impl Address {
         &self.forwarding.rules
     }
 
-    /// Its rules that the kernel has.
+    /// The address's forwarding rules that are installed in the kernel.
     pub(super) const fn installed_mut(&mut self) -> &mut Vec<Forward> {
         &mut self.forwarding.installed
     }
@@ -211,7 +211,7 @@ impl Address {
 
     /// Sends one announcement, if this process holds the address and would have heard of a successor.
     pub(super) fn refresh(&mut self, peers: &Peers) {
-        // A returning host would take it for a conflict, even before it has sent anything.
+        // A returning host would treat the announcement as a conflict, even before it has sent anything.
         if self.absent_host(peers).is_none()
             && let Phase::Holding(hold) = &mut self.phase
         {
@@ -232,7 +232,7 @@ impl Address {
         term
     }
 
-    /// Another announcer has answered for the address.
+    /// Records that another announcer has answered for the address.
     pub(super) fn hear_holder(&mut self, other: Holder, own: ProcessId, timers: Timers, now: Millis) {
         self.remember_term(other.term);
         self.last_answer = Some(now);
@@ -272,7 +272,7 @@ impl Address {
         }
     }
 
-    /// Advances the election, and returns the standing if it has changed.
+    /// Advances the election, and returns its result for this address if that has changed.
     pub(super) fn advance(&mut self, address: IpAddr, round: &mut Round<'_>) -> Option<Standing> {
         let claims = round.peers.claims(address, &self.setup.links);
         let claim = claims.iter().copied().max_by_key(|claim| (claim.is_on_link, claim.holder));
@@ -298,7 +298,7 @@ impl Address {
         (self.standing.as_ref() != Some(&standing)).then(|| self.standing.insert(standing).clone())
     }
 
-    /// Keeps what this process needs to know as the holder's successor, or as one of its predecessors.
+    /// Records what this process needs from the holder's claim, either to succeed the holder or to act as a previous holder.
     fn learn_from_holder(&mut self, address: IpAddr, claim: PeerClaim, round: &Round<'_>) {
         let is_fallback = !self.setup.links.is_empty() && claim.is_less_attached_than(self.setup.attachment);
         if !claim.is_current || self.answered.is_some() || is_fallback {
@@ -371,7 +371,7 @@ impl Address {
             let interface = self.setup.configured_on.clone();
             return interface.map_or(Standing::Vacant { has_candidate }, Standing::Configured);
         }
-        // A holder whose heartbeats are blocked is probed again and again, which is no news.
+        // A holder whose heartbeats are blocked is probed repeatedly, which must not be reported as a new election.
         let last = self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(..)));
         last.unwrap_or(Standing::Electing)
     }

@@ -28,7 +28,7 @@ const fn is_mixed(seed: u64) -> bool {
     seed % 4 == 3
 }
 
-/// Every fourth cluster has foreign hosts. It has no link faults, behind which such a host cannot be told from none.
+/// Every fourth cluster has foreign hosts. It has no link faults, because a host behind such a fault cannot be detected.
 const fn has_rivals(seed: u64) -> bool {
     seed % 4 == 1
 }
@@ -119,7 +119,7 @@ fn check(world: &World, address: IpAddr) -> Result<(), &'static str> {
     if could_be_served {
         return Err("its clients are not served");
     }
-    // These processes write a true condition without any remark.
+    // These processes write the condition as `True`, without any caveat in the message.
     let mut confident = with_api().filter(|process| {
         matches!(process.standings[&address], Standing::Held { lack: None, is_doubtful: false, .. })
     });
@@ -159,7 +159,7 @@ fn run(seed: u64) -> Result<(), String> {
 }
 
 #[test]
-fn a_stale_node_does_not_beat_a_fresh_one_to_a_failed_holder() {
+fn a_node_with_a_fresh_cache_replaces_a_failed_holder_before_a_stale_node() {
     run(2598).unwrap();
     run(3644).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Chosen faults and planned moves.
+//! Tests of specific faults and planned moves.
 
 use std::net::IpAddr;
 
@@ -28,7 +28,7 @@ fn set_rival(world: &mut World, has_rival: bool) {
 }
 
 #[test]
-fn after_any_faults_each_address_has_one_holder_and_the_link_falls_silent() {
+fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
     for seed in 0..60 {
         let nodes = 2 + seed % 4;
         let mut world = World::new(seed, nodes, 4);
@@ -58,7 +58,7 @@ fn after_any_faults_each_address_has_one_holder_and_the_link_falls_silent() {
         world.run(SETTLE);
         world.settle();
         assert!(world.services.keys().all(|address| world.holders(*address).len() == 1), "seed {seed}");
-        // A holder that was cut off together with its peers cannot know that the gateway has learned another.
+        // A holder that was cut off together with its peers cannot know that the gateway has cached another holder.
         world.run(if world.is_consistent() { 0 } else { REFRESH });
         assert!(world.is_consistent(), "seed {seed}");
         let notices = world.notices;
@@ -89,7 +89,7 @@ fn a_failed_holder_is_replaced_in_time_and_its_return_moves_nothing() {
 }
 
 #[test]
-fn a_bridge_that_loses_its_uplink_takes_no_address_with_it_when_it_returns() {
+fn a_node_whose_bridge_regains_its_uplink_does_not_displace_the_holder() {
     let cases = [(2, false, false), (3, false, false), (3, true, false), (2, true, true), (3, false, true)];
     for (nodes, has_side_link, was_holder) in cases {
         let (mut world, first) = with_holder(nodes);
@@ -138,7 +138,7 @@ fn ten_minutes_of_lost_broadcasts_move_nothing() {
 }
 
 #[test]
-fn nodes_that_never_hear_a_heartbeat_still_elect_one_holder_and_know_it() {
+fn nodes_agree_on_one_holder_although_heartbeats_are_blocked() {
     let mut world = World::new(0, 3, 4);
     world.blocks_heartbeats = true;
     world.set_endpoints(ipv4(LAN, 1), &[(2, Ready)]);
@@ -153,7 +153,7 @@ fn nodes_that_never_hear_a_heartbeat_still_elect_one_holder_and_know_it() {
 }
 
 #[test]
-fn planned_moves_leave_no_gap_and_pass_connections_on_before_they_announce() {
+fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
     let moves: [fn(&mut World, u64); 5] = [
         |world, holder| world.terminate(holder),
         |world, holder| world.edit_node(holder, |node| node.is_excluded = true),
@@ -219,7 +219,7 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
             );
         }
     }
-    // Without its announcer, a node returns nothing.
+    // Without its announcer, a node sends no packets back.
     world.kill(0);
     world.run(5000);
     assert_eq!(targets(&mut world), [2, 0]);
@@ -366,7 +366,7 @@ fn an_upgrade_moves_nothing_even_if_the_old_process_is_stopped_early() {
         world.run(200);
         world.terminate(0);
         world.run_without_gap(3000);
-        // Its second link comes up late, so it still has to listen.
+        // The new process's second link comes up late, so it still has to listen.
         world.nodes.get_mut(&0).unwrap().has_side_link = true;
         world.update(new);
         world.run_without_gap(1000);
@@ -460,7 +460,7 @@ fn a_holder_that_does_not_know_that_its_cache_is_stale_is_replaced_once() {
 }
 
 #[test]
-fn a_claim_from_another_link_or_from_a_host_that_is_no_node_moves_nothing() {
+fn a_claim_from_another_link_or_from_an_unknown_node_moves_nothing() {
     for (link, sender) in [(SIDE, 2), (LAN, 9)] {
         let mut world = World::new(0, 3, 1);
         world.edit_nodes(|node| node.has_side_link = true);
@@ -529,14 +529,14 @@ fn another_host_blocks_a_new_address_but_not_a_working_one() {
     world.run(SETTLE);
     assert!(world.is_consistent());
 
-    // After a longer one, it gets the address back.
+    // After a longer absence, the host gets the address back.
     set_rival(&mut world, true);
     world.run(4000);
     world.run_checking(60_000, |world| assert!(world.holders(first_address()).is_empty()));
     set_rival(&mut world, false);
     world.run(SETTLE);
 
-    // A different host does not get it.
+    // A different host does not get the address.
     world.rival = Mac([2; 6]);
     let host = Host { mac: world.rival, node: None };
     set_rival(&mut world, true);
@@ -570,7 +570,7 @@ fn a_node_blocks_an_address_only_if_it_answers_itself() {
 }
 
 #[test]
-fn a_candidate_that_starts_is_not_said_to_lack_an_interface() {
+fn a_starting_candidate_is_not_reported_as_lacking_an_interface() {
     let mut world = World::new(0, 2, 1);
     world.set_endpoints(first_address(), &[(0, Ready)]);
     world.start(1);
@@ -589,7 +589,7 @@ fn a_candidate_that_starts_is_not_said_to_lack_an_interface() {
 }
 
 #[test]
-fn a_lone_holder_on_a_silent_link_announces_once_a_client_asks() {
+fn a_lone_holder_on_a_silent_link_announces_after_a_client_request() {
     let (mut world, holder) = with_holder(2);
     world.has_gateway = false;
     world.edit_node(1 - holder, |node| node.is_mute = true);
@@ -606,7 +606,7 @@ fn a_lone_holder_on_a_silent_link_announces_once_a_client_asks() {
 }
 
 #[test]
-fn a_host_that_came_later_gets_no_address_in_a_restart_or_a_long_vacancy() {
+fn a_later_host_does_not_get_the_address_during_a_restart_or_a_long_vacancy() {
     for (nodes, restarts) in [(1, true), (3, true), (1, false), (3, false)] {
         let (mut world, holder) = with_holder(nodes);
         set_rival(&mut world, true);

@@ -26,7 +26,7 @@ pub(super) const RIVAL: Mac = Mac([2, 0, 0, 0, 1, 0]);
 const CLIENT: Mac = Mac([2, 0, 0, 0, 2, 0]);
 /// Long enough for every election, and for the announcements that follow it.
 pub(super) const SETTLE: Millis = 15_000;
-/// How long a Linux client keeps a neighbour entry that gets no answer: 30 s as reachable, 5 s of delay, and three probes.
+/// How long a Linux client keeps a neighbour entry that gets no reply: 30 s as reachable, 5 s of delay, and three probes.
 const ENTRY_LIFETIME: Millis = 38_000;
 /// The time between the broadcast requests of a client without an entry.
 const REQUEST_INTERVAL: Millis = 1000;
@@ -54,27 +54,27 @@ pub(super) fn neighbour(node: u64, link: LinkId) -> Neighbour {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Node {
     pub(super) has_side_link: bool,
-    /// Its interface on the second link has carrier, but no address.
+    /// The node's interface on the second link has carrier, but no address.
     pub(super) lacks_side_address: bool,
     pub(super) lacks_ipv6: bool,
     pub(super) has_dead_proxy: bool,
-    /// It cannot reach the API server, so its cache stays as it is.
+    /// The node cannot reach the API server, so its cache is not updated.
     pub(super) is_stale: bool,
-    /// It has not noticed that yet.
+    /// The node has not noticed yet that its cache is stale.
     pub(super) seems_fresh: bool,
     pub(super) is_cordoned: bool,
     pub(super) is_not_ready: bool,
     pub(super) is_excluded: bool,
     pub(super) weight: i32,
-    /// The switch drops all frames to it, or from it.
+    /// The switch drops all frames to the node (`is_deaf`), or from it (`is_mute`).
     pub(super) is_deaf: bool,
     pub(super) is_mute: bool,
-    /// It is on the other side of a partition from the clients and the gateway.
+    /// A partition separates the node from the clients and the gateway.
     pub(super) is_cut: bool,
-    /// Its bridge on the first link has lost its uplink. It keeps its carrier, and a guest on it keeps sending.
+    /// The node's bridge on the first link has lost its uplink. It keeps its carrier, and a guest on it keeps sending.
     pub(super) lacks_uplink: bool,
     pub(super) lacks_carrier: bool,
-    /// It neither sends nor reads ranks, like release 0.2.
+    /// The node neither sends nor reads ranks, like release 0.2.
     pub(super) is_unranked: bool,
     pub(super) cannot_forward: bool,
 }
@@ -96,7 +96,7 @@ enum Frame {
     Signed(IpAddr, Holder),
     Rival(IpAddr, Mac),
     Gateway,
-    /// A client asks for an address.
+    /// A client's ARP or NDP request.
     Request,
 }
 
@@ -175,7 +175,7 @@ impl World {
         world
     }
 
-    /// Starts the missing processes, and lets them elect.
+    /// Starts the missing processes, and runs until the elections have finished.
     pub(super) fn settle(&mut self) {
         self.start_all();
         let phase = self.random.random_range(0..1000);
@@ -224,7 +224,7 @@ impl World {
         self.processes.retain(|_, process| process.node != node);
     }
 
-    /// Tells the oldest process of a node to stop.
+    /// Starts the graceful shutdown of a node's oldest process.
     pub(super) fn terminate(&mut self, node: u64) {
         let now = self.now;
         self.on(node).take(1).for_each(|process| process.election.leave(now));
