@@ -1,4 +1,4 @@
-//! The addresses of this machine, over netlink.
+//! Reads and deletes the IP addresses of this machine over netlink.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -47,7 +47,7 @@ pub(crate) fn by_interface() -> Result<Vec<(u32, IpAddr)>, SocketError> {
     let mut found = Vec::new();
     Socket::route()?.ask(&message(GET_ADDRESS, DUMP, request.payload()), |_, body| {
         let (header, attrs) = OpGetaddrDump::decode_request(body);
-        // Of a point-to-point link the address is the peer's and the local one ours.
+        // On a point-to-point link, `IFA_ADDRESS` is the peer's address and `IFA_LOCAL` is this machine's.
         found
             .extend(attrs.get_local().or_else(|_| attrs.get_address()).ok().map(|ip| (header.ifa_index, ip)));
     })?;
@@ -112,7 +112,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Option<IpAddr> {
         .ok()
 }
 
-/// An address for a kernel structure that has room for either family.
+/// Pads an address to 16 bytes, for a kernel structure that has room for either family.
 pub(crate) fn padded(ip: IpAddr) -> [u8; 16] {
     let (bytes, mut field) = (address_bytes(ip), [0; 16]);
     field[..bytes.len()].copy_from_slice(&bytes);

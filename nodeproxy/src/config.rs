@@ -1,4 +1,4 @@
-//! What a person can choose about the rules of a node. Pure; where the choices come from is [`crate::config_file`] and the flags.
+//! The user's settings for the rules of a node. This module does no I/O: the values come from [`crate::config_file`] and the flags.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -7,7 +7,7 @@ use service_api::address::Family;
 
 use crate::track::NodeInfo;
 
-/// How rules reach the kernel.
+/// The back end that programs the kernel.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Backend {
@@ -28,44 +28,44 @@ impl Backend {
     }
 }
 
-/// How traffic of this node's pods is known.
+/// How the proxy recognizes traffic from this node's pods.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum LocalTraffic {
-    /// It is not.
+    /// Pod traffic is not recognized.
     #[default]
     Unknown,
-    /// By its source: one of the cluster's pod networks.
+    /// By a source address in one of the cluster's pod CIDRs.
     ClusterCidrs(Vec<IpNet>),
-    /// By its source: the node's own pod network.
+    /// By a source address in the node's own pod CIDR.
     NodeCidr,
-    /// By the bridge it comes from.
+    /// By the name of the bridge on which it arrives.
     Bridge(String),
-    /// By how the names of the interfaces begin that it comes from.
+    /// By the name prefix of the interface on which it arrives.
     InterfacePrefix(String),
 }
 
-/// Which addresses of the node take node port traffic.
+/// The addresses of the node that accept node port traffic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum NodePortAddresses {
-    /// The primary ones of the Node object. If it lists only one IP family, all addresses of the other family, as in kube-proxy.
+    /// The primary addresses of the Node. If it lists only one IP family, all addresses of the other family are used, as in kube-proxy.
     #[default]
     Primary,
-    /// All of them but loopback.
+    /// All addresses except loopback.
     All,
-    /// Those in these networks.
+    /// The addresses in these CIDRs.
     In(Vec<IpNet>),
 }
 
-/// What a person can choose about the rules.
+/// The user's settings for the rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleSettings {
-    /// Rewrites the source of all traffic to cluster IPs.
+    /// Whether to masquerade all traffic to cluster IPs.
     pub masquerade_all: bool,
-    /// The mark of packets whose source is to be rewritten: one bit.
+    /// The mark of the packets to masquerade. It has a single bit set.
     pub mark: u32,
-    /// How traffic of this node's pods is known.
+    /// How the proxy recognizes traffic from this node's pods.
     pub local_traffic: LocalTraffic,
-    /// Which addresses take node port traffic.
+    /// The addresses that accept node port traffic.
     pub node_port_addresses: NodePortAddresses,
 }
 
@@ -105,14 +105,14 @@ fn is_localhost(net: &IpNet) -> bool {
 /// The node as the planner sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeView {
-    /// The Node object's side of it.
+    /// The information from the Node object.
     pub info: NodeInfo,
-    /// Addresses of the machine's interfaces; only needed where node ports are chosen by network.
+    /// The addresses of the machine's interfaces. They are needed only if node port addresses are selected by CIDR.
     pub interfaces: Vec<IpAddr>,
 }
 
 impl NodeView {
-    /// The addresses of a family that take node port traffic; none means that all local ones do.
+    /// Returns the addresses of a family that accept node port traffic. `None` means that all local addresses do.
     pub fn node_port_ips(&self, settings: &RuleSettings, family: Family) -> Option<Vec<IpAddr>> {
         match &settings.node_port_addresses {
             NodePortAddresses::All => None,
@@ -141,7 +141,7 @@ impl NodeView {
         }
     }
 
-    /// The networks of this node's pods in a family, where they are known by their source.
+    /// Returns the pod CIDRs of a family. The result is empty unless pod traffic is recognized by its source address.
     pub fn pod_nets(&self, settings: &RuleSettings, family: Family) -> Vec<IpNet> {
         let nets = match &settings.local_traffic {
             LocalTraffic::ClusterCidrs(nets) => nets,

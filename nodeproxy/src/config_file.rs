@@ -6,7 +6,7 @@ use serde_json::Value;
 const KIND: &str = "KubeProxyConfiguration";
 const GROUP: &str = "kubeproxy.config.k8s.io/";
 
-/// What the file says; what it leaves out is empty. Durations are as they are written.
+/// The contents of the file. Omitted fields are empty, and durations are not parsed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConfigFile {
@@ -18,24 +18,24 @@ pub struct ConfigFile {
     pub hostname_override: String,
     /// How to reach the API server.
     pub client_connection: ClientConnection,
-    /// The cluster's pod networks, separated by commas.
+    /// The cluster's pod CIDRs, separated by commas.
     #[serde(rename = "clusterCIDR")]
     pub cluster_cidr: String,
-    /// How traffic of this node's pods is known.
+    /// How the proxy recognizes traffic from this node's pods.
     pub detect_local_mode: String,
-    /// Names for that.
+    /// The interface names for `detect_local_mode`.
     pub detect_local: DetectLocal,
-    /// Which addresses take node port traffic.
+    /// The addresses that accept node port traffic.
     pub node_port_addresses: Option<Vec<String>>,
-    /// Where `/healthz` answers.
+    /// The address that serves `/healthz`.
     pub healthz_bind_address: String,
-    /// Where `/metrics` answers.
+    /// The address that serves `/metrics`.
     pub metrics_bind_address: String,
-    /// A port that is taken ends the process.
+    /// Whether the process exits if it cannot bind a port.
     pub bind_address_hard_fail: bool,
-    /// The mode.
+    /// The proxy mode.
     pub mode: String,
-    /// Choices of the mode `nftables`.
+    /// The settings of the mode `nftables`.
     pub nftables: Nftables,
 }
 
@@ -43,46 +43,46 @@ pub struct ConfigFile {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct ClientConnection {
-    /// A kubeconfig.
+    /// The path of a kubeconfig file.
     pub kubeconfig: String,
 }
 
-/// Names of interfaces of pods.
+/// The names of the interfaces on which pod traffic arrives.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DetectLocal {
-    /// The bridge.
+    /// The name of the bridge.
     pub bridge_interface: String,
-    /// How names begin.
+    /// The common prefix of the interface names.
     pub interface_name_prefix: String,
 }
 
-/// Choices of the mode `nftables`.
+/// The settings of the mode `nftables`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Nftables {
-    /// Rewrites the source of all traffic to cluster IPs.
+    /// Whether to masquerade all traffic to cluster IPs.
     pub masquerade_all: bool,
-    /// Which bit marks packets whose source is to be rewritten.
+    /// The bit that marks the packets to masquerade.
     pub masquerade_bit: Option<u8>,
-    /// How often what failed is tried again.
+    /// The time between resyncs, which also retry failures.
     pub sync_period: String,
-    /// The least time between two syncs.
+    /// The minimum time between two syncs.
     pub min_sync_period: String,
 }
 
-/// A file that cannot be used.
+/// The reason why a configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigFileError {
-    /// Not YAML, or of another shape.
+    /// The file is not valid YAML, or does not match the schema.
     #[error("{0}")]
     Parse(String),
-    /// Something else.
+    /// The file has another kind or API group.
     #[error("expected a {KIND} of {GROUP}v1alpha1, found kind {kind:?} and apiVersion {api_version:?}")]
     Kind {
-        /// Its kind.
+        /// The kind in the file.
         kind: String,
-        /// Its API version.
+        /// The API version in the file.
         api_version: String,
     },
 }
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_of_kubeadm_is_read() {
+    fn the_file_that_kubeadm_writes_is_parsed() {
         let text = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nbindAddress: 0.0.0.0\n\
             clientConnection: {acceptContentTypes: '', burst: 0, kubeconfig: /var/lib/kube-proxy/kubeconfig.conf, qps: 0}\n\
             clusterCIDR: 172.20.0.0/16\nconfigSyncPeriod: 0s\nconntrack: {maxPerCore: null}\nhostnameOverride: ''\n\
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_is_refused_by_name() {
+    fn another_kind_is_rejected_and_named_in_the_error() {
         let error =
             parse("kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n").unwrap_err();
         assert!(error.to_string().contains("KubeletConfiguration"), "{error}");

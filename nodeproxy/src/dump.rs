@@ -18,14 +18,14 @@ use crate::{
     track::{Cluster, Seen},
 };
 
-/// How the text is written.
+/// The format in which the rules are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputFormat {
-    /// What `nft -f` takes.
+    /// Input for `nft -f`.
     Nft,
-    /// What `iptables-restore` takes; for each family a part with a heading.
+    /// Input for `iptables-restore`, with one headed section for each family.
     Iptables,
-    /// What `nft -j -f` takes.
+    /// Input for `nft -j -f`.
     Json,
 }
 
@@ -38,7 +38,7 @@ pub enum DumpError {
     /// An object in the text given to [`parse`] does not match the schema of its kind.
     #[error("{source}")]
     Object {
-        /// Its kind.
+        /// The object's kind.
         kind: String,
         /// The cause, with the line and the field.
         source: serde_json::Error,
@@ -46,7 +46,7 @@ pub enum DumpError {
     /// A list request failed.
     #[error("{}", list_failure(.0))]
     List(#[from] kube::Error),
-    /// No such node.
+    /// No Node has this name.
     #[error("Node {0:?} not found; select a node with --hostname-override")]
     Node(String),
 }
@@ -59,7 +59,7 @@ fn list_failure(error: &kube::Error) -> String {
     }
 }
 
-/// The objects that rules are made of.
+/// The objects from which the rules are built.
 #[derive(Debug, Default)]
 pub struct Objects {
     services: Vec<ServiceWire>,
@@ -165,7 +165,7 @@ impl Objects {
     }
 }
 
-/// The rules of the node that the settings name.
+/// Renders the rules of the node that `settings` names.
 pub fn rules(objects: &Objects, settings: &Settings, format: OutputFormat) -> Result<String, DumpError> {
     rules_with(objects, settings, &Options::default(), format)
 }
@@ -212,7 +212,7 @@ pub fn rules_with(
     };
     info.addresses.splice(0..0, options.node_ip);
     let rules = options.rules(&settings.rules, &info);
-    // Of another machine's interfaces nothing is known but what its Node says.
+    // The interfaces of another machine are unknown, so the addresses of its Node are used instead.
     let node = NodeView { interfaces: info.addresses.clone(), info };
     let known = Known { cluster: &cluster, node: &node, settings: &rules };
     let mut text = String::new();

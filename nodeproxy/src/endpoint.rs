@@ -1,4 +1,4 @@
-//! The small words of the proxy: a transport protocol, the place of an endpoint, the key of a Service.
+//! The basic types of the proxy: a transport protocol, the address and port of an endpoint, and the key of a Service.
 
 use std::{
     fmt,
@@ -20,7 +20,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// Reads the API's name; absent means TCP.
+    /// Parses the protocol's name in the API. The default is TCP.
     pub fn parse(text: Option<&str>) -> Option<Self> {
         match text {
             None | Some("" | "TCP") => Some(Self::Tcp),
@@ -30,7 +30,7 @@ impl Protocol {
         }
     }
 
-    /// The protocol of a number in an IP header.
+    /// Returns the protocol with this number in an IP header.
     pub fn by_number(number: u8) -> Option<Self> {
         [Self::Tcp, Self::Udp, Self::Sctp].into_iter().find(|protocol| protocol.number() == number)
     }
@@ -60,12 +60,12 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// Where an endpoint listens.
+/// The IP address and port of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Place {
-    /// Its address.
+    /// The IP address.
     pub ip: IpAddr,
-    /// Its port.
+    /// The port.
     pub port: u16,
 }
 
@@ -87,7 +87,7 @@ impl fmt::Display for Place {
 pub struct ServiceKey(Arc<str>);
 
 impl ServiceKey {
-    /// A key of a namespace and a name; neither has a slash.
+    /// Builds a key from a namespace and a name. Neither may contain a slash.
     pub fn new(namespace: &str, name: &str) -> Self {
         Self(format!("{namespace}/{name}").into())
     }

@@ -1,4 +1,4 @@
-//! Metrics under kube-proxy's names where it has them.
+//! The proxy's metrics. Those that kube-proxy also has use its names.
 
 use std::{
     sync::{Arc, atomic::AtomicU64},
@@ -21,46 +21,46 @@ use crate::config::Backend;
 
 type Seconds = Gauge<f64, AtomicU64>;
 
-/// Why something did not work; a closed list, so that series are few.
+/// The label for the cause of a failure. Its values are a fixed list, to keep the number of series low.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Reason {
     /// The category of the error.
     pub reason: String,
 }
 
-/// The main series. Of those labelled `ip_family`, this holds the first family's.
+/// The main series. For a metric with the label `ip_family`, this holds the series of the first family.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     /// How long a sync took, in seconds.
     pub sync_duration: Histogram,
-    /// From a change of a pod or Service to the rules, in seconds.
+    /// The time from a change of a pod or Service until its rules are programmed, in seconds.
     pub programming: Histogram,
     /// When the rules were last in sync, in seconds since 1970.
     pub last_sync: Seconds,
-    /// When a change was last waiting.
+    /// When a change was last queued, in seconds since 1970.
     pub last_queued: Seconds,
-    /// Transactions that the kernel took.
+    /// The number of committed transactions.
     pub transactions: Counter,
-    /// Steps in them.
+    /// The number of steps in committed transactions.
     pub steps: Counter,
     /// Transactions that failed.
     pub failures: Family<Reason, Counter>,
-    /// Services whose rules the kernel refuses.
+    /// The number of Services whose rules the kernel rejects.
     pub refused: Gauge,
-    /// Things that a look at the table found different.
+    /// The number of differences that full syncs have repaired.
     pub put_right: Counter,
-    /// Endpoints that are left out for their address.
+    /// The number of endpoints that are omitted because their address is invalid.
     pub unusable_endpoints: Gauge,
-    /// Health check ports that cannot be had.
+    /// The number of health check node ports that cannot be bound.
     pub health_ports_failed: Gauge,
-    /// Entries of connection tracking that were removed.
+    /// The number of deleted conntrack entries.
     pub conntrack_deleted: Counter,
-    /// Watches that fail at the moment.
+    /// The number of watches that are currently failing.
     pub watches_failing: Gauge,
 }
 
 impl Metrics {
-    /// All series, registered.
+    /// Creates all series and adds them to `registry`.
     pub fn new(registry: &mut Registry) -> Self {
         Series::new(registry, &[IpFamily::V4], Backend::Nftables).metrics
     }
@@ -71,7 +71,7 @@ impl Metrics {
     }
 }
 
-/// A registry that the port and the proxy share.
+/// A registry that the metrics server and the proxy share.
 pub type Shared = Arc<parking_lot::Mutex<Registry>>;
 
 type Label = (&'static str, &'static str);

@@ -1,7 +1,6 @@
-//! Names of chains and sets as kube-proxy's nftables mode makes them, so that people's knowledge and tools apply.
+//! The names of chains and sets. They are the same as in kube-proxy's nftables mode, so that existing knowledge and tools apply.
 //!
-//! A name carries the first eight characters of the base32 of the SHA-256 of what it stands for: names that would be cut are
-//! still different.
+//! A name includes the first eight base32 characters of the SHA-256 hash of its full text, so truncated names remain distinct.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -10,18 +9,18 @@ use ring::digest::{SHA256, digest};
 
 use crate::endpoint::{Place, Protocol, ServiceKey};
 
-/// A name, shared by all that refer to it.
+/// The name of a chain or set, which is cheap to clone.
 pub type Name = Arc<str>;
 
-/// The comment of the table, by which another proxy's table of this layout is known too.
+/// The comment of the table. It also identifies a table of this layout that another proxy wrote.
 pub const TABLE_COMMENT: &str = "rules for kube-proxy";
 /// kube-proxy's mode `iptables` creates this chain when it starts. We never do.
 pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
 /// Mode `ipvs` has no canary, but each of its syncs creates this chain in the table `nat`. We never do.
 pub(crate) const IPVS_CANARY: &str = "KUBE-LOAD-BALANCER";
-/// The table, in the families `ip` and `ip6`.
+/// The name of the table, in the families `ip` and `ip6`.
 pub const TABLE: &str = "kube-proxy";
-/// Longest name after a prefix: 256 bytes of the kernel with room for the end and the longest prefix.
+/// The maximum length of a name after its prefix. The kernel's limit of 256 bytes must also fit the longest prefix and the final NUL.
 const LONGEST: usize = 240;
 const HASH: usize = 8;
 const CUT: &str = "...";
@@ -31,7 +30,7 @@ pub(crate) fn table(proxy_name: Option<&str>) -> Name {
     proxy_name.map_or_else(|| TABLE.into(), |name| format!("{TABLE}-{name}").into())
 }
 
-/// The hash that opens a name.
+/// Returns the hash with which a name begins.
 pub fn hash(text: &str) -> String {
     let mut encoded = BASE32.encode(digest(&SHA256, text.as_bytes()).as_ref());
     encoded.truncate(HASH);
@@ -47,7 +46,7 @@ fn hashed(text: &str) -> String {
     name
 }
 
-/// What the names of a Service's port have in common: `HASH-namespace/name/protocol/port`.
+/// Returns the common part of the names of a Service port: `HASH-namespace/name/protocol/port`.
 pub fn port_base(service: &ServiceKey, protocol: Protocol, port_name: &str) -> String {
     hashed(&port_path(service, protocol, port_name))
 }
@@ -56,7 +55,8 @@ fn port_path(service: &ServiceKey, protocol: Protocol, port_name: &str) -> Strin
     format!("{service}/{protocol}/{port_name}")
 }
 
-/// The same of one endpoint of it: `HASH-namespace/name/protocol/port__address/port`, with dots for an address's colons.
+/// Returns the common part of the names of one endpoint: `HASH-namespace/name/protocol/port__address/port`. The colons of an IPv6 address
+/// are replaced by dots.
 pub fn endpoint_base(service: &ServiceKey, protocol: Protocol, port_name: &str, place: Place) -> String {
     let address = match place.ip {
         IpAddr::V4(ip) => ip.to_string(),
@@ -65,13 +65,13 @@ pub fn endpoint_base(service: &ServiceKey, protocol: Protocol, port_name: &str, 
     hashed(&format!("{}__{address}/{}", port_path(service, protocol, port_name), place.port))
 }
 
-/// The address in a name of [`endpoint_base`], unless the name was cut.
+/// Returns the address in a name from [`endpoint_base`], unless the name was truncated.
 pub(crate) fn endpoint_address(name: &str) -> Option<IpAddr> {
     let (address, _port) = name.rsplit_once("__")?.1.split_once('/')?;
     address.parse().or_else(|_| address.replace('.', ":").parse()).ok()
 }
 
-/// Whether a chain belongs to a Service: only those have slashes.
+/// Whether a chain belongs to a Service, which is recognized by a slash in its name.
 pub fn of_service(chain: &str) -> bool {
     chain.contains('/')
 }
@@ -81,7 +81,7 @@ pub(crate) fn of_endpoint(chain: &str) -> bool {
     chain.starts_with("endpoint-")
 }
 
-/// Whether a set remembers clients.
+/// Whether a set records clients for session affinity.
 pub fn is_affinity(set: &str) -> bool {
     set.starts_with("affinity-")
 }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_field() {
+    fn names_match_those_of_kube_proxy() {
         let hello = ServiceKey::new("demo", "hello");
         assert_eq!(port_base(&hello, Protocol::Tcp, "http"), "VSI2YVQZ-demo/hello/tcp/http");
         let dns = ServiceKey::new("kube-system", "kube-dns");
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_no_colon_and_a_long_name_is_cut() {
+    fn an_endpoint_name_has_no_colon_and_is_truncated_if_too_long() {
         let key = ServiceKey::new(&"n".repeat(63), &"s".repeat(63));
         let place = Place { ip: "fd00:1111:2222:3333:4444:5555:6666:7777".parse().unwrap(), port: 65535 };
         let name = endpoint_base(&key, Protocol::Sctp, &"p".repeat(63), place);

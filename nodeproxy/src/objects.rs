@@ -1,7 +1,7 @@
-//! What the proxy reads of each kind, decoded straight from the wire.
+//! The fields that the proxy reads from each kind, decoded directly from the API server's responses.
 //!
-//! Everything else, `managedFields` first of all, is skipped by the parser and never allocated. These types live for one event;
-//! [`crate::track`] keeps smaller ones. They decide nothing.
+//! The parser skips all other fields, above all `managedFields`, without allocating them. These types exist only while one event is
+//! handled, and contain no logic of the proxy. [`crate::track`] caches smaller ones.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -9,12 +9,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Deserializer};
 pub use service_client::objects::{EndpointConditionsWire as ConditionsWire, HintsWire, NamedWire};
 
-/// A list that the API may leave out or give as `null`.
+/// Deserializes a list that the API server may omit or send as `null`.
 fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::<Vec<T>>::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// The part of the metadata that counts here, as the type that kube's watches ask for.
+/// Deserializes only the metadata fields that the proxy needs, into the type that kube's watches require.
 fn meta<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "camelCase", default)]
@@ -42,7 +42,7 @@ fn meta<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Err
     })
 }
 
-/// Declares what kube has to know of a kind to watch it.
+/// Implements `kube::Resource`, which kube needs to watch a kind.
 macro_rules! kind {
     ($type:ident, $scope:ty, $kind:literal, $group:literal, $version:literal, $plural:literal) => {
         impl kube::Resource for $type {
@@ -151,7 +151,7 @@ pub struct ServiceWire {
     pub metadata: ObjectMeta,
     /// Desired state.
     pub spec: ServiceSpecWire,
-    /// Where its load balancer is.
+    /// The status, with the load balancer's addresses.
     pub status: ServiceStatusWire,
 }
 kind!(ServiceWire, kube::core::NamespaceResourceScope, "Service", "", "v1", "services");
@@ -173,11 +173,11 @@ pub struct ServiceSpecWire {
     #[serde(rename = "clusterIPs", deserialize_with = "list")]
     #[prost(string, repeated, tag = 18)]
     pub cluster_ips: Vec<String>,
-    /// Addresses that somebody else leads to the nodes.
+    /// Addresses that are routed to the nodes by something outside Kubernetes.
     #[serde(rename = "externalIPs", deserialize_with = "list")]
     #[prost(string, repeated, tag = 5)]
     pub external_ips: Vec<String>,
-    /// Who may reach the load balancer.
+    /// The client CIDRs that may reach the load balancer.
     #[serde(deserialize_with = "list")]
     #[prost(string, repeated, tag = 9)]
     pub load_balancer_source_ranges: Vec<String>,
@@ -188,16 +188,16 @@ pub struct ServiceSpecWire {
     /// `None` or `ClientIP`.
     #[prost(string, optional, tag = 7)]
     pub session_affinity: Option<String>,
-    /// How long a client stays.
+    /// The settings of session affinity.
     #[prost(message, optional, tag = 14)]
     pub session_affinity_config: Option<AffinityWire>,
-    /// `Cluster` or `Local`, for traffic from outside.
+    /// `Cluster` or `Local`, for traffic from outside the cluster.
     #[prost(string, optional, tag = 11)]
     pub external_traffic_policy: Option<String>,
-    /// `Cluster` or `Local`, for traffic from inside.
+    /// `Cluster` or `Local`, for traffic to the cluster IPs.
     #[prost(string, optional, tag = 22)]
     pub internal_traffic_policy: Option<String>,
-    /// Where load balancers ask each node.
+    /// The node port on which load balancers check the health of each node.
     #[prost(int32, optional, tag = 12)]
     pub health_check_node_port: Option<i32>,
 }
@@ -207,37 +207,37 @@ pub struct ServiceSpecWire {
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
 pub struct ServicePortWire {
-    /// Name.
+    /// The port's name.
     #[prost(string, optional, tag = 1)]
     pub name: Option<String>,
     /// `TCP`, `UDP` or `SCTP`.
     #[prost(string, optional, tag = 2)]
     pub protocol: Option<String>,
-    /// Number.
+    /// The port number.
     #[prost(int32, tag = 3)]
     pub port: i32,
-    /// Number on the nodes.
+    /// The node port.
     #[prost(int32, optional, tag = 5)]
     pub node_port: Option<i32>,
 }
 
-/// How long a client stays with an endpoint.
+/// The settings of session affinity.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
 pub struct AffinityWire {
-    /// By its address.
+    /// The settings of affinity by client IP.
     #[serde(rename = "clientIP")]
     #[prost(message, optional, tag = 1)]
     pub client_ip: Option<ClientIpWire>,
 }
 
-/// How long, in seconds.
+/// The settings of session affinity by client IP.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
 pub struct ClientIpWire {
-    /// Seconds.
+    /// How long a client keeps its endpoint, in seconds.
     #[prost(uint32, optional, tag = 1)]
     pub timeout_seconds: Option<u32>,
 }
@@ -306,13 +306,13 @@ kind!(
 #[serde(default)]
 #[prost(skip_debug)]
 pub struct SlicePortWire {
-    /// Name.
+    /// The port's name.
     #[prost(string, optional, tag = 1)]
     pub name: Option<String>,
     /// `TCP`, `UDP` or `SCTP`.
     #[prost(string, optional, tag = 2)]
     pub protocol: Option<String>,
-    /// Number.
+    /// The port number.
     #[prost(int32, optional, tag = 3)]
     pub port: Option<i32>,
 }
@@ -322,17 +322,17 @@ pub struct SlicePortWire {
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
 pub struct EndpointWire {
-    /// Addresses; only the first counts.
+    /// The endpoint's addresses. Only the first is used.
     #[serde(deserialize_with = "list")]
     #[prost(string, repeated, tag = 1)]
     pub addresses: Vec<String>,
     /// Conditions.
     #[prost(message, required, tag = 2)]
     pub conditions: ConditionsWire,
-    /// Its node.
+    /// The name of the endpoint's node.
     #[prost(string, optional, tag = 6)]
     pub node_name: Option<String>,
-    /// Whom it should serve.
+    /// The topology hints: the zones or nodes that the endpoint should serve.
     #[prost(message, optional, tag = 8)]
     pub hints: Option<HintsWire>,
 }
@@ -356,7 +356,7 @@ kind!(NodeWire, kube::core::ClusterResourceScope, "Node", "", "v1", "nodes");
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
 pub struct NodeSpecWire {
-    /// The pod networks of this node.
+    /// The pod CIDRs of this node.
     #[serde(rename = "podCIDRs", deserialize_with = "list")]
     #[prost(string, repeated, tag = 7)]
     pub pod_cidrs: Vec<String>,

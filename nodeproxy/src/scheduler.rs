@@ -1,4 +1,4 @@
-//! How a new connection is assigned to one of a Service's endpoints. Pure.
+//! Defines how a new connection is assigned to one of a Service's endpoints, without I/O.
 
 use std::{
     fmt,
@@ -30,7 +30,7 @@ pub enum Scheduler {
     /// Uniformly at random.
     #[default]
     Random,
-    /// In turn. Each node counts for each Service port.
+    /// In turn. Each node has its own counter for each Service port.
     RoundRobin,
     /// By the client's address, with the same result on every node.
     SourceHash,

@@ -5,7 +5,7 @@
 
 use std::{fs, io, path::Path, time::Duration};
 
-/// The most conntrack entries that the number of CPUs can yield. Only `conntrack_min` can exceed it.
+/// The upper limit for the conntrack size that is computed from the number of CPUs. Only `conntrack_min` can exceed it.
 const SCALED_CONNTRACK_LIMIT: u64 = 1 << 20;
 
 /// The settings; a zero or `false` leaves the kernel's value unchanged.
@@ -59,7 +59,7 @@ impl Sysctls {
         self.apply_under(Path::new("/proc/sys"), cpus.max(1) as u64)
     }
 
-    /// Whether there is something to set, and this process cannot do it.
+    /// Whether there are sysctls to set, but this process cannot write them.
     pub(crate) fn are_read_only(&self) -> bool {
         *self != Self::default()
             && fs::File::options().write(true).open("/proc/sys/net/ipv4/ip_forward").is_err()

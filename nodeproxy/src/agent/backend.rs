@@ -1,4 +1,4 @@
-//! One interface over the two ways to program the kernel.
+//! A common interface for the nftables and iptables back ends.
 
 use std::{
     collections::BTreeSet,
@@ -70,7 +70,7 @@ impl Dataplane {
         }
     }
 
-    /// Fails if the kernel cannot take the rules that these settings need. Writes nothing.
+    /// Fails if the kernel does not support the rules that these settings need. Writes nothing.
     pub(super) async fn check_support(&mut self, known: Known<'_>) -> Result<(), RunError> {
         match self {
             Self::Nftables { syncer, .. } => syncer.check_support(known),
@@ -86,7 +86,7 @@ impl Dataplane {
         }
     }
 
-    /// What does not work on this kernel, although the proxy does.
+    /// Returns warnings about features that do not work on this kernel, although the proxy as a whole does.
     pub(super) fn warnings(&self) -> Vec<String> {
         match self {
             Self::Nftables { syncer, .. } => syncer.warnings(),
@@ -172,13 +172,13 @@ impl Dataplane {
         syncer.notified(Instant::now());
     }
 
-    /// Deletes emptied chains before the exit. kube-proxy does not rewrite an endpoint chain that exists, so after a rollback
-    /// an empty one would lose that endpoint's traffic.
+    /// Deletes emptied chains before the process exits. kube-proxy does not rewrite an existing endpoint chain, so after a rollback an
+    /// empty one would lose that endpoint's traffic.
     pub(super) async fn finish(&mut self) {
         const GRACE: Duration = Duration::from_secs(1);
         let Self::Nftables { syncer, .. } = self else { return };
         syncer.overdue(Instant::now() + GRACE);
-        // Kernels before 6.2 hold on to an unused chain for a moment.
+        // Kernels before 6.2 keep a reference to an unused chain for a moment.
         if syncer.due().is_some() {
             tokio::time::sleep(GRACE).await;
             syncer.overdue(Instant::now() + GRACE);

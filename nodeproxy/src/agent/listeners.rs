@@ -19,7 +19,7 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// Starts only the probe server, whose port no other proxy wants.
+    /// Starts only the probe server, whose port no other proxy uses.
     pub(super) fn new(
         settings: &Settings,
         probes: Option<SocketAddr>,
@@ -39,7 +39,8 @@ impl Listeners {
     }
 
     pub(super) fn follow(&mut self, role: Role) -> Result<(), BindError> {
-        // kube-proxy needs one free port to be found. Load balancers depend on the health port, so that is the last choice.
+        // A starting kube-proxy can be detected only if one of its ports is free. Load balancers depend on the health port, so it is
+        // released only if there is no metrics port.
         let health = role == Role::Serving || (role == Role::Listening && self.metrics.address.is_some());
         for (server, wanted) in [(&mut self.health, health), (&mut self.metrics, role == Role::Serving)] {
             if wanted {
@@ -51,7 +52,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// Lets a waiting proxy respond on ports that were chosen for it and are free. It tries only once.
+    /// Starts the servers of a waiting proxy that are configured with non-default ports, if those are free. It tries only once.
     pub(super) fn start_spare(&mut self) {
         if std::mem::replace(&mut self.offered, true) {
             return;

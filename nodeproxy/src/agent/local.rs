@@ -1,4 +1,4 @@
-//! What a Service has on this node. Pure.
+//! Computes the state of a Service's endpoints on this node, without I/O.
 
 use std::{collections::BTreeSet, net::IpAddr};
 

@@ -1,4 +1,4 @@
-//! The running proxy: its settings, start and stop.
+//! The running proxy: its settings, startup and shutdown.
 
 mod backend;
 mod event_loop;
@@ -49,26 +49,26 @@ pub use preflight::{PreflightError, preflight};
 pub use rehearsal::rehearse;
 pub(crate) use schedulers::SchedulerProblem;
 
-/// How a proxy runs.
+/// The settings of a proxy.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The node's name.
     pub node_name: String,
-    /// Whose Services these are, if not everybody's.
+    /// The value of `--service-proxy-name`. If set, the proxy serves only the Services that are labelled with this name.
     pub proxy_name: Option<String>,
-    /// The families of the tables.
+    /// The IP families for which the proxy writes rules.
     pub families: Vec<Family>,
-    /// The choices about the rules.
+    /// The settings that affect the rules.
     pub rules: RuleSettings,
-    /// Where `/healthz` and `/livez` answer.
+    /// The address that serves `/healthz` and `/livez`.
     pub health: Option<SocketAddr>,
-    /// Where `/metrics` answers.
+    /// The address that serves `/metrics`.
     pub metrics: Option<SocketAddr>,
-    /// A port that is taken ends the process.
+    /// Whether the process exits if it cannot bind a port.
     pub bind_hard_fail: bool,
-    /// How often the table is suspected, and what failed is tried again.
+    /// The time between resyncs, which check the rules for external changes and retry failures.
     pub sync_period: Duration,
-    /// The least time between two syncs.
+    /// The minimum time between two syncs.
     pub min_sync_period: Duration,
 }
 
@@ -76,7 +76,7 @@ pub struct Settings {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// How rules reach the kernel.
+    /// The back end that programs the kernel.
     pub backend: Backend,
     /// The layout of the nftables rules.
     pub layout: RuleLayout,
@@ -84,19 +84,19 @@ pub struct Options {
     pub scheduler: Scheduler,
     /// Overrides the Node's primary address of this family.
     pub node_ip: Option<IpAddr>,
-    /// Applied after the first sync. `route_localnet` also enables node ports on 127.0.0.1.
+    /// The sysctls to apply after the first sync. `route_localnet` also enables node ports on 127.0.0.1.
     pub sysctls: Sysctls,
     /// Where `/startupz`, `/readyz`, `/livez` and `/metrics` are served, also while another proxy has the usual ports.
     pub probes: Option<SocketAddr>,
     /// Adds the Node's primary addresses to [`NodePortAddresses::In`].
     pub primary_node_ports: bool,
-    /// Serves no `externalIPs`.
+    /// Whether to ignore the `externalIPs` of all Services.
     pub ignore_external_ips: bool,
-    /// Takes kube-proxy's place among the iptables rules: maintains `KUBE-FORWARD`, and translates before the table `nat`.
+    /// Whether to take kube-proxy's place among the iptables rules: maintain `KUBE-FORWARD`, and apply NAT before the table `nat`.
     pub forward_chain: bool,
     /// How the virtual servers of kube-proxy's mode `ipvs` are removed.
     pub ipvs: DrainSettings,
-    /// The `KubeProxyConfiguration` that `/configz` shows.
+    /// The `KubeProxyConfiguration` that `/configz` returns.
     pub configuration: Option<serde_json::Value>,
 }
 
@@ -122,7 +122,7 @@ impl Options {
         rules
     }
 
-    /// Removes from a Service what the proxy does not serve.
+    /// Removes the fields of a Service that the proxy is configured to ignore.
     pub(crate) fn admit(&self, mut seen: Seen<ServiceWire>) -> Seen<ServiceWire> {
         if let Seen::Object(service) = &mut seen
             && self.ignore_external_ips
@@ -133,26 +133,26 @@ impl Options {
     }
 }
 
-/// Why a proxy exits.
+/// An error that makes the proxy exit.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// No way to nftables.
+    /// The kernel's rules cannot be accessed.
     #[error(transparent)]
     Kernel(#[from] RunError),
-    /// A port.
+    /// A port cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The thread for connection tracking or for the health servers.
+    /// The thread for connection tracking or for the health servers cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
 }
 
-/// Removes the tables.
+/// Deletes the proxy's nftables tables.
 pub fn clean_up(families: &[Family]) -> Result<(), RunError> {
     Syncer::new(Netlink::open()?, families).clean_up()
 }
 
-/// Whether the kernel has nftables and this process may use them: to be known before an API server is waited for.
+/// Checks that the kernel has nftables and that this process may use it. Call this before waiting for the API server.
 pub fn check() -> Result<(), RunError> {
     Netlink::open()?.generation().map(|_| ())
 }
@@ -171,7 +171,7 @@ pub async fn run_with(
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
     let series = Series::new(&mut registry, &settings.families, options.backend);
-    // Longer than a sync and its retries should ever take.
+    // The proxy becomes unhealthy after this time, which is longer than a sync and its retries should ever take.
     let health = Health::new(settings.sync_period * 2 + Duration::from_secs(5));
     let thread = HealthThread::start().await.map_err(AgentError::Thread)?;
     let routes = Routes::new(
@@ -183,11 +183,11 @@ pub async fn run_with(
     let listeners = Listeners::new(&settings, options.probes, routes, &thread.runtime)?;
     let mut agent = Agent::new(client, settings, options, health, series, listeners, &thread.runtime).await?;
     let result = Box::pin(agent.run(&shutdown)).await;
-    // The agent holds the lock, so a successor finds the ports free.
+    // The agent still holds the node's lock while the ports are closed, so a successor finds them free.
     thread.stop().await;
     result
 }
 
-// Callers spawn the proxy on multi-threaded runtimes.
+// This asserts that the future is `Send`, because callers spawn the proxy on multi-threaded runtimes.
 const _: fn(Client, Settings, CancellationToken) -> Box<dyn Send> =
     |client, settings, shutdown| Box::new(run(client, settings, shutdown));

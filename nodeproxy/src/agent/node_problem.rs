@@ -1,4 +1,4 @@
-//! What keeps the proxy from serving its node, although it can write rules. Pure.
+//! Detects problems of the Node that keep the proxy from serving it, although the proxy can write rules. No I/O.
 
 use service_api::address::Family;
 
@@ -20,7 +20,7 @@ pub(super) enum NodeProblem {
 }
 
 impl NodeProblem {
-    /// Call it only once Nodes have been listed.
+    /// Returns the Node's problem, if any. Call this only after Nodes have been listed.
     pub(super) fn of(Known { cluster, node, settings }: Known<'_>) -> Option<Self> {
         if cluster.node().is_none() {
             return Some(Self::NotFound);
@@ -32,7 +32,7 @@ impl NodeProblem {
         node.node_port_ips(settings, family)?.is_empty().then_some(Self::NoSelectedAddress(family))
     }
 
-    /// Whether the proxy is not ready. An operator may select no address on purpose, to have node ports only on some nodes.
+    /// Whether the problem makes the proxy unready. An operator may select no address on purpose, to have node ports only on some nodes.
     pub(super) const fn fails_readiness(self) -> bool {
         matches!(self, Self::NotFound | Self::NoAddress)
     }

@@ -1,4 +1,4 @@
-//! Checks `--cluster-cidr` against the node's pods. Pure.
+//! Checks `--cluster-cidr` against the node's pods, without I/O.
 
 use std::net::IpAddr;
 

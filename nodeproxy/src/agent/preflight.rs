@@ -1,4 +1,4 @@
-//! Answers whether the proxy would work on this node with these settings, and changes nothing.
+//! Checks whether the proxy would work on this node with these settings, without changing anything.
 
 use std::{
     collections::BTreeSet,
@@ -30,17 +30,17 @@ use crate::{
     track::{Cluster, Seen},
 };
 
-/// How long the API server has for the requests about one kind.
+/// The timeout for the requests about one kind.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Why the proxy would not work.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PreflightError {
-    /// The kernel or the back end's programs cannot take the rules.
+    /// The kernel or the back end's programs do not support the rules.
     #[error(transparent)]
     Kernel(#[from] RunError),
-    /// The proxy's account lacks a permission.
+    /// The proxy's account lacks an RBAC permission.
     #[error("{0}; grant the permissions of manifests/proxy/rbac.yaml")]
     Forbidden(String),
     /// The API server is unreachable, or rejects the credentials.
@@ -53,7 +53,7 @@ pub enum PreflightError {
         /// Why the request failed.
         cause: String,
     },
-    /// A server is to listen on an address that the node does not have.
+    /// A server is configured to listen on an address that the node does not have.
     #[error("cannot listen on {address}: {source}; change --{flag}")]
     Address {
         /// The address.
@@ -76,8 +76,8 @@ pub enum PreflightError {
     NoNode(String),
 }
 
-/// Checks the addresses to listen on, the API server, the permissions, the Node, the back end and the kernel. Returns warnings about
-/// what would not work although the proxy does. Another proxy may serve the node meanwhile.
+/// Checks the listen addresses, the API server, the RBAC permissions, the Node, the back end and the kernel. Returns warnings about
+/// features that would not work although the proxy as a whole does. Another proxy may serve the node during the check.
 pub async fn preflight(
     client: &Client,
     settings: &Settings,
@@ -130,7 +130,7 @@ pub(super) fn node_view(
     Ok(NodeView { info, interfaces: addresses::of_interfaces().unwrap_or_default() })
 }
 
-/// What will not work on this node, although the proxy does.
+/// Returns warnings about features that will not work on this node, although the proxy as a whole does.
 pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options: &Options) -> Vec<String> {
     let mut warnings = Vec::from_iter(conntrack::load_module());
     if let Some(replacement) = replacement(known, settings, options) {
@@ -139,7 +139,7 @@ pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options
     warnings
 }
 
-/// A proxy with a name does not replace kube-proxy.
+/// Describes how this proxy replaces kube-proxy. Returns `None` for a proxy with `--service-proxy-name`, which does not replace it.
 pub(super) fn replacement<'a>(
     known: Known<'a>,
     settings: &'a Settings,
@@ -173,7 +173,7 @@ fn collide(one: SocketAddr, other: SocketAddr) -> bool {
     share_an_address && one.port() == other.port() && one.port() != 0
 }
 
-/// The running proxy has the port, so this binds a free one.
+/// Checks that the IP address can be bound. It binds a free port, because the running proxy has the configured one.
 fn check_address(address: SocketAddr, flag: &'static str) -> Result<(), PreflightError> {
     if address.ip().is_unspecified() {
         return Ok(());
@@ -231,7 +231,7 @@ where
     Err(PreflightError::Api { resource: K::plural(&()).into_owned(), cause })
 }
 
-/// Whether the server says that this account may not watch the kind. A server that cannot say so does not fail the check.
+/// Whether the API server reports that this account may not watch the kind. If the access review itself fails, the check passes.
 async fn is_watch_denied<K: Resource<DynamicType = ()>>(client: &Client, name: Option<&str>) -> bool {
     let attributes = ResourceAttributes {
         group: Some(K::group(&()).into_owned()),

@@ -1,4 +1,4 @@
-//! Does the work of a start without writing a rule, so that a memory limit that is too low kills the check instead of the proxy.
+//! Does the work of a startup without writing a rule, so that a memory limit that is too low kills the check instead of the proxy.
 
 use std::{hint::black_box, pin::pin, time::Duration};
 
@@ -14,9 +14,9 @@ use super::{
 };
 use crate::{sync::Known, track::Cluster};
 
-/// Stands for the memory of what only a serving proxy has: its other threads, its servers and its metrics.
+/// Extra memory that accounts for the parts that only a serving proxy has: its other threads, its servers and its metrics.
 const RESERVE: usize = 4 << 20;
-/// How long the API server has for all lists.
+/// The timeout for all lists together.
 const PATIENCE: Duration = Duration::from_mins(3);
 
 /// Loads the cluster and the node's rules, and builds the first sync. That takes as much memory as a start, so a process that already

@@ -49,7 +49,7 @@ pub(super) struct Reporter {
     node_problem: Option<NodeProblem>,
     last_edit: Instant,
     edits: usize,
-    /// The steps of repairs that are not logged yet.
+    /// The number of repair steps that have not been logged yet.
     repairs: usize,
     logged_warnings: BTreeSet<String>,
     /// The families whose pod range was reported as wrong.
@@ -157,7 +157,7 @@ impl Reporter {
         }
     }
 
-    /// Drops the repairs that a starting kube-proxy made necessary.
+    /// Discards the pending count of repairs, because a starting kube-proxy caused them.
     pub(super) fn forget_repairs(&mut self) {
         self.repairs = 0;
     }
@@ -232,7 +232,7 @@ impl Reporter {
         });
     }
 
-    /// Sends a warning about a Service in the background.
+    /// Emits a warning Event about a Service in the background.
     fn event(&self, cluster: &Cluster, key: &ServiceKey, reason: &str, action: &str, mut note: String) {
         note.truncate(note.floor_char_boundary(NOTE_LIMIT));
         let event = Event {

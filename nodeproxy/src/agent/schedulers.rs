@@ -1,4 +1,4 @@
-//! Checks the scheduler annotation of a Service. Pure.
+//! Checks the scheduler annotation of a Service, without I/O.
 
 use crate::{
     config::Backend,

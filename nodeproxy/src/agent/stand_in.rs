@@ -24,7 +24,7 @@ pub(super) struct StandIn {
 }
 
 impl StandIn {
-    /// Closes the ports for a sync that kube-proxy has yet to do.
+    /// Closes the ports before a sync that kube-proxy has not done yet.
     pub(super) fn close(&mut self, ports: &mut HealthPorts, min_sync_period: Duration) {
         self.close_for(ports, SYNC + min_sync_period);
     }
@@ -46,7 +46,7 @@ impl StandIn {
         !self.closed.is_empty()
     }
 
-    /// Once kube-proxy has had its time, serves the ports that are still free.
+    /// Once kube-proxy has had time to bind the ports, serves those that are still free.
     pub(super) async fn reopen(&mut self, ports: &mut HealthPorts, known: Known<'_>) {
         if self.reopen_at.take_if(|at| *at <= Instant::now()).is_none() {
             return;
@@ -56,7 +56,7 @@ impl StandIn {
                 .cluster
                 .service(&key)
                 .and_then(|service| local::health_port(service, known.cluster.slices(&key)));
-            // A port that is taken is kube-proxy's.
+            // A bind error can be ignored: it means that kube-proxy has the port.
             let _ = ports.set(&key, wanted, |family| known.node.node_port_ips(known.settings, family)).await;
         }
         ports.forget_failures();

@@ -1,4 +1,4 @@
-//! The watches, as one stream. The event loop polls it, so a panic in a watch ends the proxy.
+//! The watches, merged into one stream. The event loop polls it, so a panic in a watch terminates the proxy.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -34,21 +34,21 @@ use crate::{
 
 const TRIGGER: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// What the loop takes in.
+/// An input of the event loop.
 #[derive(Debug)]
 pub(super) enum Input {
     Service(Seen<ServiceWire>),
     Slice(Seen<SliceWire>),
     Node(Seen<NodeWire>),
     Cidr(Seen<ServiceCidrWire>),
-    /// ServiceCIDRs were not listed. They are optional, so this must not hold up the first sync for long.
+    /// ServiceCIDRs could not be listed. They are optional, so this must not delay the first sync for long.
     NoCidrs {
-        /// They are not served, not permitted or not needed.
+        /// Whether the cause is permanent: ServiceCIDRs are not served, not permitted or not needed.
         lasting: bool,
     },
 }
 
-/// Which lists are complete.
+/// Which kinds have been listed completely.
 #[derive(Debug, Clone, Copy, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "one for each kind")]
 pub(super) struct Synced {
@@ -69,24 +69,24 @@ impl Synced {
         }
     }
 
-    /// Whether rules can be made: ones from half a list would take endpoints out.
+    /// Whether all caches are synced. Rules that were built from a partial list would remove endpoints.
     pub(super) const fn complete(self) -> bool {
         self.services && self.slices && self.node && self.cidrs
     }
 }
 
-/// Whether a list ends.
+/// Whether the event marks the end of a list.
 const fn ends<K>(seen: &Seen<K>) -> bool {
     matches!(seen, Seen::ListEnds)
 }
 
-/// When the change happened that a slice tells of.
+/// Returns the time of the pod or Service change that triggered a slice's update, from the slice's annotation.
 pub(super) fn trigger(seen: &Seen<SliceWire>) -> Option<Timestamp> {
     let Seen::Object(slice) = seen else { return None };
     slice.metadata.annotations.as_ref()?.get(TRIGGER)?.parse().ok()
 }
 
-/// All watches. `failing` is kept at the number that are failing. Failures never reach the loop: the rules stay in place.
+/// Starts all watches. `failing` tracks the number of failing watches. Failures never reach the event loop, so the rules stay in place.
 pub(super) fn watches(
     client: &Client,
     settings: &Settings,
@@ -125,10 +125,10 @@ pub(super) fn watches(
     ])
 }
 
-/// A cause that is normal in passing, such as a closed connection, is logged once a watch has failed for this long.
+/// A cause that is normal for a short time, such as a closed connection, is logged once a watch has failed for this long.
 const LASTING: Duration = Duration::from_secs(2);
 
-/// Logs each cause of an outage once, and its end.
+/// Logs each cause of an outage once, and logs the recovery.
 struct Monitor {
     health: WatchHealth,
     failing: Gauge,
@@ -200,7 +200,7 @@ fn convert<K: Watched + Resource + Default>(event: WatchEvent<Lenient<K>>) -> Op
     match event {
         WatchEvent::ListBegins => Some(Seen::ListBegins),
         WatchEvent::ListEnds => Some(Seen::ListEnds),
-        // The proxy does not compare versions, so the list that follows is enough.
+        // The proxy does not compare resource versions, so the relist that follows is enough.
         WatchEvent::Restored => None,
         WatchEvent::Seen(object) => match object.read {
             Read::Whole(whole) => Some(Seen::Object(*whole)),

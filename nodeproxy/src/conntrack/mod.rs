@@ -1,8 +1,8 @@
-//! Stale entries of connection tracking: UDP has no connections, so a client that keeps sending is led to an endpoint that is gone
-//! until its entry goes.
+//! Deletes stale conntrack entries. UDP has no connections, so a client that keeps sending is routed to a removed endpoint until its entry
+//! is deleted.
 //!
-//! Owns which entries are stale (pure), and a thread that finds and removes them off the sync path. It touches nothing but UDP
-//! entries whose destination is a Service's.
+//! This module has the pure logic that decides which entries are stale, and a thread that finds and deletes them outside the sync path. It
+//! touches only UDP entries whose destination belongs to a Service.
 
 mod compat;
 mod netlink;
@@ -35,17 +35,17 @@ pub(crate) fn load_module() -> Option<String> {
     ))
 }
 
-/// Where clients send to.
+/// A UDP frontend of a Service: the destination to which clients send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Front {
     /// An address and a port.
     Address(IpAddr, u16),
-    /// A port of the node's addresses, in a family.
+    /// A node port in an IP family.
     NodePort(Family, u16),
 }
 
 impl Front {
-    /// The front of a UDP frontend in a family's table.
+    /// Converts a key of a family's table, if it is that of a UDP frontend.
     pub(crate) const fn of(key: Key, family: Family) -> Option<Self> {
         match key {
             Key::AddressAndPort(ip, Protocol::Udp, port) => Some(Self::Address(ip, port)),
@@ -60,20 +60,20 @@ impl Front {
     }
 }
 
-/// For each front of a Service the endpoints that serve.
+/// The serving endpoints of each frontend.
 pub type Fronts = BTreeMap<Front, BTreeSet<Place>>;
 
-/// An entry: where a client sent to, and who answers.
+/// The addresses of a conntrack entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flow {
-    /// Where the client sent to.
+    /// The original destination of the client's packets.
     pub destination: Place,
-    /// Who answers.
+    /// The source of the replies, which is the endpoint after DNAT.
     pub answers: Place,
 }
 
-/// The UDP fronts of a Service with the endpoints that serve, whatever its policies are: a change of policy leaves old flows alone,
-/// as it does for TCP.
+/// Returns the UDP frontends of a Service with their serving endpoints. Traffic policies are ignored, so a change of policy does not affect
+/// existing flows, just as with TCP.
 pub fn fronts(service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
     let mut fronts = Fronts::new();
     for port in service.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
@@ -95,12 +95,12 @@ pub fn fronts(service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
     fronts
 }
 
-/// Whether an entry leads from a front to something that does not serve it. `local` are the node's addresses.
+/// Whether an entry routes a frontend to an address that is not one of its serving endpoints. `local` has the node's addresses.
 pub fn is_stale(flow: &Flow, fronts: &Fronts, local: &BTreeSet<IpAddr>) -> bool {
     is_stale_if(flow, fronts, |ip| local.contains(&ip))
 }
 
-/// [`is_stale`], which calls `is_local` only for flows that are stale if their destination is the node.
+/// Like [`is_stale`], but calls `is_local` only for flows that are stale if their destination is the node.
 fn is_stale_if(flow: &Flow, fronts: &Fronts, is_local: impl FnOnce(IpAddr) -> bool) -> bool {
     let to = flow.destination;
     let gone = |front| fronts.get(&front).map(|serving| !serving.contains(&flow.answers));
@@ -131,7 +131,7 @@ mod tests {
     #[case("10.96.0.10:54", "10.1.0.9:53", false)]
     #[case("192.0.2.1:30053", "10.1.0.9:53", true)]
     #[case("8.8.8.8:30053", "8.8.8.8:30053", false)]
-    fn an_entry_is_stale_if_who_answers_does_not_serve(
+    fn an_entry_is_stale_if_its_reply_source_is_not_a_serving_endpoint(
         #[case] to: &str,
         #[case] answers: &str,
         #[case] stale: bool,

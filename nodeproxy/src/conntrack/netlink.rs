@@ -23,10 +23,10 @@ const DUMP: u16 = 0x300;
 /// Attributes of an entry (`enum ctattr_type`).
 const TUPLE_ORIGINAL: u16 = 1;
 const ZONE: u16 = 18;
-/// Deletions that go in one piece.
+/// The number of deletions that are sent together.
 const BATCH: usize = 256;
 
-/// An entry with what names it to the kernel.
+/// A conntrack entry, with the attributes that identify it to the kernel.
 #[derive(Debug, Clone)]
 pub(super) struct TrackedFlow {
     pub(super) flow: Flow,
@@ -34,7 +34,7 @@ pub(super) struct TrackedFlow {
     zone: Option<Vec<u8>>,
 }
 
-/// A way to connection tracking.
+/// A netlink connection to conntrack.
 #[derive(Debug)]
 pub(super) struct Conntrack(Socket);
 
@@ -50,7 +50,7 @@ impl Conntrack {
         self.0.ask(&buffer, |_, _| {})
     }
 
-    /// The UDP entries of a family that `keep` wants.
+    /// Lists the UDP entries of a family for which `keep` returns true.
     pub(super) fn udp(
         &mut self,
         family: Family,
@@ -63,7 +63,7 @@ impl Conntrack {
         Ok(found)
     }
 
-    /// Removes entries; those that are gone by themselves are none the less.
+    /// Deletes entries. It is not an error if an entry has already expired.
     pub(super) fn delete(&mut self, family: Family, entries: &[TrackedFlow]) -> Result<(), SocketError> {
         for part in entries.chunks(BATCH) {
             let mut buffer = Vec::new();
@@ -105,7 +105,7 @@ fn read(body: &[u8]) -> Option<TrackedFlow> {
     })
 }
 
-/// Destination and source of a direction.
+/// Returns the destination and the source of a tuple.
 fn ends(tuple: &IterableTupleAttrs<'_>) -> Option<(Place, Place)> {
     let (ip, ports) = (tuple.get_tuple_ip().ok()?, tuple.get_tuple_proto().ok()?);
     let v4 = |of: Result<std::net::Ipv4Addr, _>| of.ok().map(IpAddr::V4);

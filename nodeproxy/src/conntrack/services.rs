@@ -1,4 +1,4 @@
-//! Which Service owns each UDP front, and which fronts may have stale entries after a change. Pure.
+//! Tracks which Service owns each UDP frontend, and which frontends may have stale conntrack entries after a change. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,11 +8,11 @@ use crate::{
     track::{ServiceInfo, Slices},
 };
 
-/// The serving endpoints of the Services that claim a front. As in the rules, the first one owns it: the Service whose cluster IP it
-/// is, or else the oldest.
+/// The serving endpoints of the Services that claim a frontend. As in the rules, the first one owns it: the Service whose cluster IP it is,
+/// or else the oldest.
 type Claims = BTreeMap<((bool, i64), ServiceKey), BTreeSet<Place>>;
 
-/// What is known of all UDP Services.
+/// The frontends and endpoints of all UDP Services.
 #[derive(Debug, Default)]
 pub struct UdpServices {
     by_service: HashMap<ServiceKey, Vec<Front>>,
@@ -23,8 +23,8 @@ pub struct UdpServices {
 impl UdpServices {
     /// Records the current state of a Service.
     ///
-    /// A front becomes suspect if it loses an endpoint or disappears, and also when it gets its first endpoints, because earlier flows
-    /// are tracked untranslated.
+    /// A frontend becomes suspect, meaning that it may have stale entries, if it loses an endpoint or disappears. It also does when it gets
+    /// its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
         let now = service.map(|service| fronts(service, slices)).unwrap_or_default();
         self.claim(key, now, |front| {
@@ -71,7 +71,7 @@ impl UdpServices {
         self.by_port.get(&front.port())?.get(&front)?.values().next()
     }
 
-    /// Makes fronts suspect, whether or not a Service has them.
+    /// Marks frontends as suspect, whether or not a Service has them.
     pub(crate) fn suspect(&mut self, fronts: impl IntoIterator<Item = Front>) {
         self.suspects.extend(fronts);
     }
@@ -80,12 +80,12 @@ impl UdpServices {
         self.suspects.extend(self.by_port.values().flat_map(BTreeMap::keys));
     }
 
-    /// Returns and resets the suspect fronts, each with the serving endpoints of its owner.
+    /// Returns and resets the suspect frontends, each with the serving endpoints of its owner.
     pub fn take_stale(&mut self) -> Fronts {
         let mut stale = Fronts::new();
         for front in std::mem::take(&mut self.suspects) {
             stale.insert(front, self.serving(front).cloned().unwrap_or_default());
-            // An external IP can be the node's address. Its flows must not be taken for those of the node port.
+            // An external IP can be the node's address. Its flows must not be mistaken for those of the node port.
             if let Front::NodePort(_, port) = front {
                 let others = self.by_port.get(&port).into_iter().flat_map(BTreeMap::keys);
                 for &other in others.filter(|other| matches!(other, Front::Address(..))) {
@@ -121,13 +121,13 @@ mod tests {
         udp.update(&key, cluster.service(&key), cluster.slices(&key));
     }
 
-    /// The number of endpoints that may answer at the contested address, if it is suspect.
+    /// Returns the number of serving endpoints of the address that all test Services claim, if it is suspect.
     fn contested(udp: &mut UdpServices, port: u16) -> Option<usize> {
         udp.take_stale().get(&Front::Address([10, 96, 0, 9].into(), port)).map(BTreeSet::len)
     }
 
     #[test]
-    fn only_losses_and_first_endpoints_are_suspect() {
+    fn a_frontend_is_suspect_only_after_losing_an_endpoint_or_gaining_its_first() {
         let (mut udp, port) = (UdpServices::default(), json!({"port": 53, "protocol": "UDP"}));
         for (endpoints, suspect) in [(&[][..], None), (&[1], Some(1)), (&[1, 2, 3], None), (&[2, 3], Some(2))]
         {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_shields_its_flows_from_a_node_port() {
+    fn flows_to_an_external_ip_are_not_mistaken_for_those_of_a_node_port() {
         let mut udp = UdpServices::default();
         put(&mut udp, "address", 1, &json!({"port": 30053, "protocol": "UDP"}), &[1, 2]);
         udp.take_stale();

@@ -1,4 +1,4 @@
-//! The thread that removes stale entries: what comes while it works waits together and is one more round.
+//! The thread that deletes stale entries. Jobs that arrive during a scan are batched into the next one.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -21,14 +21,14 @@ use crate::{
     nft::wire::{Socket, SocketError},
 };
 
-/// What to look for.
+/// The frontends whose entries are to be checked, and the node's addresses.
 #[derive(Debug, Default)]
 struct Job {
     fronts: Fronts,
     local: BTreeSet<IpAddr>,
 }
 
-/// The thread; it ends when this is dropped.
+/// The handle of the thread, which exits when this is dropped.
 #[derive(Debug)]
 pub struct Cleaner {
     jobs: mpsc::Sender<Job>,
@@ -36,12 +36,12 @@ pub struct Cleaner {
 }
 
 impl Cleaner {
-    /// Starts it in the network namespace of the calling thread.
+    /// Starts the thread in the network namespace of the calling thread.
     pub fn start(families: &[Family]) -> io::Result<Self> {
         Self::observed(families, |_, _, _| {})
     }
 
-    /// Also calls `observe` after each scan, with the number of deleted entries and the time taken.
+    /// Starts the thread, which calls `observe` after each scan with the number of deleted entries and the time taken.
     pub(crate) fn observed(
         families: &[Family],
         observe: impl Fn(Family, u64, Duration) + Send + 'static,
@@ -55,14 +55,15 @@ impl Cleaner {
         Ok(Self { jobs, deleted })
     }
 
-    /// Looks for stale entries of these fronts. `local` are addresses of the node in addition to those with a local route.
+    /// Schedules the deletion of the stale entries of these frontends. `local` has addresses of the node in addition to those with a local
+    /// route.
     pub fn clean(&self, fronts: Fronts, local: BTreeSet<IpAddr>) {
         if !fronts.is_empty() && self.jobs.send(Job { fronts, local }).is_err() {
             tracing::warn!("the conntrack cleaner has stopped; stale UDP entries will remain");
         }
     }
 
-    /// How many entries were removed.
+    /// The number of entries that have been deleted.
     pub fn deleted(&self) -> u64 {
         self.deleted.load(Ordering::Relaxed)
     }

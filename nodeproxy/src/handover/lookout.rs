@@ -14,12 +14,12 @@ use crate::{
     },
 };
 
-/// Sees nothing on a kernel without nftables.
+/// Detects signs of a starting kube-proxy. It detects nothing in nftables on a kernel that lacks it.
 #[derive(Debug)]
 pub(super) struct Lookout {
     backend: Backend,
     reader: Option<Reader>,
-    /// Only for the iptables back end. The other one wakes the loop itself.
+    /// Set only for the iptables back end. The nftables back end wakes the event loop itself.
     notifications: Option<(Netlink, Notifications)>,
     generation: Option<u32>,
     traces: Vec<(Family, Traces)>,
@@ -47,7 +47,7 @@ impl Lookout {
         kernel.interference(Family::V4);
     }
 
-    /// The strongest sign since the last call, after which this proxy committed `own` transactions.
+    /// Returns the strongest sign since the last call. `own` is the number of transactions that this proxy has committed since then.
     pub(super) fn look(&mut self, own: usize) -> Option<Sign> {
         let reader = self.reader.as_mut()?;
         let generation = reader.generation().ok()?;
@@ -75,12 +75,13 @@ impl Lookout {
         strongest
     }
 
-    /// As of the last call of [`Self::look`].
+    /// Returns a family's traces as of the last call of [`Self::look`].
     pub(super) fn traces(&self, family: Family) -> Traces {
         self.traces.iter().find(|(of, _)| *of == family).map(|(_, traces)| *traces).unwrap_or_default()
     }
 
-    /// Legacy iptables has no notifications, so the iptables back end lists it. Its second sync after the canary appeared deletes it.
+    /// Checks legacy iptables for the canary chain. Legacy iptables has no notifications, so the iptables back end must list it. That back
+    /// end deletes the canary in its second sync after the canary appeared.
     pub(super) fn look_at_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
         let family =
             self.traces.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);

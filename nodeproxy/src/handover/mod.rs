@@ -1,7 +1,7 @@
-//! One writer a node: decides whether this proxy serves the node or waits for another.
+//! Ensures that each node has one writer of rules: decides whether this proxy serves the node or waits for another.
 //!
-//! Our proxies exclude each other with a lock. kube-proxy takes none, so it is searched for at the start and whenever the
-//! kernel shows a sign of it. `docs/decisions/0022-one-writer-a-node.md` has the reasons and limits.
+//! Our proxies exclude each other with a lock. kube-proxy takes no lock, so this proxy searches for it at startup and whenever the kernel
+//! shows a sign of it. `docs/decisions/0022-one-writer-a-node.md` has the reasons and limits.
 
 mod lookout;
 mod peers;
@@ -25,24 +25,24 @@ use traces::Sign;
 
 /// The pause between two searches.
 const POLL: Duration = Duration::from_millis(500);
-/// How long kube-proxy has to take a port that we gave up. It tries every five seconds.
+/// How long kube-proxy has to bind a port that this proxy has released. It retries every five seconds.
 const GRACE: Duration = Duration::from_secs(8);
 /// How long an exit waits for kube-proxy to appear and to finish its first sync.
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
 
-/// What the proxy does.
+/// The proxy's role on the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The first search has not finished, or kube-proxy's rules are on the node and the Services are not yet known.
     Starting,
     Serving,
-    /// It serves, and leaves the metrics port free in case kube-proxy has started.
+    /// The proxy serves the node, and leaves the metrics port free in case kube-proxy has started.
     Listening,
-    /// It leaves the health and metrics ports to kube-proxy, and serves the rest until kube-proxy has its own rules.
+    /// The proxy leaves the health and metrics ports to kube-proxy, and serves the rest until kube-proxy has its own rules.
     Yielding,
     /// Like `Yielding`, but kube-proxy has just written its rules and is about to bind the health check node ports.
     Releasing,
-    /// It leaves all ports and the rules to kube-proxy, which has yet to be found.
+    /// The proxy leaves all ports and the rules to kube-proxy, which has not been found yet.
     Paused,
     /// Another proxy serves the node.
     Waiting,
@@ -68,7 +68,7 @@ pub(crate) struct Handover {
     /// The families that have Services, once they are known.
     used: Option<Vec<Family>>,
     backend: Backend,
-    /// An abstract socket belongs to the network namespace, and is released however the process ends.
+    /// The node's lock. An abstract socket belongs to the network namespace, and is released however the process exits.
     lock: Option<UnixListener>,
     /// An unprivileged process has the lock, so the proxy runs without it.
     ignores_lock: bool,
@@ -78,12 +78,12 @@ pub(crate) struct Handover {
     searching: Option<JoinHandle<Finding>>,
     /// The result of the last search.
     kube_proxy: Option<KubeProxy>,
-    /// The strongest sign that is not yet explained, or that led to the withdrawal.
+    /// The strongest sign of kube-proxy that is not yet explained, or that made this proxy withdraw.
     sign: Option<Sign>,
     has_served: bool,
     /// Whether it was logged that this kube-proxy has not synced.
     has_warned: bool,
-    /// The families in which rules of ours may still be beside kube-proxy's.
+    /// The families in which this proxy's rules may still exist alongside kube-proxy's.
     leftovers: Vec<Family>,
 }
 
@@ -186,7 +186,7 @@ impl Handover {
         self.search_after(Duration::ZERO);
     }
 
-    /// Completes when there is something to check, with the result of a search if one has ended. Cancel safe.
+    /// Completes when there is something to check, with the result of a search if one has finished. Cancel safe.
     pub(crate) async fn wake(&mut self) -> Option<Finding> {
         let Some(searching) = &mut self.searching else {
             self.lookout.notified().await;
@@ -206,7 +206,7 @@ impl Handover {
     /// Decides the role after a search.
     pub(crate) async fn decide(&mut self, Finding { found, began }: Finding) {
         self.look(0);
-        // One search that finds nothing may have hit a restart.
+        // A single search that finds nothing may have coincided with a restart of kube-proxy.
         let absent = std::mem::replace(&mut self.kube_proxy, found).is_none() && self.kube_proxy.is_none();
         let present = self.kube_proxy.is_some();
         match self.role {
@@ -246,7 +246,7 @@ impl Handover {
         }
     }
 
-    /// Completes a hand-over that is under way, so that an exit leaves no rule that overrides kube-proxy.
+    /// Completes a hand-over that is in progress, so that an exit leaves no rule that overrides kube-proxy.
     pub(crate) async fn finish(&mut self) {
         let settle = async {
             while !matches!(self.role, Role::Starting | Role::Serving | Role::Waiting) || self.has_leftovers()
@@ -283,7 +283,7 @@ impl Handover {
         self.lock.is_some() || self.ignores_lock
     }
 
-    /// Whether no other of our proxies with the same name runs on the node.
+    /// Tries to take the node's lock. Returns false if another of our proxies with the same name runs on the node.
     async fn take_lock(&mut self) -> bool {
         if self.has_lock() {
             return true;
@@ -310,7 +310,8 @@ impl Handover {
         true
     }
 
-    /// Serves a node on which no other proxy runs, unless it may be restarting and this one could not replace it.
+    /// Starts serving a node on which no other proxy was found. If the other proxy may only be restarting, this waits until the Services
+    /// are known, so that this proxy can replace it.
     ///
     /// A restarting kube-proxy finds its chains in place and so leaves no sign. It would never get its ports back.
     fn take_over(&mut self) {
@@ -372,7 +373,7 @@ impl Handover {
         }
         let (search, previous) = (self.search.clone(), self.kube_proxy.clone());
         let with_synced = self.role.writes_rules() || !self.leftovers.is_empty() || !self.other_has_synced();
-        // A named proxy runs beside kube-proxy, and waits only for the lock.
+        // A named proxy runs alongside kube-proxy, and waits only for the lock.
         let named = self.proxy_name.is_some();
         self.searching = Some(self.runtime.spawn(async move {
             tokio::time::sleep(delay).await;
@@ -439,6 +440,6 @@ impl Handover {
 #[derive(Debug)]
 pub(crate) struct Finding {
     found: Option<KubeProxy>,
-    /// A long sync can delay the decision.
+    /// When the search began. A long sync can delay the decision until much later.
     began: Instant,
 }

@@ -1,4 +1,4 @@
-//! Tells a proxy from an unprivileged process that only looks like one, and must not keep this proxy from serving.
+//! Distinguishes a proxy from an unprivileged process that only imitates one. Such a process must not keep this proxy from serving.
 
 use std::{fs, io, net::SocketAddr, os::unix::fs::MetadataExt as _};
 
@@ -16,7 +16,7 @@ pub(super) struct Listener {
     pub(super) user: u32,
 }
 
-/// Whether a socket of this user can be a proxy's: it is root, or the user of this process.
+/// Whether a socket of this user can belong to a proxy, which requires root or the user of this process.
 pub(super) fn is_privileged(user: u32) -> bool {
     user == 0 || fs::metadata("/proc/self").is_ok_and(|own| own.uid() == user)
 }

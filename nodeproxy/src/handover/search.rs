@@ -31,9 +31,9 @@ pub(super) struct KubeProxy {
     /// Where it responded.
     pub(super) address: Option<SocketAddr>,
     pub(super) pid: Option<u32>,
-    /// Where its mode keeps the rules, if it says so. Mode `ipvs` counts as iptables.
+    /// The back end of its mode, if it reports the mode. Mode `ipvs` counts as iptables.
     pub(super) backend: Option<Backend>,
-    /// Whether it says that its mode is `ipvs`.
+    /// Whether it reports that its mode is `ipvs`.
     pub(super) uses_ipvs: bool,
     /// The families that it has synced, if its metrics were read.
     pub(super) synced: Option<Vec<Family>>,
@@ -53,7 +53,8 @@ impl Search {
         Self { health: candidates(health, HEALTH_PORT), metrics: candidates(metrics, METRICS_PORT) }
     }
 
-    /// `previous` is the result of the last search. A kube-proxy that has become too slow to respond still runs.
+    /// Searches for kube-proxy. `previous` is the result of the last search: a kube-proxy that has become too slow to respond still counts
+    /// as running.
     pub(super) async fn run(&self, previous: Option<KubeProxy>, with_synced: bool) -> Option<KubeProxy> {
         let listeners = peers::listeners();
         let metrics = refine(&self.metrics, &listeners);

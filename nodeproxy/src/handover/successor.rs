@@ -1,4 +1,4 @@
-//! What is known about kube-proxy's rules. It gets the node only once it has synced every family that has Services.
+//! Checks the state of kube-proxy's rules. kube-proxy gets the node only once it has synced every family that has Services.
 
 use service_api::address::Family;
 
@@ -6,7 +6,7 @@ use super::Handover;
 use crate::config::Backend;
 
 impl Handover {
-    /// Until the Services are known, any family may have some.
+    /// The families that have Services. Until the Services are known, all families count.
     pub(super) fn used(&self) -> &[Family] {
         self.used.as_deref().unwrap_or(&self.families)
     }

@@ -1,7 +1,7 @@
-//! What a starting kube-proxy changes in nftables.
+//! Detects the changes that a starting kube-proxy makes in nftables.
 //!
-//! It cannot bind its ports while we hold them, so these changes are the first sign of it. The kernel gives each new
-//! object a new handle, which shows whether a table or chain was recreated.
+//! It cannot bind its ports while we hold them, so these changes are the first sign of it. The kernel gives each new object a new handle,
+//! which shows whether a table or chain was recreated.
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushChainAttrs},
@@ -45,7 +45,7 @@ pub(super) struct Traces {
 }
 
 impl Traces {
-    /// What the change since `before` suggests to a proxy with this back end. `wrote` is whether it synced in between.
+    /// Returns the sign that the change since `before` gives a proxy with this back end. `wrote` is whether it synced in between.
     pub(super) fn sign(self, before: Self, backend: Backend, wrote: bool) -> Option<Sign> {
         let ours = backend == Backend::Nftables;
         let deleted = before.table.is_some() && self.table != before.table;
@@ -74,7 +74,7 @@ impl Reader {
         Socket::netfilter().map(Self)
     }
 
-    /// A number that every transaction raises by one.
+    /// Returns the nftables generation, which every transaction increments.
     pub(super) fn generation(&mut self) -> Result<u32, SocketError> {
         let (mut request, mut generation) = (Vec::new(), None);
         message(&mut request, Kind::GetGeneration.number(), NLM_F_ACK, 0, &of_family(0), |_| {});
@@ -142,7 +142,7 @@ mod tests {
     #[case::flushed([1, 5, 0], [0, 0, 0], false, Some(Sign::Disturbed))]
     #[case::reloaded_from_a_file([1, 5, 0], [2, 7, 0], false, Some(Sign::Disturbed))]
     #[case::canary([1, 5, 0], [0, 0, 1], false, Some(Sign::Iptables))]
-    fn changes_are_told_apart(
+    fn changes_of_handles_are_classified_as_signs(
         #[case] before: [u64; 3],
         #[case] after: [u64; 3],
         #[case] wrote: bool,

@@ -1,7 +1,7 @@
-//! What load balancers, the kubelet and people ask over HTTP: whether this proxy works, whether this node has endpoints of a
-//! Service, metrics.
+//! The HTTP endpoints for load balancers, the kubelet and administrators: the proxy's health, the number of a Service's endpoints on this
+//! node, and metrics.
 //!
-//! Owns the ports and the state behind the answers. It decides nothing about rules.
+//! This module owns the ports and the state behind the responses. It makes no decisions about rules.
 
 mod compat;
 mod listen;

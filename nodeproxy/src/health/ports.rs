@@ -1,4 +1,4 @@
-//! Health check ports of Services: a load balancer asks each node whether it has endpoints.
+//! The health check node ports of Services, on which a load balancer checks whether a node has endpoints.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -25,12 +25,12 @@ use crate::endpoint::ServiceKey;
 
 const WEIGHT: &str = "x-load-balancing-endpoint-weight";
 
-/// The port that a Service wants, and how many endpoints of each family it has here.
+/// The desired health check node port of a Service, with its number of local endpoints in each family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     /// The port.
     pub port: u16,
-    /// Ready endpoints on this node, by the families that the Service has.
+    /// The number of ready endpoints on this node, for each IP family of the Service.
     pub endpoints: BTreeMap<Family, usize>,
 }
 
@@ -49,7 +49,7 @@ impl Drop for Listener {
     }
 }
 
-/// The ports that answer.
+/// The health check node ports that this proxy serves.
 #[derive(Debug)]
 pub struct HealthPorts {
     health: Health,
@@ -67,7 +67,7 @@ struct Answer {
 }
 
 impl HealthPorts {
-    /// None yet.
+    /// Creates a set with no open ports.
     pub fn new(health: Health) -> Self {
         Self { health, open: HashMap::new(), failed: BTreeMap::new(), runtime: None }
     }
@@ -98,18 +98,18 @@ impl HealthPorts {
         self.failed.clear();
     }
 
-    /// How many answer.
+    /// The number of Services that have an open port.
     pub fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// Whether none answers.
+    /// Whether no port is open.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// Opens, changes or closes the port of a Service. `addresses` are those of the node that take node port traffic, by family;
-    /// none means all. The error names the port that cannot be had; [`Self::again`] tries it later.
+    /// Opens, changes or closes the port of a Service. `addresses` returns the node's addresses of a family that accept node port traffic,
+    /// or `None` for all. The error has the address that cannot be bound, and [`Self::again`] lists the port for a retry.
     pub async fn set(
         &mut self,
         service: &ServiceKey,
@@ -123,7 +123,7 @@ impl HealthPorts {
             if places.iter().any(|(_, place)| *place == address) {
                 open.insert(address, listener);
             } else {
-                // The socket is closed only when its task has ended.
+                // The socket is closed only when its task has finished.
                 listener.task.abort();
                 let _ = (&mut listener.task).await;
             }
@@ -158,7 +158,7 @@ impl HealthPorts {
         self.failed.contains_key(service)
     }
 
-    /// The ports that could not be had, to be set again.
+    /// Returns the ports that could not be bound, so that the caller can set them again.
     pub fn again(&self) -> Vec<(ServiceKey, Wanted)> {
         self.failed.iter().map(|(key, wanted)| (key.clone(), wanted.clone())).collect()
     }
@@ -209,7 +209,7 @@ async fn answered(State(answer): State<Answer>) -> Response {
     (status, headers, body(&answer.service, count, healthy)).into_response()
 }
 
-/// The answer as kube-proxy lays it out; names of Services need no escapes.
+/// Formats the response body as kube-proxy does. Service names need no escaping.
 fn body(service: &ServiceKey, count: usize, healthy: bool) -> String {
     format!(
         "{{\n\t\"service\": {{\n\t\t\"namespace\": \"{}\",\n\t\t\"name\": \"{}\"\n\t}},\n\t\"localEndpoints\": {count},\n\t\"serviceProxyHealthy\": {healthy}\n}}",
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_answers_with_the_number_of_endpoints() {
+    async fn a_port_responds_with_the_number_of_endpoints() {
         let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
         let (key, (_socket, port)) = (ServiceKey::new("demo", "hello-lb"), reserved_port());
         let local =

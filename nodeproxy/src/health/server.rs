@@ -1,4 +1,4 @@
-//! An HTTP server that can give its port up and take it again.
+//! An HTTP server that can release its port and bind it again.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -39,7 +39,7 @@ impl Server {
         Self { address, flag, router, runtime, running: None }
     }
 
-    /// Binds the port, or fails. A server that runs is left alone.
+    /// Binds the port, or fails. Does nothing if the server is already running.
     pub(crate) fn try_start(&mut self) -> Result<(), BindError> {
         let Some(address) = self.address.filter(|_| self.running.is_none()) else { return Ok(()) };
         let listener = {

@@ -1,4 +1,4 @@
-//! Whether the proxy works: it does unless changes have been waiting for too long.
+//! The proxy's health. It is healthy unless changes have been pending for too long.
 
 use std::{
     sync::Arc,
@@ -12,7 +12,7 @@ use serde::Serialize;
 #[derive(Debug)]
 struct Inner {
     late: Duration,
-    /// Since when changes have been waiting.
+    /// The time since which changes have been pending.
     waiting: Option<Instant>,
     updated: Option<Timestamp>,
     eligible: bool,
@@ -21,31 +21,31 @@ struct Inner {
     started: bool,
     /// Why the proxy cannot serve all of the node's Services.
     obstacle: Option<String>,
-    /// The same, if the cause is the Node object.
+    /// Like `obstacle`, for a cause in the Node object.
     node_obstacle: Option<String>,
 }
 
-/// The state, shared by who changes it and who shows it.
+/// The health state, shared by the event loop, which updates it, and the servers, which report it.
 #[derive(Debug, Clone)]
 pub struct Health(Arc<Mutex<Inner>>);
 
-/// What is shown on `/healthz` and `/livez`, as kube-proxy does.
+/// The response body of `/healthz` and `/livez`, in kube-proxy's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Shown {
-    /// When the rules were last as they should be, or now if they are.
+    /// The current time if the check passes, and otherwise the time of the last successful sync.
     pub last_updated: String,
-    /// Now.
+    /// The current time.
     pub current_time: String,
     /// Whether load balancers should send traffic to this node; only on `/healthz`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_eligible: Option<bool>,
-    /// Whether the answer is a yes.
+    /// Whether the check passes.
     pub healthy: bool,
 }
 
 impl Health {
-    /// Nothing is waiting; changes are late after this long.
+    /// Creates a state without pending changes. The proxy is unhealthy once changes have been pending for `late`.
     pub fn new(late: Duration) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             late,
@@ -59,12 +59,12 @@ impl Health {
         })))
     }
 
-    /// Changes are waiting.
+    /// Records that changes are pending.
     pub fn queued(&self, now: Instant) {
         self.0.lock().waiting.get_or_insert(now);
     }
 
-    /// The rules are as they should be.
+    /// Records that the rules are up to date.
     pub fn updated(&self) {
         let mut inner = self.0.lock();
         inner.waiting = None;
@@ -82,12 +82,12 @@ impl Health {
         (inner.standby, inner.waiting, inner.updated) = (standby, None, None);
     }
 
-    /// The proxy serves the node, or could take over.
+    /// Records that the proxy serves the node, or could take over.
     pub(crate) fn set_started(&self) {
         self.0.lock().started = true;
     }
 
-    /// An obstacle fails `/readyz`, and is the body of a failed `/readyz` or `/startupz`.
+    /// Sets the reason why the proxy cannot serve. It makes `/readyz` fail, and is the body of a failed `/readyz` or `/startupz`.
     pub(crate) fn set_obstacle(&self, obstacle: Option<String>) {
         self.0.lock().obstacle = obstacle;
     }
@@ -106,18 +106,18 @@ impl Health {
         self.0.lock().started
     }
 
-    /// Whether the node should get traffic.
+    /// Sets whether load balancers should send traffic to the node.
     pub fn set_eligible(&self, eligible: bool) {
         self.0.lock().eligible = eligible;
     }
 
-    /// Whether changes are not late.
+    /// Whether no change has been pending for too long.
     pub fn is_healthy(&self, now: Instant) -> bool {
         let inner = self.0.lock();
         inner.waiting.is_none_or(|since| now.saturating_duration_since(since) < inner.late)
     }
 
-    /// The answer, with or without the node's part in it.
+    /// Builds the response. With `node_too`, the node's eligibility counts as well, as on `/healthz`.
     pub fn show(&self, node_too: bool) -> Shown {
         let works = self.is_healthy(Instant::now());
         let (updated, eligible, standby) = {
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_that_wait_too_long_are_unhealthy_until_they_are_done() {
+    fn the_proxy_is_unhealthy_while_changes_are_pending_for_too_long() {
         let health = Health::new(Duration::from_mins(1));
         let start = Instant::now();
         health.queued(start);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_leaves_is_live_and_gets_no_traffic() {
+    fn an_ineligible_node_passes_livez_and_fails_healthz() {
         let health = Health::new(Duration::from_mins(1));
         health.set_eligible(false);
         assert!(!health.show(true).healthy);

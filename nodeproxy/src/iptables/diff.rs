@@ -1,4 +1,4 @@
-//! The input for `iptables-restore --noflush` that turns one ruleset into another. Pure.
+//! Computes the input for `iptables-restore --noflush` that turns one ruleset into another, without I/O.
 
 use std::{collections::HashSet, fmt::Write as _};
 
@@ -7,7 +7,7 @@ use super::{
     ruleset::{Chains, Ruleset, is_built_in, is_proxy_chain, target},
 };
 
-/// Rewrites only the chains that differ; empty if none does.
+/// Returns a script that rewrites only the chains that differ. It is empty if none does.
 pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
     let (mut text, empty) = (String::new(), Chains::new());
     for (table, desired) in desired {
@@ -48,8 +48,8 @@ pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
     text
 }
 
-/// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the effect of those that were written.
-/// Gives those chains their written text, and returns how many others there are.
+/// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the same effect as those that were written. This
+/// replaces the text of each intact chain with the written text, and returns the number of damaged chains.
 pub(super) fn recognize(saved: &mut Ruleset, written: &Ruleset) -> usize {
     let mut damaged = 0;
     for (table, chains) in written {

@@ -1,4 +1,4 @@
-//! Compares a rule with what `iptables-save` prints for it, which reorders options, adds defaults and rewords values. Pure.
+//! Compares a rule with the output of `iptables-save` for it, which reorders options, adds defaults and rewords values. No I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,7 +7,7 @@ use service_api::address::Family;
 
 use crate::conntrack::Front;
 
-/// Whether two rules match the same packets and do the same to them, as far as the options that the proxy writes can tell.
+/// Whether two rules match the same packets and do the same to them. Only the options that the proxy writes are compared.
 pub(super) fn same_effect(a: &str, b: &str) -> bool {
     a == b || effect(a) == effect(b)
 }
@@ -24,7 +24,7 @@ pub(super) fn udp_front(rule: &str, family: Family) -> Option<Front> {
     })
 }
 
-/// The options that affect packets, sorted, as whether they are negated, their name and their value.
+/// Returns the options that affect packets, sorted. Each is a tuple of whether it is negated, its name and its value.
 fn effect(rule: &str) -> Vec<(bool, &str, String)> {
     // Quoted text is a comment.
     let words: Vec<&str> = rule.split('"').step_by(2).flat_map(str::split_whitespace).collect();
@@ -38,7 +38,7 @@ fn effect(rule: &str) -> Vec<(bool, &str, String)> {
     options
 }
 
-/// One spelling for an option and its value. `None` if they can be left out.
+/// Returns the canonical form of an option and its value, or `None` if the comparison ignores them.
 fn canonical<'a>(name: &'a str, value: &str) -> Option<(&'a str, String)> {
     Some(match name {
         "-m" if value == "comment" => return None,
@@ -48,7 +48,7 @@ fn canonical<'a>(name: &'a str, value: &str) -> Option<(&'a str, String)> {
             Err(_) => (name, value.to_owned()),
         },
         "--to-destination" => (name, value.parse().map_or(value.to_owned(), |to: SocketAddr| to.to_string())),
-        // The kernel rounds a probability. The proxy's are all one in so many.
+        // The kernel rounds a probability. All of the proxy's have the form 1/n, so n is compared.
         "--probability" => (name, format!("{:.0}", value.parse().map_or(f64::NAN, f64::recip))),
         "--or-mark" => ("--set-xmark", format!("{value}/{value}")),
         "--xor-mark" => ("--set-xmark", format!("{value}/0x0")),
@@ -75,7 +75,7 @@ mod tests {
     #[case("-s 192.0.2.3/32 -j A", "-s 192.0.2.4/32 -j A", false)]
     #[case("-s 10.0.0.0/8 -j A", "! -s 10.0.0.0/8 -j A", false)]
     #[case("-j A", "-m limit --limit 1/sec -j A", false)]
-    fn only_the_effect_counts(#[case] written: &str, #[case] saved: &str, #[case] same: bool) {
+    fn rules_are_compared_by_their_effect(#[case] written: &str, #[case] saved: &str, #[case] same: bool) {
         assert_eq!(same_effect(written, saved), same);
     }
 }

@@ -1,14 +1,14 @@
-//! The chain names of a proxy with `--service-proxy-name`. Pure.
+//! The chain names of a proxy with `--service-proxy-name`.
 //!
 //! The back end works with kube-proxy's names, which are translated on the way to and from the tools.
 
 use crate::names;
 
 const MAIN: &str = "KUBE-";
-/// What the main proxy's chains are called when a named proxy reads them, so that it leaves them alone.
+/// The prefix that the main proxy's chains get when a named proxy reads them, so that it does not change them.
 const FOREIGN: &str = "OTHER-";
 
-/// What replaces `KUBE-`. It leaves room for the longest name within iptables' limit of 28 characters.
+/// The prefix that replaces `KUBE-`. It leaves room for the longest name within iptables' limit of 28 characters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Prefix([char; 6]);
 

@@ -1,4 +1,4 @@
-//! Renders a node's rules for `iptables-restore`. Pure.
+//! Renders a node's rules for `iptables-restore`, without I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,7 @@ pub(crate) struct Variant {
     pub(crate) routes_loopback: bool,
 }
 
-/// The tables `filter` and `nat` of a family.
+/// Renders the tables `filter` and `nat` of a family.
 pub fn rules(known: Known<'_>, family: Family) -> String {
     render(known, family, Variant::default(), &BTreeSet::new())
 }
@@ -67,7 +67,7 @@ fn hash(text: &str) -> String {
     encoded
 }
 
-/// Rules as they come together.
+/// Collects the rules while they are rendered.
 struct Text<'a> {
     known: Known<'a>,
     family: Family,
@@ -96,7 +96,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// What lets the traffic of this node's pods on, or only other traffic.
+    /// Returns the match for traffic from this node's pods or, with `negated`, for all other traffic.
     fn pods(&self, negated: bool) -> Option<String> {
         let not = if negated { "! " } else { "" };
         match &self.known.settings.local_traffic {
@@ -117,7 +117,8 @@ impl<'a> Text<'a> {
         self.chains.entry(chain.to_owned()).or_default().push(rule.into());
     }
 
-    /// Answers ping on the addresses that `load-balancer-controller` assigned, and rejects what no earlier rule has taken.
+    /// Adds the rules that answer ping on the addresses that `load-balancer-controller` assigned, and that reject all traffic to them that
+    /// no earlier rule has matched.
     fn load_balancers(&mut self) {
         let ping = match self.family {
             Family::V4 => "-p icmp -m icmp --icmp-type 8",
@@ -441,7 +442,7 @@ impl Port<'_> {
         }
     }
 
-    /// The chain that traffic to a load balancer's address goes to.
+    /// Adds the rules for `loadBalancerSourceRanges`, if any, and returns the chain to which traffic to a load balancer address jumps.
     fn firewall(&self, text: &mut Text<'_>, vips: &[IpAddr], ext: &str) -> String {
         let family = Family::of(self.cluster_ip);
         let nets: Vec<_> =

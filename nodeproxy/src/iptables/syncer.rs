@@ -26,11 +26,11 @@ use crate::{
 
 const RETRY: Duration = Duration::from_secs(2);
 
-/// What is known about one family's tables.
+/// The state of one family's tables.
 #[derive(Debug)]
 struct Tables {
     family: Family,
-    /// What was last written.
+    /// The rules that were last written.
     written: Ruleset,
     /// The tables that the last read could not list, each with the cause and the remedy.
     unreadable: BTreeMap<&'static str, String>,
@@ -43,7 +43,7 @@ struct Tables {
 impl Tables {
     /// Lists the tables that the proxy writes, and counts the chains that another program changed.
     ///
-    /// In a table that cannot be listed, the proxy's chains are taken to be empty, so that they are all written again.
+    /// In a table that cannot be listed, the proxy's chains are assumed to be empty, so that they are all written again.
     async fn read(&mut self, tool: Tool) -> (Ruleset, usize) {
         let mut saved = Ruleset::new();
         for table in ["filter", "nat"] {
@@ -76,8 +76,8 @@ impl Tables {
         (saved, damaged)
     }
 
-    /// Hides a canary that has appeared since the last read, so that this sync does not delete it. With legacy iptables it is
-    /// the only sign of a returning kube-proxy, and it may have appeared after the hand-over last looked for it.
+    /// Hides a canary that has appeared since the last read, so that this sync does not delete it. With legacy iptables it is the only sign
+    /// of a returning kube-proxy, and it may have appeared after the hand-over last checked for it.
     fn spare_new_canary(&mut self, saved: &mut Ruleset) {
         let Some(nat) = saved.get_mut("nat") else { return };
         let has_canary = nat.contains_key(CANARY) || nat.contains_key(IPVS_CANARY);
@@ -88,7 +88,7 @@ impl Tables {
         }
     }
 
-    /// Removes the jumps from the tables in which they may exist unseen.
+    /// Omits the jumps from built-in chains in the tables that cannot be listed, because they may already exist there.
     fn omit_unseen_jumps(&self, desired: &mut Ruleset) {
         for (_, chains) in
             desired.iter_mut().filter(|(table, _)| self.unreadable.contains_key(table.as_str()))
@@ -202,7 +202,7 @@ impl IptablesSyncer {
         &self.rejected
     }
 
-    /// Returns and resets the UDP frontends of the chains that were replaced. No watch event may name their Services.
+    /// Returns and resets the UDP frontends of the chains that were replaced. There may be no watch event for their Services.
     pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
         self.families.iter_mut().flat_map(|tables| std::mem::take(&mut tables.found_fronts)).collect()
     }

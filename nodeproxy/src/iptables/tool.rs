@@ -33,7 +33,7 @@ impl Tool {
         )
     }
 
-    /// Sees only the chains of the proxy with this `--service-proxy-name`, under kube-proxy's names.
+    /// Returns a tool that sees only the chains of the proxy with this `--service-proxy-name`, under kube-proxy's names.
     pub(crate) fn for_proxy(self, name: Option<&str>) -> Self {
         Self(self.0, name.map(Prefix::of))
     }

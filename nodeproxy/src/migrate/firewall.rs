@@ -14,8 +14,8 @@ use crate::{iptables::Tool, nft::wire::Socket};
 
 const KUBELET_CHAIN: &str = "KUBE-KUBELET-CANARY";
 
-/// Writes `KUBE-FORWARD` even if nothing drops packets yet, so that the rules that others insert later come before it.
-/// With `append`, so do the existing rules, unless they drop every packet.
+/// Writes `KUBE-FORWARD` even if nothing drops packets yet, so that rules that other programs insert later come before it. With `append`,
+/// the existing rules come before it too, unless they drop every packet.
 pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool, append: bool) -> Result<()> {
     let legacy = read_legacy(family, "filter").await.ok().flatten().unwrap_or_default();
     // Like kube-proxy, this uses one variant of iptables: the kubelet's, preferably nft, or else the one on `PATH`.

@@ -1,4 +1,4 @@
-//! kube-proxy's chain `KUBE-FORWARD`, as a script for legacy iptables and as a transaction for iptables-nft. Pure.
+//! Builds kube-proxy's chain `KUBE-FORWARD`, as a script for legacy iptables and as a transaction for iptables-nft. No I/O.
 //!
 //! The transaction uses iptables' own matches, so every version of iptables can list the rules, and kube-proxy recognizes them.
 

@@ -1,6 +1,8 @@
-//! Removes what kube-proxy or the other back end left on the node, and provides or reports what depended on it.
+//! Removes the rules that kube-proxy or the other back end left on the node, and replaces or warns about the behaviour that depended on
+//! them.
 //!
-//! Frozen rules keep sending traffic to deleted pods. They are removed once the new rules are complete, so there is no gap.
+//! Rules that are no longer updated keep sending traffic to deleted pods. They are removed once the new rules are complete, so there is no
+//! gap.
 
 mod firewall;
 mod forward_chain;
@@ -33,7 +35,7 @@ pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
 use plan::Inventory;
 pub(crate) use warnings::Replacement;
 
-/// Removes all Service rules but those of the back end in use.
+/// Removes all Service rules except those of the back end in use.
 pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u32) -> io::Result<()> {
     let has_nftables = has_nftables();
     let takeover = in_use.is_some();

@@ -1,4 +1,4 @@
-//! Decides what to remove from one iptables table, whether it is a firewall, and where its rules serve node ports. Pure.
+//! Decides what to remove from one iptables table, whether it is a firewall, and where its rules serve node ports. No I/O.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn chains_that_others_own_or_need_stay() {
+    fn removal_keeps_chains_that_other_programs_own_or_use() {
         let jumps = [
             ("FORWARD", "KUBE-FORWARD"),
             ("OUTPUT", "KUBE-SERVICES"),

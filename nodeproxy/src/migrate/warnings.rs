@@ -21,7 +21,7 @@ use crate::{
 
 const STAYS: &str = "this warning stays after you have done so";
 
-/// What the proxy that replaces kube-proxy provides.
+/// The settings and the state of the proxy that replaces kube-proxy.
 #[derive(Clone, Copy)]
 pub(crate) struct Replacement<'a> {
     pub(crate) known: Known<'a>,
@@ -33,7 +33,7 @@ pub(crate) struct Replacement<'a> {
 }
 
 impl Replacement<'_> {
-    /// Each warning has its remedy. Call this while kube-proxy's rules are still on the node.
+    /// Returns all warnings, each with its remedy. Call this while kube-proxy's rules are still on the node.
     pub(crate) async fn warnings(self) -> Vec<String> {
         let mut warnings = self.about_firewalls().await;
         if has_ipvs_interface() {
@@ -107,7 +107,7 @@ impl Replacement<'_> {
             .collect()
     }
 
-    /// On a node without an endpoint, IPVS ignores both policies.
+    /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both of them.
     fn about_traffic_policies(self) -> impl Iterator<Item = String> {
         let first = |applies: fn(&ServiceInfo) -> bool| {
             self.known.cluster.services().filter(|(_, service)| applies(service)).map(|(key, _)| key).min()
@@ -194,7 +194,7 @@ fn about_nat<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {
     warnings
 }
 
-/// At the top of the chain, this rule would exempt Services from network policies.
+/// The advice to append an accepting rule. At the top of the chain, that rule would exempt Services from network policies.
 fn forwarding_remedy(tool: &str) -> String {
     format!(
         "add `{tool} -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT` to the node's firewall, after the rules for network policies \

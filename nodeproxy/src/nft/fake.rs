@@ -1,4 +1,4 @@
-//! A kernel in memory: takes transactions and refuses what the real one refuses, so that the order of steps is tested without root.
+//! An in-memory fake of nftables. It rejects the same transactions as the kernel, so the order of steps can be tested without root.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,16 +8,16 @@ use super::{
 };
 use crate::names::Name;
 
-/// Why a transaction is refused; the names are the kernel's errors.
+/// The reason why a transaction is rejected. Each variant corresponds to an error of the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FakeError {
-    /// Something that a step names is not there.
+    /// An object that a step refers to does not exist.
     #[error("ENOENT: {0}")]
     Missing(String),
-    /// Something is still used.
+    /// An object is still in use.
     #[error("EBUSY: {0}")]
     Busy(String),
-    /// Something is there already and different.
+    /// An object already exists with different contents.
     #[error("EEXIST: {0}")]
     Exists(String),
 }
@@ -25,20 +25,20 @@ pub enum FakeError {
 /// A kernel with one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FakeKernel {
-    /// Whether the table is there.
+    /// Whether the table exists.
     pub table: bool,
-    /// Its chains.
+    /// The table's chains.
     pub chains: BTreeMap<Name, Chain>,
-    /// Its sets of clients.
+    /// The table's session affinity sets.
     pub sets: BTreeMap<Name, AffinitySet>,
-    /// Its containers.
+    /// The table's sets and maps with fixed names.
     pub containers: BTreeSet<Container>,
-    /// Its elements.
+    /// The elements of those sets and maps.
     pub elements: BTreeMap<Slot, Element>,
 }
 
 impl FakeKernel {
-    /// Takes a transaction, or leaves everything as it was.
+    /// Applies a transaction, or changes nothing if a step fails.
     pub fn apply(&mut self, ops: &[Op]) -> Result<(), FakeError> {
         let mut next = self.clone();
         for op in ops {

@@ -1,4 +1,4 @@
-//! The kernel options that the rules need, and a small transaction that tries each. Pure.
+//! The kernel options that the rules need, and a small trial transaction that tests for each. No I/O.
 
 use std::net::IpAddr;
 
@@ -43,7 +43,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// Every other trial needs the first.
+    /// All features. The trials of the others need the first.
     pub(super) const ALL: [Self; 9] = [
         Self::Tables,
         Self::Conntrack,

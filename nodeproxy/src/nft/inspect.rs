@@ -27,9 +27,9 @@ pub struct Frontend {
     pub family: Family,
     /// [`Key::AddressAndPort`], or [`Key::Port`] for a node port.
     pub key: Key,
-    /// Where connections go. If empty, they are rejected or dropped.
+    /// The endpoints to which connections go. If there are none, connections are rejected or dropped.
     pub endpoints: BTreeSet<Place>,
-    /// Where external clients go instead, under `externalTrafficPolicy: Local`.
+    /// The endpoints for external clients, under `externalTrafficPolicy: Local`.
     pub external: Option<BTreeSet<Place>>,
 }
 

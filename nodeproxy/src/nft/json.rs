@@ -1,4 +1,4 @@
-//! Tables as `nft -j -f` takes them (libnftables-json(5)).
+//! Renders tables as input for `nft -j -f` (libnftables-json(5)).
 
 use ipnet::IpNet;
 use serde_json::{Value, json};

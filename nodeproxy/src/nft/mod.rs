@@ -1,6 +1,6 @@
-//! The packet rules: what they are, how they differ, how they look as text, where a packet lands, and how the kernel gets them.
+//! The nftables rules: their model, diffs between states, rendering as text, packet tracing, and the interface to the kernel.
 //!
-//! Owns the model of one table. It knows nothing of Services: [`crate::plan`] fills the model.
+//! This module defines the model of one table. [`crate::plan`] builds that model from Services.
 
 pub mod diff;
 pub mod fake;

@@ -1,6 +1,7 @@
-//! A table of nftables as data: chains of rules, sets and maps with their elements. Pure; nothing here knows the kernel.
+//! An nftables table as data: chains of rules, and sets and maps with their elements. Nothing here accesses the kernel.
 //!
-//! Only what the proxy's table needs can be said: a rule is a row of statements, each of which either goes on or decides.
+//! The model can express only what the proxy's table needs. A rule is a sequence of statements, each of which either continues to the next
+//! or decides the packet's fate.
 
 use std::net::IpAddr;
 
@@ -12,12 +13,12 @@ use crate::{
     names::Name,
 };
 
-/// One end of a packet.
+/// Selects the source or the destination address of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Side {
-    /// Where it comes from.
+    /// The source address.
     Source,
-    /// Where it goes.
+    /// The destination address.
     Destination,
 }
 
@@ -31,58 +32,58 @@ impl Side {
     }
 }
 
-/// A part of a rule. The first group lets a packet on to the next part or ends the rule for it, the second does something and goes
-/// on, the third decides.
+/// A part of a rule. The variants form three groups. Matches continue with the next statement or skip the rest of the rule. Actions change
+/// the packet or a set and continue. The remaining statements decide what happens to the packet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Statement {
-    /// The first packet of a connection.
+    /// Matches the first packet of a connection.
     ConnectionIsNew,
-    /// The destination of the connection was rewritten.
+    /// Matches a connection whose destination was rewritten by DNAT.
     ConnectionIsRewritten,
-    /// The packet is of this protocol.
+    /// Matches a packet of this protocol.
     ProtocolIs(Protocol),
-    /// An address is in one of the networks, or in none of them.
+    /// Matches if an address is in one of the networks or, if negated, in none of them.
     AddressIn {
-        /// Whose address.
+        /// The address to test.
         side: Side,
-        /// Whether it must be in none.
+        /// Whether the address must be in none of the networks.
         negated: bool,
         /// The networks; at least one.
         nets: Vec<IpNet>,
     },
-    /// An address is an element of a set.
+    /// Matches if an address is an element of a set.
     AddressInSet {
-        /// Whose address.
+        /// The address to test.
         side: Side,
         /// The set.
         set: Name,
     },
-    /// An address is one of this machine's.
+    /// Matches if an address belongs to this machine.
     AddressIsLocal(Side),
-    /// The packet came in by an interface.
+    /// Matches the interface on which the packet arrived.
     Interface {
-        /// Whether it must not have.
+        /// Whether the packet must not have arrived on this interface.
         negated: bool,
-        /// Its name.
+        /// The name of the interface.
         name: String,
-        /// Whether that is only how the name begins.
+        /// Whether `name` is only a prefix.
         prefix: bool,
     },
-    /// The packet has one of the bits of a mark.
+    /// Matches if the packet's mark has one of these bits.
     Marked(u32),
-    /// Source, destination, protocol and port are an element of a set.
+    /// Matches if the source, destination, protocol and port together are an element of a set.
     ConnectionInSet(Name),
 
     /// Sets bits of the mark.
     Mark(u32),
     /// Flips bits of the mark.
     FlipMark(u32),
-    /// Puts the source address into a set, or renews it there.
+    /// Adds the source address to a set, or refreshes its timeout there.
     Remember(Name),
 
-    /// Decides as a map says of destination, protocol and port; goes on when it says nothing.
+    /// Looks up the destination, protocol and port in a verdict map. Continues if the map has no such element.
     ByAddress(Name),
-    /// Decides as a map says of protocol and port; goes on when it says nothing.
+    /// Looks up the protocol and port in a verdict map. Continues if the map has no such element.
     ByPort(Name),
     /// Rewrites the destination to one of these, chosen at random.
     SendToOneOf(Vec<Place>),
@@ -92,32 +93,32 @@ pub enum Statement {
     SendTo(Place),
     /// Rewrites the source to the address of the outgoing interface, with a random port.
     Masquerade,
-    /// Refuses with an answer.
+    /// Rejects the packet with an error reply.
     Reject,
-    /// Refuses without an answer.
+    /// Drops the packet silently.
     Drop,
-    /// Asks another chain, and comes back if it does not decide.
+    /// Jumps to another chain, and returns if that chain reaches no verdict.
     Jump(Name),
-    /// Leaves it to another chain.
+    /// Continues in another chain without returning.
     Goto(Name),
 }
 
 /// A rule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Rule {
-    /// Its parts, in order.
+    /// The statements, in order.
     pub statements: Vec<Statement>,
-    /// What it is for.
+    /// The comment that explains the rule.
     pub comment: Option<&'static str>,
 }
 
 impl Rule {
-    /// A rule of these parts.
+    /// Creates a rule with these statements.
     pub fn new(statements: impl Into<Vec<Statement>>) -> Self {
         Self { statements: statements.into(), comment: None }
     }
 
-    /// The same with a comment.
+    /// Adds a comment to the rule.
     #[must_use]
     pub const fn because(mut self, comment: &'static str) -> Self {
         self.comment = Some(comment);
@@ -125,46 +126,46 @@ impl Rule {
     }
 }
 
-/// Where in the kernel a chain begins.
+/// The type, hook and priority of a base chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Base {
-    /// What it may do.
+    /// The chain's type.
     pub kind: BaseKind,
-    /// When packets come by.
+    /// The netfilter hook to which the chain is attached.
     pub hook: Hook,
-    /// Before which others; smaller is earlier.
+    /// The order among the chains of the hook. Lower values run first.
     pub priority: i32,
 }
 
-/// What a base chain may do.
+/// The type of a base chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum BaseKind {
-    /// Let packets through or not.
+    /// Accepts, drops or rejects packets.
     Filter,
-    /// Rewrite addresses of a connection's first packet.
+    /// Rewrites the addresses of a connection's first packet.
     Nat,
 }
 
-/// When packets come by a base chain; the numbers are the kernel's (`enum nf_inet_hooks`).
+/// The netfilter hook of a base chain. The numbers are the kernel's (`enum nf_inet_hooks`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Hook {
-    /// All that arrive.
+    /// All incoming packets.
     Prerouting = 0,
-    /// Those for this machine.
+    /// Incoming packets for this machine.
     Input = 1,
-    /// Those for others.
+    /// Incoming packets that are routed to other hosts.
     Forward = 2,
-    /// Those that this machine sends.
+    /// Packets that this machine sends.
     Output = 3,
-    /// All that leave.
+    /// All outgoing packets.
     Postrouting = 4,
 }
 
-/// The priority of destination rewriting (`NF_IP_PRI_NAT_DST`).
+/// The priority of destination NAT (`NF_IP_PRI_NAT_DST`).
 pub const PRIORITY_DSTNAT: i32 = -100;
 /// The priority of filters (`NF_IP_PRI_FILTER`).
 pub const PRIORITY_FILTER: i32 = 0;
-/// The priority of source rewriting (`NF_IP_PRI_NAT_SRC`).
+/// The priority of source NAT (`NF_IP_PRI_NAT_SRC`).
 pub const PRIORITY_SRCNAT: i32 = 100;
 
 /// When a table's NAT rules run, relative to those of other programs.
@@ -180,31 +181,31 @@ pub(crate) enum NatOrder {
 /// A chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// Its name.
+    /// The chain's name.
     pub name: Name,
-    /// What it is for.
+    /// The comment that explains the chain.
     pub comment: Option<&'static str>,
-    /// Where it begins, unless only other chains lead here.
+    /// The hook of a base chain, or `None` for a chain that is reached only from other chains.
     pub base: Option<Base>,
-    /// Its rules.
+    /// The rules, in order.
     pub rules: Vec<Rule>,
 }
 
 impl Chain {
-    /// A chain that others lead to.
+    /// Creates a regular chain, which is reached only from other chains.
     pub fn new(name: impl Into<Name>, rules: impl Into<Vec<Rule>>) -> Self {
         Self { name: name.into(), comment: None, base: None, rules: rules.into() }
     }
 }
 
-/// The containers with a fixed name; they exist always.
+/// The sets and maps that have a fixed name. They always exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Container {
     /// Active cluster IPs.
     ClusterIps,
-    /// Addresses of the node that take node port traffic.
+    /// Addresses of the node that accept node port traffic.
     NodePortIps,
-    /// Connections of endpoints of this node to themselves.
+    /// Connections from an endpoint on this node to itself.
     HairpinConnections,
     /// Traffic to addresses of Services.
     ServiceIps,
@@ -214,11 +215,11 @@ pub enum Container {
     NoEndpointServices,
     /// Node ports of Services without endpoints.
     NoEndpointNodePorts,
-    /// Addresses and ports that not everybody may reach.
+    /// Addresses and ports that are restricted by `loadBalancerSourceRanges`.
     FirewallIps,
 }
 
-/// What the key of a container is made of.
+/// The fields of a container's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum KeyShape {
     /// An address.
@@ -232,7 +233,7 @@ pub enum KeyShape {
 }
 
 impl Container {
-    /// All of them, in the order in which they are made.
+    /// All containers, in the order in which they are created.
     pub const ALL: [Self; 8] = [
         Self::HairpinConnections,
         Self::ClusterIps,
@@ -244,7 +245,7 @@ impl Container {
         Self::ServiceNodePorts,
     ];
 
-    /// Its name.
+    /// The container's name in nftables.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ClusterIps => "cluster-ips",
@@ -258,12 +259,12 @@ impl Container {
         }
     }
 
-    /// The container of a name.
+    /// Returns the container with this name.
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|container| container.name() == name)
     }
 
-    /// Its comment.
+    /// The container's comment in nftables.
     pub const fn comment(self) -> &'static str {
         match self {
             Self::ClusterIps => "Active ClusterIPs",
@@ -279,7 +280,7 @@ impl Container {
         }
     }
 
-    /// What its keys are made of.
+    /// The fields of the container's keys.
     pub const fn shape(self) -> KeyShape {
         match self {
             Self::ClusterIps | Self::NodePortIps => KeyShape::Address,
@@ -289,7 +290,7 @@ impl Container {
         }
     }
 
-    /// Whether its elements lead somewhere.
+    /// Whether the container is a verdict map rather than a set.
     pub const fn is_map(self) -> bool {
         matches!(
             self,
@@ -315,43 +316,43 @@ pub enum Key {
     Connection(IpAddr, Protocol, u16),
 }
 
-/// Where an element of a map leads.
+/// The verdict of a map element.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Verdict {
-    /// Refuses without an answer.
+    /// Drops the packet silently.
     Drop,
-    /// Leaves it to a chain.
+    /// Continues in a chain without returning.
     Goto(Name),
 }
 
 /// An element of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
-    /// Of which container.
+    /// The set or map that holds the element.
     pub container: Container,
-    /// Its key.
+    /// The element's key.
     pub key: Key,
-    /// Where it leads, in a map.
+    /// The verdict, if the container is a map.
     pub verdict: Option<Verdict>,
-    /// What it is for.
+    /// The element's comment.
     pub comment: Option<Name>,
 }
 
-/// A set that remembers the clients of an endpoint.
+/// A set that records the clients of an endpoint for session affinity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AffinitySet {
-    /// Its name.
+    /// The set's name.
     pub name: Name,
-    /// How many seconds it remembers.
+    /// How long a client stays in the set, in seconds.
     pub timeout: u32,
 }
 
-/// A part of a table that is made by one Service, or by what is the same for all.
+/// A part of a table: either that of one Service, or the base that all Services share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fragment {
     /// Chains.
     pub chains: Vec<Chain>,
-    /// Sets of clients.
+    /// Session affinity sets.
     pub affinity: Vec<AffinitySet>,
     /// Elements of the containers.
     pub elements: Vec<Element>,
@@ -360,21 +361,21 @@ pub struct Fragment {
 /// One step of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Makes the table unless it is there.
+    /// Creates the table unless it exists.
     AddTable,
-    /// Removes the table with all that is in it.
+    /// Deletes the table with all its contents.
     DeleteTable,
-    /// Makes a container unless it is there.
+    /// Creates a container unless it exists.
     AddContainer(Container),
-    /// Makes a set of clients.
+    /// Creates a session affinity set.
     AddAffinitySet(AffinitySet),
-    /// Removes a set of clients.
+    /// Deletes a set.
     DeleteSet(Name),
-    /// Makes a chain unless it is there, with its comment and its place, without rules.
+    /// Creates a chain with its comment and hook, but without rules, unless it exists.
     AddChain(Chain),
     /// Removes all rules of a chain.
     FlushChain(Name),
-    /// Removes a chain without rules that nothing leads to.
+    /// Deletes a chain. It must be empty, and nothing may refer to it.
     DeleteChain(Name),
     /// Adds a rule at the end of a chain.
     AddRule {
@@ -385,11 +386,11 @@ pub enum Op {
     },
     /// Adds an element.
     AddElement(Element),
-    /// Removes an element; only its container and key count.
+    /// Deletes an element. Only its container and key are used.
     DeleteElement(Element),
 }
 
-/// What the text of a family is called in rules: `ip` or `ip6`.
+/// Returns the keyword of a family in rules: `ip` or `ip6`.
 pub const fn family_word(family: Family) -> &'static str {
     match family {
         Family::V4 => "ip",

@@ -1,4 +1,4 @@
-//! Follows the kernel's nftables notifications to find out when another process changes the proxy's tables.
+//! Watches the kernel's nftables notifications to detect when another process changes the proxy's tables.
 
 use std::{io, os::fd::OwnedFd};
 
@@ -80,7 +80,7 @@ impl Monitor {
         self.generation = generation;
     }
 
-    /// Returns and resets what is known about one family's table.
+    /// Returns and resets the record of external changes to one family's table.
     pub(super) fn take(&mut self, family: Family) -> Interference {
         let pending = self.pending.iter_mut().find(|(of, _)| *of == family);
         pending.map_or(Interference::None, |(_, pending)| std::mem::replace(pending, Interference::None))

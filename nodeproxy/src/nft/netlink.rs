@@ -41,7 +41,7 @@ pub struct Netlink {
     /// Names for the anonymous sets of each family's table.
     names: HashMap<Family, OwnNames>,
     route_localnet: Switch,
-    /// The families in which an element could not be added. Only a dump is sure to find the one that is in its way.
+    /// The families in which an element could not be added. Only a dump is sure to find the conflicting element.
     conflicted: HashSet<Family>,
     dumped_bytes: usize,
     is_dry_run: bool,
@@ -140,8 +140,8 @@ impl Netlink {
         });
         self.drain_notifications(false);
         match result {
-            // A commit to any table marks a dump as interrupted, so on a busy node retrying would never end. If the commit changed
-            // our table, the monitor has seen it and another full sync follows.
+            // A commit to any table marks a dump as interrupted, so on a busy node the retries would never stop. If the commit changed our
+            // table, the monitor has seen it and another full sync follows.
             Err(SocketError::Disturbed) => Ok(()),
             Err(SocketError::Refused { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result.map_err(request_error),

@@ -1,4 +1,4 @@
-//! A table as text that `nft -f` takes: for people, for `--dry-run -o nft`, and for tests against the tool.
+//! Renders a table as input for `nft -f`. The text is for human readers, for `--dry-run -o nft`, and for tests against the tool.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ use crate::{
     scheduler::{SEED, Scheduler, Slots},
 };
 
-/// The whole table of a family, in the order of names.
+/// Renders the whole table of a family, sorted by name.
 pub fn table(table: &Table, family: Family) -> String {
     let mut text = String::new();
     // Writing to a string does not fail.
@@ -49,7 +49,7 @@ fn write_table(out: &mut String, table: &Table, family: Family) -> fmt::Result {
     }
     let chains: BTreeMap<_, _> =
         table.scheduled_chains().map(|(chain, scheduler)| (&chain.name, (chain, scheduler))).collect();
-    // Rules can only lead to chains that are there, so all are made before the first rule.
+    // A rule can only refer to a chain that exists, so all chains are declared before the first rule.
     for (chain, _) in chains.values().filter(|(chain, _)| chain.base.is_none()) {
         writeln!(out, "\n\tchain {} {{\n\t}}", chain.name)?;
     }
@@ -185,7 +185,7 @@ fn key_text(key: Key) -> String {
     }
 }
 
-/// `key comment "why" : verdict`.
+/// Renders an element as `key comment "text" : verdict`.
 pub fn element_text(element: &Element) -> String {
     let mut text = key_text(element.key);
     if let Some(comment) = &element.comment {
@@ -237,7 +237,7 @@ pub const fn hook_word(hook: Hook) -> &'static str {
     }
 }
 
-/// A name where the tool takes one: releases before 1.0.9 know `dstnat` at the hook prerouting alone.
+/// Renders a priority, by name where `nft` accepts one. Releases before 1.0.9 accept `dstnat` only at the prerouting hook.
 fn priority(base: Base) -> String {
     match (base.priority, base.hook) {
         (0, _) => "filter".to_owned(),

@@ -14,13 +14,13 @@ use super::{
 
 /// A kernel with a table of each family.
 pub trait Kernel: Send {
-    /// Does all the steps or none; how many bytes they were.
+    /// Applies all steps atomically, and returns their encoded size in bytes.
     fn apply(&mut self, ops: &[Op], family: Family) -> Result<usize, RunError>;
 
-    /// What is in the table.
+    /// Reads the contents of the table.
     fn read(&mut self, family: Family) -> Result<Snapshot, RunError>;
 
-    /// A number that grows with each change of any table by anybody.
+    /// Returns a counter that increases whenever any process changes any table.
     fn generation(&mut self) -> Result<u32, RunError>;
 
     /// [`Self::apply`] for either layout. The default supports only the steps that are an [`Op`].
@@ -56,62 +56,62 @@ pub struct Transaction<'a>(pub(crate) &'a [Step]);
 /// Whether another process changed the proxy's table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interference {
-    /// It did not.
+    /// No other process changed the table.
     None,
-    /// Notifications were lost.
+    /// Notifications were lost, so another process may have changed the table.
     Possible,
-    /// It did.
+    /// Another process changed the table.
     Certain,
 }
 
-/// Why a kernel did not do what it was asked.
+/// The reason why a request to the kernel failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The process may not.
+    /// The process lacks the permission.
     #[error("access to nftables requires root or CAP_NET_ADMIN: {0}")]
     NotAllowed(io::Error),
-    /// The kernel lacks something.
+    /// The kernel lacks a feature.
     #[error("the kernel has no {feature}: {source}")]
     Lacks {
-        /// What.
+        /// The missing feature.
         feature: &'static str,
-        /// What it says.
+        /// The kernel's error.
         source: io::Error,
     },
-    /// The table is not what it was taken for: somebody else changed it.
+    /// The table does not have the expected contents, because another process changed it.
     #[error("failed to {step}: {source}; {}", hint(*.needs))]
     Differs {
-        /// The step that does not fit.
+        /// The step that failed.
         step: String,
-        /// What the kernel may lack if that goes on.
+        /// The kernel option that may be missing if the error persists.
         needs: Option<&'static str>,
-        /// What the kernel says.
+        /// The kernel's error.
         source: io::Error,
     },
-    /// A step is refused.
+    /// The kernel rejected a step.
     #[error("failed to {step}: {source}")]
     Refused {
         /// The step.
         step: String,
-        /// What the kernel says.
+        /// The kernel's error.
         source: io::Error,
     },
-    /// The table belongs to somebody else.
+    /// The table belongs to another program.
     #[error(
         "table {family} kube-proxy belongs to another program: {why}; remove it with `nft delete table {family} kube-proxy`"
     )]
     Foreign {
         /// `ip` or `ip6`.
         family: &'static str,
-        /// How that is known.
+        /// The evidence for that.
         why: String,
     },
-    /// There is no way to the kernel.
+    /// Communication with the kernel failed.
     #[error("nftables request failed: {0}")]
     Socket(SocketError),
 }
 
-/// Errors of Linux (`errno.h`) that say what went wrong.
+/// The Linux error numbers (`errno.h`) that are used to classify failures.
 mod errno {
     pub(super) const EPERM: i32 = 1;
     pub(super) const ENOENT: i32 = 2;
@@ -131,7 +131,7 @@ pub(super) fn means_unsupported(error: &io::Error) -> bool {
 }
 
 impl RunError {
-    /// The error of a socket, with the step that it is about if it is about one.
+    /// Converts a socket error. `step` has the step that caused it, or is empty if there is none.
     pub fn from_socket(error: SocketError, step: &[Op]) -> Self {
         Self::from_step(error, step.first().cloned().map(Step::Op).as_ref())
     }
@@ -148,11 +148,11 @@ impl RunError {
         let text = step.map_or_else(|| "read the nftables ruleset".to_owned(), Step::to_string);
         match source.raw_os_error() {
             Some(errno::EPERM | errno::EACCES) => Self::NotAllowed(source),
-            // A module that is not there is "no such file" where it would be needed, and so is a chain.
+            // The kernel reports a missing module as `ENOENT`, just like a missing chain, so only the step can distinguish them.
             Some(errno::ENOENT | errno::EOPNOTSUPP) if step.and_then(needs).is_some() => {
                 Self::Lacks { feature: step.and_then(needs).unwrap_or_default(), source }
             }
-            // Nobody answers requests of this kind.
+            // No kernel subsystem handles requests of this kind.
             Some(errno::EINVAL | errno::EOPNOTSUPP) if step.is_none() => {
                 Self::Lacks { feature: "nftables (CONFIG_NF_TABLES, module nf_tables)", source }
             }
@@ -164,7 +164,7 @@ impl RunError {
         }
     }
 
-    /// Whether another look at the table may help.
+    /// Whether reading the table again may resolve the error.
     pub const fn asks_for_a_look(&self) -> bool {
         matches!(self, Self::Differs { .. })
     }
@@ -174,7 +174,7 @@ impl RunError {
         matches!(self, Self::Socket(SocketError::Io(source)) if source.raw_os_error() == Some(errno::EMSGSIZE))
     }
 
-    /// A word for metrics.
+    /// The error's label value in metrics.
     pub const fn category(&self) -> &'static str {
         match self {
             Self::NotAllowed(_) => "NotAllowed",
@@ -187,7 +187,7 @@ impl RunError {
     }
 }
 
-/// The part of the kernel that a step needs of its own.
+/// Returns the kernel feature that must be missing if this step fails as unsupported.
 fn needs(step: &Step) -> Option<&'static str> {
     match step.op()? {
         Op::AddTable => Some("nftables for this family (CONFIG_NF_TABLES_IPV4, CONFIG_NF_TABLES_IPV6)"),
@@ -196,7 +196,8 @@ fn needs(step: &Step) -> Option<&'static str> {
     }
 }
 
-/// The part of the kernel that a step uses besides tables and chains. Where that is missing the kernel says the same as where a chain is.
+/// Returns the kernel option that a step uses in addition to tables and chains. The kernel reports the same error for a missing option as
+/// for a missing chain.
 fn uses(step: &Step) -> Option<&'static str> {
     match step {
         Step::Op(Op::AddRule { rule, .. }) => rule.statements.iter().find_map(kernel_option),
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn without_netfilter_there_is_no_way() {
+    fn without_netfilter_the_kernel_option_is_named() {
         let error = io::Error::from_raw_os_error(errno::EPROTONOSUPPORT);
         let error = RunError::from_socket(SocketError::Io(error), &[]);
         assert!(error.to_string().contains("CONFIG_NETFILTER_NETLINK"), "{error}");
@@ -279,7 +280,10 @@ mod tests {
     #[case(Statement::ConnectionIsNew, Some("CONFIG_NFT_CT"))]
     #[case(Statement::SendToOneOf(Vec::new()), Some("CONFIG_NFT_NUMGEN"))]
     #[case(Statement::Drop, None)]
-    fn a_rule_that_is_refused_names_what_it_uses(#[case] statement: Statement, #[case] name: Option<&str>) {
+    fn the_error_for_a_rejected_rule_names_the_kernel_option_that_it_uses(
+        #[case] statement: Statement,
+        #[case] name: Option<&str>,
+    ) {
         let step = [Op::AddRule { chain: "services".into(), rule: Rule::new([statement]) }];
         let error = refused(errno::ENOENT, &step);
         assert!(error.asks_for_a_look(), "the chain may have been removed by somebody else");
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn other_refusals_are_told_apart() {
+    fn other_kernel_errors_are_classified() {
         assert!(matches!(refused(errno::EPERM, &[Op::AddTable]), RunError::NotAllowed(_)));
         let add = [Op::AddContainer(Container::ServiceIps)];
         assert!(refused(errno::EEXIST, &add).asks_for_a_look());

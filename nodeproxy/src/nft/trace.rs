@@ -1,6 +1,7 @@
-//! Where a packet lands: walks the first packet of a connection through a table as the kernel would.
+//! Simulates how the kernel passes the first packet of a connection through a table.
 //!
-//! Pure, and independent of how the rules came about: tests ask it, so that they are about packets and not about texts.
+//! It does no I/O, and is independent of how the rules were built. Tests use it to assert what happens to packets rather than how the rules
+//! are written.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -20,37 +21,37 @@ use crate::{
 /// The first packet of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Packet {
-    /// Where it comes from.
+    /// The source address.
     pub source: IpAddr,
-    /// Where it goes.
+    /// The destination address.
     pub destination: IpAddr,
-    /// Its protocol.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// Its port.
+    /// The destination port.
     pub port: u16,
-    /// The interface it came in by; none if this machine sends it.
+    /// The interface on which the packet arrived, or `None` if this machine sends it.
     pub interface: Option<String>,
 }
 
-/// What becomes of it.
+/// What happens to a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Landing {
-    /// It goes where it was sent, unless nobody is there.
+    /// The packet continues to its original destination, where there may be no listener.
     Unchanged,
-    /// It goes to another place.
+    /// The packet's destination is rewritten.
     Sent {
-        /// Where.
+        /// The new destination.
         to: Place,
-        /// Whether the source becomes the node's.
+        /// Whether the source is rewritten to the node's address.
         masqueraded: bool,
     },
-    /// It is refused with an answer.
+    /// The packet is rejected with an error reply.
     Rejected,
-    /// It is refused without an answer.
+    /// The packet is dropped silently.
     Dropped,
 }
 
-/// A machine with a table.
+/// A simulated machine with a table.
 #[derive(Debug)]
 pub struct Tracer<'a> {
     table: &'a Table,
@@ -61,14 +62,14 @@ pub struct Tracer<'a> {
     elements: HashMap<Slot, &'a Element>,
     /// The machine's own addresses.
     local: BTreeSet<IpAddr>,
-    /// Which clients the sets remember.
+    /// The clients in each session affinity set.
     remembered: BTreeMap<Name, BTreeSet<IpAddr>>,
 }
 
 enum Outcome {
-    /// On to the next base chain.
+    /// The packet continues with the next base chain.
     Goes,
-    /// Back to whoever jumped here: a chain that was gone to has no other end.
+    /// The packet returns to the chain that jumped here. This is also how a chain ends that was entered by `goto`.
     Returns,
     Ends(Landing),
 }
@@ -85,12 +86,12 @@ struct Walk {
     mark: u32,
     rewritten: bool,
     masqueraded: bool,
-    /// Which of several is chosen.
+    /// The index that replaces each random choice.
     pick: usize,
 }
 
 impl<'a> Tracer<'a> {
-    /// A machine with these addresses and this table.
+    /// Creates a machine with these addresses and this table.
     pub fn new(table: &'a Table, local: impl IntoIterator<Item = IpAddr>) -> Self {
         Self {
             table,
@@ -103,13 +104,13 @@ impl<'a> Tracer<'a> {
         }
     }
 
-    /// Sends a packet; where one of several is chosen, the one with this number, counted round.
+    /// Traces a packet. Each random choice takes the alternative with the index `pick`, modulo the number of alternatives.
     pub fn send(&mut self, packet: Packet, pick: usize) -> Landing {
         let sent_here = packet.interface.is_none();
         let mut walk = Walk { packet, mark: 0, rewritten: false, masqueraded: false, pick };
         let first = if sent_here { Hook::Output } else { Hook::Prerouting };
         for hook in [Some(first), None, Some(Hook::Postrouting)] {
-            // Where a packet that arrived goes on depends on what became of its destination.
+            // The next hook of an incoming packet depends on its destination after DNAT.
             let hook = match hook {
                 Some(hook) => hook,
                 None if sent_here => continue,
@@ -144,7 +145,7 @@ impl<'a> Tracer<'a> {
         Outcome::Goes
     }
 
-    /// None if the chain does not decide.
+    /// Runs a chain. Returns `None` if it reaches no verdict.
     fn chain(&mut self, name: &str, walk: &mut Walk) -> Option<Outcome> {
         let outcome = if let Some(rules) = self.shared.get(name).cloned() {
             rules
@@ -218,7 +219,7 @@ impl<'a> Tracer<'a> {
         })
     }
 
-    /// None if the statement is no condition.
+    /// Evaluates a match. Returns `None` if the statement is not a match.
     fn matches(&self, statement: &Statement, walk: &Walk) -> Option<bool> {
         let packet = &walk.packet;
         let of = |side: Side| match side {

@@ -1,4 +1,4 @@
-//! What is the same for all Services: base chains, the way through them, checks, masquerading.
+//! Plans the part of the table that all Services share: base chains, dispatch to Services, checks and masquerading.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -15,7 +15,7 @@ use crate::nft::shared::{
     ENTRY_CHAIN, FrontendKind, List, NODE_IPS_CHAIN, OWN_NODE_PORTS_CHAIN, Policy, SharedSet,
 };
 
-/// The chain that refuses with an answer.
+/// The chain that rejects a packet with an error reply.
 pub(super) const REJECT: &str = "reject-chain";
 /// The chain that rejects or drops traffic to a Service port without usable endpoints.
 pub(super) const ENDPOINTS_CHECK: &str = "service-endpoints-check";
@@ -25,10 +25,10 @@ pub(super) const ALLOW: &str = "shared/allow";
 pub(crate) const NAT_ENTRY_CHAINS: [&str; 4] =
     ["nat-prerouting", "nat-output", "early/nat-prerouting", "early/nat-output"];
 const PRE_DNAT: &str = "filter-prerouting-pre-dnat";
-/// Source ranges are checked this much before destinations are rewritten.
+/// The check of source ranges has a priority this much lower than DNAT, so that it runs first.
 const BEFORE: i32 = 10;
 
-/// The chains that every table has, with the ranges that cluster IPs come from.
+/// Plans the chains that every table has. `cidrs` are the ranges from which cluster IPs are allocated.
 pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
     plan_base_in(RuleLayout::KubeProxy, view, cidrs, false)
 }
@@ -69,7 +69,7 @@ pub(crate) fn plan_base_in(
     if layout == RuleLayout::Shared {
         chains.extend(shared_chains(view, node_port_ips.as_deref()));
     }
-    // Rules can only lead to chains that are there.
+    // A rule can only refer to a chain that exists, so the base chains come last.
     chains.sort_by_key(|chain| chain.base.is_some());
     let elements = node_port_ips.unwrap_or_default().into_iter().map(|ip| Element {
         container: Container::NodePortIps,
@@ -82,8 +82,8 @@ pub(crate) fn plan_base_in(
 
 /// Moves the rules of each NAT base chain to a new chain that runs just before iptables.
 ///
-/// The empty chains stay, because every release takes their recreation for a sign that kube-proxy has started. The slash in the
-/// new names makes kube-proxy and older releases remove those chains, as they do for a deleted Service.
+/// The empty chains stay, because every release treats their recreation as a sign that kube-proxy has started. The slash in the new names
+/// makes kube-proxy and older releases remove those chains, as they do for a deleted Service.
 pub(crate) fn precede_iptables(fragment: &mut Fragment, mark: u32) {
     let mut early = vec![mark_hairpin(mark)];
     for chain in &mut fragment.chains {
@@ -222,7 +222,7 @@ fn to_cluster_ips() -> Statement {
     Statement::AddressInSet { side: Side::Destination, set: Container::ClusterIps.name().into() }
 }
 
-/// From the first packet of a connection to the chain of its Service.
+/// Plans the chain that dispatches the first packet of a connection to the chain of its Service.
 fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
     let mark = Statement::Mark(view.settings.mark);
     let mut rules = Vec::new();
@@ -262,7 +262,7 @@ fn node_ports(all_addresses: bool, ask_route: bool, view: View<'_>, action: Stat
     Rule::new(statements)
 }
 
-/// Rewrites the source of what was marked, and of what comes back to where it came from.
+/// Plans the chain that masquerades marked packets and hairpin connections, in which an endpoint is sent to itself.
 fn masquerading(view: View<'_>) -> Chain {
     let mark = view.settings.mark;
     Chain::new(
@@ -278,7 +278,7 @@ fn masquerading(view: View<'_>) -> Chain {
     )
 }
 
-/// What is still on its way to a cluster IP when destinations have been rewritten goes to a port or an address that nobody has.
+/// Plans the chain for packets that are still addressed to a cluster IP after DNAT. No Service has their port or their address.
 fn cluster_ips_check(cidrs: &[IpNet]) -> Chain {
     let mut rules = vec![
         Rule::new([to_cluster_ips(), Statement::Reject])

@@ -1,4 +1,4 @@
-//! Which endpoints of a Service's port a node sends packets to: readiness, traffic policies, topology hints.
+//! Selects the endpoints of a Service port to which a node sends packets, by readiness, traffic policies and topology hints.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::{
     track::{EndpointInfo, NodeInfo, PortInfo, ServiceInfo, Slices},
 };
 
-/// The endpoints of a port, one for each place, in the order of their places.
+/// Returns the endpoints of a port, keyed and sorted by address and port.
 ///
-/// An address can appear twice, while an endpoint moves between slices or a new pod reuses it. A ready endpoint wins, then one that
-/// is not terminating.
+/// An address can appear twice, while an endpoint moves between slices or a new pod reuses it. A ready endpoint wins, then one that is not
+/// terminating.
 pub fn of_port<'a>(
     slices: Option<&'a Slices>,
     port: &PortInfo,
@@ -36,28 +36,28 @@ pub fn of_port<'a>(
     endpoints
 }
 
-/// What a node does with a port's endpoints.
+/// The endpoints of a port that a node uses.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Choice {
-    /// Where traffic goes under the policy `Cluster`.
+    /// The endpoints for the traffic policy `Cluster`.
     pub cluster: Vec<Place>,
-    /// Where traffic goes under the policy `Local`.
+    /// The endpoints for the traffic policy `Local`.
     pub local: Vec<Place>,
-    /// Those of both that are on this node.
+    /// The endpoints of either list that are on this node.
     pub here: Vec<Place>,
-    /// Whether anything in the cluster takes traffic.
+    /// Whether the port has a usable endpoint on any node.
     pub any: bool,
 }
 
-/// Whether packets can reach a port otherwise than by the cluster IP.
+/// Whether a port is reachable through a node port, an external IP or a load balancer, in addition to its cluster IP.
 pub fn from_outside(service: &ServiceInfo, port: &PortInfo) -> bool {
     port.node_port.is_some() || !service.vips.is_empty() || !service.external_ips.is_empty()
 }
 
 /// Chooses among the endpoints of a port.
 ///
-/// Endpoints that end are only chosen when there are no others, for each policy by itself. Hints count only if every ready endpoint
-/// has one and one of them names this node or its zone: else they would send all to few.
+/// Terminating endpoints are chosen only if there are no ready ones, which is decided separately for each policy. Hints apply only if every
+/// ready endpoint has one and one of them names this node or its zone. Otherwise they would send all traffic to a few endpoints.
 pub fn choose(
     endpoints: &BTreeMap<Place, &EndpointInfo>,
     service: &ServiceInfo,
@@ -65,7 +65,7 @@ pub fn choose(
     node: &NodeInfo,
 ) -> Choice {
     let outside = from_outside(service, port);
-    // The way in from outside leads past the policy for the node's own pods, so it needs all endpoints even if it is `Local`.
+    // Pods and the node itself bypass `externalTrafficPolicy: Local`, so an external frontend needs all endpoints under either policy.
     let uses_cluster = !service.internal_local || outside;
     let uses_local = service.internal_local || (service.external_local && outside);
     let mut choice = Choice::default();
@@ -89,7 +89,7 @@ const fn ends(endpoint: &EndpointInfo) -> bool {
     endpoint.serving && endpoint.terminating
 }
 
-/// The ready ones that are wanted, or those that end if there are none.
+/// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating ones that match `ending_wanted`.
 fn best(
     endpoints: &BTreeMap<Place, &EndpointInfo>,
     wanted: impl Fn(&EndpointInfo) -> bool,
@@ -102,7 +102,7 @@ fn best(
     if ready.is_empty() { places(&|endpoint| ends(endpoint) && ending_wanted(endpoint)) } else { ready }
 }
 
-/// How near an endpoint must be.
+/// The topology hints that an endpoint must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Topology {
     Anywhere,

@@ -1,7 +1,7 @@
 //! The chains for the addresses that `load-balancer-controller` assigned.
 //!
-//! No interface has these addresses, so the node would route whatever no Service takes back to the network. The chains exist only
-//! while there are such addresses. The slash in their names makes kube-proxy remove them when it takes the table over.
+//! No interface has these addresses, so the node would route every packet that no Service matches back to the network. The chains exist
+//! only while there are such addresses. The slash in their names makes kube-proxy remove them when it takes the table over.
 
 use std::net::IpAddr;
 

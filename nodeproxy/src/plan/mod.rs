@@ -1,7 +1,7 @@
-//! From Services, slices and a node to the rules of its table. Pure: no I/O, no clock, no chance.
+//! Plans the rules of a node's table from Services, slices and the Node. It uses no I/O, no clock and no randomness.
 //!
-//! One Service makes one [`Fragment`], what is the same for all makes another; no fragment depends on another one, so a change
-//! costs as much as the Services that it touches.
+//! Each Service produces one [`Fragment`], and the rules that all Services share are another. No fragment depends on another, so the cost
+//! of a change depends only on the Services that it affects.
 
 mod base;
 mod endpoints;
@@ -25,14 +25,14 @@ use crate::config::{LocalTraffic, NodeView, RuleSettings};
 use crate::names::Name;
 use crate::nft::model::{Rule, Side, Statement};
 
-/// What all Services of a node and a family see the same.
+/// The inputs of the planner that are the same for all Services of a node and a family.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     /// The family of the table.
     pub family: Family,
     /// The node.
     pub node: &'a NodeView,
-    /// The choices.
+    /// The settings for the rules.
     pub settings: &'a RuleSettings,
 }
 
@@ -59,7 +59,8 @@ impl View<'_> {
         rules
     }
 
-    /// A part of a rule that lets only the traffic of this node's pods on, or only other traffic; none if it is not known.
+    /// Returns the match for traffic from this node's pods or, with `negated`, for all other traffic. `None` if pod traffic cannot be
+    /// recognized.
     fn pod_traffic(&self, negated: bool) -> Option<Statement> {
         match &self.settings.local_traffic {
             LocalTraffic::Unknown => None,

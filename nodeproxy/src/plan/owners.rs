@@ -1,4 +1,4 @@
-//! Which Service gets an address and port that several claim, for back ends that render the whole cluster.
+//! Decides which Service gets an address and port that several claim, for back ends that render the whole cluster.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::{endpoint::ServiceKey, nft::model::Key, track::Cluster};
 pub struct Owners(HashMap<Key, (bool, i64, ServiceKey)>);
 
 impl Owners {
-    /// Decides all frontends of one family.
+    /// Determines the owners of all frontends of one family.
     pub fn of(cluster: &Cluster, family: Family) -> Self {
         let mut owners = HashMap::new();
         for (key, service) in cluster.services() {

@@ -1,4 +1,4 @@
-//! One Service to its chains, sets and elements.
+//! Plans the chains, sets and elements of one Service.
 
 use std::{cell::OnceCell, collections::BTreeSet, net::IpAddr};
 
@@ -19,7 +19,7 @@ use crate::{
 /// The longest comment that `nft` accepts, in bytes.
 const COMMENT_LIMIT: usize = 128;
 
-/// The rules of a Service in one family; none if it has no cluster IP there.
+/// Plans the rules of a Service in one family. The result is empty if the Service has no cluster IP of that family.
 pub fn plan_service(
     key: &ServiceKey,
     service: &ServiceInfo,
@@ -179,13 +179,13 @@ impl PortPlan<'_> {
         }
     }
 
-    /// What comes of traffic that nothing takes: an answer if there is no endpoint anywhere, silence if there is one on another
-    /// node, which somebody outside should ask instead.
+    /// Returns the verdict for traffic without a usable endpoint. It is rejected if no node has an endpoint. It is dropped if another node
+    /// has one, because an external client should be sent to that node instead.
     fn refusal(&self) -> Verdict {
         if self.choice.any { Verdict::Drop } else { Verdict::Goto(REJECT.into()) }
     }
 
-    /// With affinity each endpoint has a set of its clients and a chain that adds to it.
+    /// With session affinity, each endpoint has a set of its clients and a chain that adds the client to that set.
     fn endpoint_chains(&self, fragment: &mut Fragment) {
         let (RuleLayout::KubeProxy, Some(timeout)) = (self.layout, self.service.affinity) else { return };
         let mut places: Vec<Place> = self.choice.cluster.iter().chain(&self.choice.local).copied().collect();
@@ -232,7 +232,7 @@ impl PortPlan<'_> {
         }
     }
 
-    /// Rules that choose one of the places, the one where the client was before if that is remembered.
+    /// Returns the rules that choose one of the endpoints. With session affinity, a known client gets its previous endpoint.
     fn spread(&self, places: &[Place]) -> Vec<Rule> {
         if self.service.affinity.is_none() {
             let protocol = Statement::ProtocolIs(self.port.protocol);
@@ -259,7 +259,8 @@ impl PortPlan<'_> {
         fragment.chains.push(Chain::new(self.names().external.clone(), rules));
     }
 
-    /// Who may reach the load balancer's addresses. One that this node's traffic may reach loops back with that address as source.
+    /// Plans the check of `loadBalancerSourceRanges`. If the ranges allow this node, the load balancer's addresses are allowed too, because
+    /// the node's own traffic can loop back with such an address as its source.
     fn firewall(&self, fragment: &mut Fragment) {
         let vips = self.external(&self.service.vips);
         let family = self.view.family;

@@ -1,4 +1,4 @@
-//! What packets land where: each rule of the planner as a table of packets and what becomes of them.
+//! Tests of the planner. Each traces packets through the planned table and checks what happens to them.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -52,7 +52,7 @@ impl Scene {
         Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }.table(layout, Family::V4)
     }
 
-    /// All landings of a packet, whichever endpoint is chosen. They must be the same in both layouts.
+    /// Returns the outcomes of a packet for every choice of endpoint. They must be the same in both layouts.
     fn landings(&self, from: &str, to: &str) -> Vec<String> {
         let [own_chains, shared] = [RuleLayout::KubeProxy, RuleLayout::Shared].map(|layout| {
             let table = self.table(layout);
@@ -83,12 +83,12 @@ impl Scene {
 }
 
 fn tracer(table: &Table) -> Tracer<'_> {
-    // The second one is the node's as well, and not in its Node.
+    // The second address also belongs to the node, but is not listed in its Node object.
     let local = ["192.168.7.1", "192.168.8.1", "127.0.0.1"].map(|ip| ip.parse().unwrap());
     Tracer::new(table, local)
 }
 
-/// `to` is `address:port`, with `/udp` for UDP. The node's own packets come by no interface.
+/// Traces one packet. `to` is `address:port`, with `/udp` for UDP. The node's own packets have no input interface.
 fn land(tracer: &mut Tracer<'_>, from: &str, to: &str, pick: usize) -> String {
     let (to, protocol) = to.strip_suffix("/udp").map_or((to, Protocol::Tcp), |to| (to, Protocol::Udp));
     let (destination, port) = to.rsplit_once(':').unwrap();
@@ -109,7 +109,7 @@ fn land(tracer: &mut Tracer<'_>, from: &str, to: &str, pick: usize) -> String {
     }
 }
 
-/// A pod here and one elsewhere, both ready.
+/// Two ready pods, one on this node and one on another.
 fn two() -> Value {
     json!([{"addresses": ["10.7.0.2"], "nodeName": "one"}, {"addresses": ["10.7.1.2"], "nodeName": "two"}])
 }
@@ -136,7 +136,11 @@ const OUTSIDE: &str = "203.0.113.9";
 #[case::node_port_of_another_address(OUTSIDE, "192.168.8.1:30080", &["unchanged"])]
 #[case::node_port_on_loopback("127.0.0.1", "127.0.0.1:30080", &["unchanged"])]
 #[case::something_else(POD, "10.7.1.2:80", &["unchanged"])]
-fn a_node_port_service(#[case] from: &str, #[case] to: &str, #[case] lands: &[&str]) {
+fn a_node_port_service_routes_and_masquerades_each_kind_of_packet(
+    #[case] from: &str,
+    #[case] to: &str,
+    #[case] lands: &[&str],
+) {
     assert_eq!(scene(&json!({"type": "NodePort"}), &two()).landings(from, to), lands);
 }
 
@@ -145,7 +149,7 @@ fn a_node_port_service(#[case] from: &str, #[case] to: &str, #[case] lands: &[&s
 #[case(POD, "10.96.0.1:80", &["rejected"])]
 #[case(NODE, "10.96.0.1:80", &["rejected"])]
 #[case(OUTSIDE, "192.0.2.4:80", &["rejected"])]
-fn without_endpoints_all_is_rejected(#[case] from: &str, #[case] to: &str, #[case] lands: &[&str]) {
+fn all_traffic_is_rejected_without_endpoints(#[case] from: &str, #[case] to: &str, #[case] lands: &[&str]) {
     let service = json!({"type": "NodePort", "externalIPs": ["192.0.2.4"]});
     assert_eq!(scene(&service, &json!([])).landings(from, to), lands);
     let unready = json!([{"addresses": ["10.7.0.2"], "conditions": {"ready": false, "serving": false}}]);
@@ -164,7 +168,7 @@ fn without_endpoints_all_is_rejected(#[case] from: &str, #[case] to: &str, #[cas
 #[case::load_balancer(two(), OUTSIDE, "192.0.2.5:80", &["10.7.0.2"])]
 #[case::load_balancer_from_a_pod(two(), POD, "192.0.2.5:80", &["10.7.0.2", "10.7.1.2"])]
 #[case::one_that_answers_itself(two(), OUTSIDE, "192.0.2.6:80", &["unchanged"])]
-fn the_external_policy_local(
+fn external_traffic_policy_local_keeps_external_traffic_on_the_node(
     #[case] endpoints: Value,
     #[case] from: &str,
     #[case] to: &str,
@@ -181,7 +185,7 @@ fn the_external_policy_local(
 #[case(elsewhere(), NODE, "10.96.0.1:80", &["dropped"])]
 #[case(elsewhere(), OUTSIDE, "192.168.7.1:30080", &["10.7.1.2 masqueraded"])]
 #[case(json!([]), POD, "10.96.0.1:80", &["rejected"])]
-fn the_internal_policy_local(
+fn internal_traffic_policy_local_keeps_cluster_ip_traffic_on_the_node(
     #[case] endpoints: Value,
     #[case] from: &str,
     #[case] to: &str,
@@ -197,7 +201,11 @@ fn the_internal_policy_local(
 #[case(POD, "192.0.2.5:80", &["dropped"])]
 #[case::node_ports_are_open_to_all(OUTSIDE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
 #[case::so_is_the_cluster_ip(POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
-fn source_ranges(#[case] from: &str, #[case] to: &str, #[case] lands: &[&str]) {
+fn source_ranges_restrict_only_load_balancer_addresses(
+    #[case] from: &str,
+    #[case] to: &str,
+    #[case] lands: &[&str],
+) {
     let service = json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["198.51.100.0/24"],
         "loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}});
     assert_eq!(scene(&service, &two()).landings(from, to), lands);
@@ -214,7 +222,7 @@ fn a_node_in_the_source_ranges_may_loop_back_with_the_balancers_address() {
     assert_eq!(scene(&open, &two()).landings(OUTSIDE, "192.0.2.5:80").len(), 2);
 }
 
-/// An endpoint: its last number, its node, its conditions (`r`eady, `s`erving, `t`erminating), its hints.
+/// Builds an endpoint from the last octet of its address, its node, its conditions (`r`eady, `s`erving, `t`erminating) and its hints.
 fn endpoint(n: u8, node: &str, conditions: &str, hints: &Value) -> Value {
     json!({"addresses": [format!("10.7.9.{n}")], "nodeName": node, "hints": hints, "conditions": {
         "ready": conditions.contains('r'), "serving": conditions.contains('s'), "terminating": conditions.contains('t')}})
@@ -227,7 +235,7 @@ fn endpoint(n: u8, node: &str, conditions: &str, hints: &Value) -> Value {
 #[case::unready_that_does_not_end(&[(1, "one", "s")], POD, "10.96.0.1:80", &["rejected"])]
 #[case::here_the_last_ends(&[(1, "one", "st"), (2, "two", "rs")], OUTSIDE, "192.168.7.1:30080", &["10.7.9.1"])]
 #[case::here_all_ended(&[(1, "one", "t"), (2, "two", "rs")], OUTSIDE, "192.168.7.1:30080", &["dropped"])]
-fn endpoints_that_end(
+fn terminating_endpoints_are_used_only_without_ready_ones(
     #[case] endpoints: &[(u8, &str, &str)],
     #[case] from: &str,
     #[case] to: &str,
@@ -257,7 +265,10 @@ fn node(name: &str) -> Value {
     (2, json!({"forNodes": [{"name": "two"}], "forZones": [{"name": "a"}]}))], &["10.7.9.1"])]
 #[case::zones_where_nodes_do_not_help(&[(1, json!({"forNodes": [{"name": "three"}], "forZones": [{"name": "b"}]})),
     (2, json!({"forNodes": [{"name": "two"}], "forZones": [{"name": "a"}]}))], &["10.7.9.2"])]
-fn hints_are_all_or_nothing(#[case] hints: &[(u8, Value)], #[case] lands: &[&str]) {
+fn hints_apply_only_if_all_endpoints_have_them_and_one_matches(
+    #[case] hints: &[(u8, Value)],
+    #[case] lands: &[&str],
+) {
     let endpoints: Vec<_> = hints.iter().map(|(n, hints)| endpoint(*n, "x", "rs", hints)).collect();
     assert_eq!(scene(&json!({}), &json!(endpoints)).landings(POD, "10.96.0.1:80"), lands);
 }
@@ -286,7 +297,7 @@ fn a_client_stays_with_its_endpoint(#[values(RuleLayout::KubeProxy, RuleLayout::
 }
 
 #[test]
-fn a_pod_that_ends_does_not_hide_its_successor_at_the_same_address() {
+fn a_terminating_pod_does_not_hide_a_new_pod_with_the_same_address() {
     let endpoints = json!([{"addresses": ["10.7.0.2"], "nodeName": "one"},
         {"addresses": ["10.7.0.2"], "nodeName": "one", "conditions": {"ready": false, "serving": true, "terminating": true}}]);
     assert_eq!(scene(&json!({}), &endpoints).landings(POD, "10.96.0.1:80"), ["10.7.0.2"]);
@@ -298,7 +309,7 @@ fn a_pod_that_ends_does_not_hide_its_successor_at_the_same_address() {
 #[case(NodePortAddresses::In(vec!["192.168.8.0/24".parse().unwrap()]), "192.168.8.1:30080", 2)]
 #[case(NodePortAddresses::In(vec!["192.168.8.0/24".parse().unwrap()]), "192.168.7.1:30080", 1)]
 #[case(NodePortAddresses::In(vec!["0.0.0.0/0".parse().unwrap()]), "192.168.7.1:30080", 2)]
-fn node_ports_answer_where_they_should(
+fn node_ports_are_served_only_on_the_selected_addresses(
     #[case] addresses: NodePortAddresses,
     #[case] to: &str,
     #[case] landings: usize,
@@ -318,7 +329,11 @@ fn node_ports_answer_where_they_should(
 #[case(LocalTraffic::Bridge("eth0".to_owned()), OUTSIDE, "10.7.0.2")]
 #[case(LocalTraffic::Bridge("br0".to_owned()), OUTSIDE, "10.7.0.2 masqueraded")]
 #[case(LocalTraffic::NodeCidr, OUTSIDE, "10.7.0.2")]
-fn pods_are_known_by_what_was_chosen(#[case] by: LocalTraffic, #[case] from: &str, #[case] lands: &str) {
+fn pod_traffic_is_recognized_by_the_configured_mode(
+    #[case] by: LocalTraffic,
+    #[case] from: &str,
+    #[case] lands: &str,
+) {
     let mut scene = scene(&json!({}), &json!([{"addresses": ["10.7.0.2"], "nodeName": "one"}]));
     scene.settings.local_traffic = by;
     assert_eq!(scene.landings(from, "10.96.0.1:80"), [lands]);

@@ -1,4 +1,4 @@
-//! Compares the kernel's table with the planned one and lists the steps between them. Pure.
+//! Compares the kernel's table with the planned one, and lists the steps that make them equal. No I/O.
 
 use std::collections::HashSet;
 
@@ -67,7 +67,7 @@ impl Phases {
     }
 }
 
-/// What the kernel has and the plan does not, in the order of removal.
+/// The objects that the kernel has and the plan does not, in the order of their removal.
 pub(super) struct Leftovers {
     /// Deletes the elements, and flushes `stale_chains`.
     pub references: Vec<Step>,
@@ -76,7 +76,8 @@ pub(super) struct Leftovers {
     pub stale_chains: Vec<Name>,
 }
 
-/// The two tables. Applying `base`, each `service`, `leave_shared_layout` and `leftovers` in this order interrupts no Service.
+/// The planned table and the kernel's. Applying `base`, each `service`, `leave_shared_layout` and `leftovers` in this order interrupts no
+/// Service.
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
     pub planned: &'a Table,

@@ -31,9 +31,9 @@ const STALE: Duration = Duration::from_secs(1);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_SERVICE_RETRY: Duration = Duration::from_mins(5);
 const LONGEST_TABLE_RETRY: Duration = Duration::from_secs(30);
-/// The least time from one full sync to a repair, so that two proxies do not undo each other's work in a tight loop.
+/// The minimum time from one full sync to a repair, so that two proxies do not undo each other's work in a tight loop.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(250);
-/// The same when notifications were lost, which a program that rewrites large tables causes regularly.
+/// The minimum time to a repair after notifications were lost, which a program that rewrites large tables causes regularly.
 const PRECAUTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Exponential backoff.
@@ -50,17 +50,17 @@ impl Retry {
     }
 }
 
-/// What the kernel's features mean for one family.
+/// Whether the kernel has the features that one family needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Support {
-    /// They have not been tried yet.
+    /// The features have not been tested yet.
     #[default]
     Unknown,
     /// At most optional features are missing.
     Sufficient,
     /// These required features are missing.
     Lacking(Vec<Feature>),
-    /// The same, but no Service has the family, so it needs no table.
+    /// These required features are missing, but no Service has the family, so it needs no table.
     Unneeded(Vec<Feature>),
 }
 
@@ -69,7 +69,7 @@ pub(super) struct FamilySync {
     pub family: Family,
     pub table: Table,
     pub support: Support,
-    /// The chains that belong to no Service may be out of date.
+    /// Whether the chains that all Services share may be out of date.
     pub base_changed: bool,
     pub waiting: BTreeSet<ServiceKey>,
     pub refused: BTreeMap<ServiceKey, Retry>,
@@ -77,7 +77,7 @@ pub(super) struct FamilySync {
     pub stale: HashMap<Name, Instant>,
     /// UDP frontends that a full sync found in the kernel and removed.
     pub removed_fronts: BTreeSet<Front>,
-    /// The kernel's table must be read before anything else is written.
+    /// Whether the kernel's table must be read before anything else is written.
     pub needs_full_sync: bool,
     /// When the last successful full sync began.
     pub last_full_sync: Option<Instant>,
@@ -230,7 +230,7 @@ impl FamilySync {
         writer.report.stopped.get_or_insert(error);
     }
 
-    /// Notes which chains a committed change uses again, and which it no longer uses.
+    /// Records which chains a committed change uses again, and which it no longer uses.
     fn track_stale_chains(&mut self, writer: &mut Writer<'_>, steps: &[Step], change: &Change) {
         for step in steps {
             if let Step::Op(Op::AddChain(chain)) = step {

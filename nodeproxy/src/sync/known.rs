@@ -1,4 +1,4 @@
-//! The planner's inputs, and the tables that follow from them.
+//! The planner's inputs, and the functions that plan tables from them.
 
 use service_api::address::Family;
 

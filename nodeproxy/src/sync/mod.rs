@@ -1,7 +1,7 @@
 //! Keeps the kernel's tables equal to the plan: a small transaction for a small change, and a full sync when their state is unknown.
 //!
-//! Owns the expected contents of the tables, the Services that are waiting, and those that the kernel rejected. It has no API client
-//! and no clock: the time is an argument, and the kernel is a [`Kernel`].
+//! This module tracks the expected contents of the tables, the Services that are waiting to be written, and those that the kernel rejected.
+//! It has no API client and no clock: the time is an argument, and the kernel is a [`Kernel`].
 
 mod compare;
 mod family;
@@ -31,7 +31,7 @@ use crate::{
 use family::{FamilySync, Support};
 use writer::Writer;
 
-/// The tables of a node.
+/// Syncs the nftables tables of a node.
 #[derive(Debug)]
 pub struct Syncer<K> {
     kernel: K,
@@ -70,13 +70,13 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter().find(|sync| sync.family == family).map(|sync| &sync.table)
     }
 
-    /// Queues what changed for [`Self::step`].
+    /// Queues the changes for [`Self::step`].
     pub fn touch(&mut self, touched: &Touched, known: Known<'_>) {
         for sync in &mut self.families {
             if sync.is_skipped() && sync.is_needed(known) {
                 sync.support = Support::Unknown;
             }
-            // A full sync plans every Service but the rejected ones anyway.
+            // A full sync plans every Service except the rejected ones anyway.
             if sync.needs_full_sync && sync.refused.is_empty() {
                 continue;
             }
@@ -113,7 +113,7 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter().flat_map(|sync| sync.refused.keys())
     }
 
-    /// Returns and resets the UDP frontends that full syncs removed. No watch event may name their Services.
+    /// Returns and resets the UDP frontends that full syncs removed. There may be no watch event for their Services.
     pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
         self.families.iter_mut().flat_map(|sync| std::mem::take(&mut sync.removed_fronts)).collect()
     }

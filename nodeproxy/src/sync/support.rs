@@ -15,7 +15,7 @@ use crate::nft::{
 };
 
 impl FamilySync {
-    /// Tries the kernel's features until they suffice, because an administrator can load a module at any time.
+    /// Tests the kernel's features again until they suffice, because an administrator can load a module at any time.
     pub(super) fn check_support(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -77,7 +77,7 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter().find_map(FamilySync::obstacle)
     }
 
-    /// What does not work on this kernel, although the proxy does.
+    /// Returns warnings about features that do not work on this kernel, although the proxy as a whole does.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.families.iter().flat_map(FamilySync::warnings).collect()
     }

@@ -14,16 +14,16 @@ use crate::{
     track::{Cluster, Seen},
 };
 
-/// A fake kernel that can be told to refuse.
+/// A fake kernel that can be configured to reject steps.
 #[derive(Debug, Default)]
 struct Fake {
     kernel: FakeKernel,
     generation: u32,
-    /// Steps whose text has this are refused.
+    /// Steps whose debug output contains this text are rejected.
     refuses: Option<String>,
     /// The error for those steps, if not `EINVAL`.
     errno: Option<i32>,
-    /// The next transaction finds the table changed.
+    /// Whether the next transaction fails as if another process had changed the table.
     differs: bool,
     transactions: Vec<usize>,
 }
@@ -48,7 +48,7 @@ impl Kernel for Fake {
     }
 
     fn read(&mut self, _: Family) -> Result<Snapshot, RunError> {
-        // Looks at real tables are tested in a real kernel; here there is none yet.
+        // Reading an existing table is tested against a real kernel. This fake always starts again from no table.
         self.kernel = FakeKernel::default();
         Ok(Snapshot::default())
     }
@@ -127,7 +127,7 @@ impl Fixture {
 }
 
 #[test]
-fn transactions_are_capped_and_a_change_costs_what_it_touches() {
+fn transactions_are_capped_and_a_change_writes_only_the_affected_service() {
     let mut fixture = Fixture::new();
     for n in 0..1000 {
         fixture.put(n, 3);
@@ -142,7 +142,7 @@ fn transactions_are_capped_and_a_change_costs_what_it_touches() {
 }
 
 #[test]
-fn what_all_services_share_changes_without_any_of_them() {
+fn a_service_cidr_change_updates_the_base_without_a_service_change() {
     let mut fixture = Fixture::new();
     fixture.put(1, 2);
     fixture.settle();
@@ -156,7 +156,7 @@ fn what_all_services_share_changes_without_any_of_them() {
 }
 
 #[test]
-fn a_service_comes_and_goes_and_its_chains_go_a_little_later() {
+fn the_chains_of_a_deleted_service_are_removed_after_a_delay() {
     let mut fixture = Fixture::new();
     fixture.put(1, 2);
     fixture.settle();
@@ -172,7 +172,7 @@ fn a_service_comes_and_goes_and_its_chains_go_a_little_later() {
 }
 
 #[test]
-fn a_chain_that_comes_back_in_time_stays() {
+fn a_chain_that_is_reused_before_its_deletion_is_kept() {
     let mut fixture = Fixture::new();
     fixture.put(1, 2);
     fixture.settle();
@@ -185,7 +185,7 @@ fn a_chain_that_comes_back_in_time_stays() {
 }
 
 #[test]
-fn one_that_is_refused_does_not_stop_the_others() {
+fn a_rejected_service_does_not_block_the_others() {
     let mut fixture = Fixture::new();
     fixture.put(0, 1);
     fixture.settle();
@@ -197,7 +197,7 @@ fn one_that_is_refused_does_not_stop_the_others() {
     assert_eq!(report.refused.len(), 1);
     assert_eq!(report.refused[0].0.as_str(), "demo/s00002");
     assert_eq!(fixture.chains(), 6);
-    // It is tried again, ever more rarely.
+    // The Service is retried with exponential backoff.
     assert_eq!(fixture.later(1).refused.len(), 1);
     assert!(fixture.later(1).refused.is_empty());
     fixture.syncer.kernel.refuses = None;
@@ -242,7 +242,7 @@ fn a_rejected_service_keeps_its_last_rules_through_a_full_sync() {
 }
 
 #[test]
-fn a_table_that_somebody_changed_is_looked_at_and_made_right() {
+fn a_table_that_another_process_changed_is_reread_and_repaired() {
     let mut fixture = Fixture::new();
     fixture.put(1, 1);
     fixture.settle();
@@ -257,7 +257,7 @@ fn a_table_that_somebody_changed_is_looked_at_and_made_right() {
 }
 
 #[test]
-fn two_services_with_one_node_port_are_taken_by_the_kernel() {
+fn a_contested_node_port_passes_to_the_other_service_on_deletion() {
     let mut fixture = Fixture::new();
     fixture.put(5, 1);
     fixture.put(2005, 1);

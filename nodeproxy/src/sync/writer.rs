@@ -13,28 +13,28 @@ use crate::{
     },
 };
 
-/// A transaction takes no further Service once it has this many steps.
+/// No further Service is added to a transaction once it has this many steps.
 pub(super) const STEPS: usize = 1000;
 
-/// What a call did, for the log, metrics and Events.
+/// The result of a call of the syncer, for the log, metrics and Events.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Transactions that the kernel took.
+    /// The number of committed transactions.
     pub transactions: usize,
-    /// Their steps.
+    /// The number of steps in those transactions.
     pub steps: usize,
-    /// The bytes of the largest one.
+    /// The size of the largest transaction, in bytes.
     pub largest: usize,
-    /// Services whose rules the kernel refuses, and why.
+    /// The Services whose rules the kernel rejected, each with the error.
     pub refused: Vec<(ServiceKey, RunError)>,
-    /// What stopped the rest.
+    /// The error that stopped the remaining work, if any.
     pub stopped: Option<RunError>,
     /// The steps with which a full sync corrected an existing table or restored a deleted one.
     pub put_right: usize,
 }
 
 impl Report {
-    /// Adds what another call did.
+    /// Adds the report of another call to this one.
     pub fn merge(&mut self, other: Self) {
         self.transactions += other.transactions;
         self.steps += other.steps;

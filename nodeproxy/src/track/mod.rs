@@ -1,7 +1,7 @@
-//! What the proxy knows of the cluster, kept small, and which Services a change touches.
+//! The proxy's compact cache of the cluster, which also determines the Services that each change affects.
 //!
-//! Owns the cached Services, slices, ranges and the Node, fed with one event at a time. It never plans, never does I/O, and has no
-//! clock. A list that begins after a watch was lost is compared with what is here: what vanished meanwhile is removed at its end.
+//! It holds the Services, slices, ServiceCIDRs and the Node, and is updated one watch event at a time. It does no planning and no I/O, and
+//! has no clock. After a relist, the objects that the list did not contain are removed from the cache.
 
 mod node;
 mod service;
@@ -27,7 +27,7 @@ use crate::{
     scheduler::{SCHEDULER_ANNOTATION, Scheduler},
 };
 
-/// The label that gives a Service to another proxy. It has no effect on a slice.
+/// The label that assigns a Service to another proxy. It has no effect on a slice.
 pub const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// The label of a slice of a headless Service. It has no effect on a Service.
 pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
@@ -39,27 +39,27 @@ pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 pub enum Seen<K> {
     /// A list begins.
     ListBegins,
-    /// An object as it is now, listed or changed.
+    /// An object that was listed, added or modified.
     Object(K),
-    /// An object that is gone.
+    /// An object that was deleted.
     Gone(K),
-    /// The list is complete: what it did not name is gone.
+    /// The list is complete. Cached objects that it did not contain have been deleted.
     ListEnds,
 }
 
-/// What changed by an event.
+/// The parts of the rules that an event affects.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Touched {
-    /// These Services, or endpoints of them.
+    /// The Services whose definition or endpoints changed.
     pub services: BTreeSet<ServiceKey>,
-    /// All Services look different from this node now.
+    /// Whether the rules of all Services may have changed, because the node did.
     pub everything: bool,
-    /// What is the same for all Services.
+    /// Whether the rules that all Services share may have changed.
     pub base: bool,
 }
 
 impl Touched {
-    /// Adds what another event touched.
+    /// Adds the effects of another event.
     pub fn merge(&mut self, other: Self) {
         self.services.extend(other.services);
         self.everything |= other.everything;
@@ -75,11 +75,11 @@ impl Touched {
 /// The slices of a Service by name.
 pub type Slices = BTreeMap<Arc<str>, SliceInfo>;
 
-/// What is known of a cluster by one node.
+/// One node's cache of the cluster.
 #[derive(Debug)]
 pub struct Cluster {
     node_name: Arc<str>,
-    /// Whose Services these are: without the label, or with this name in it.
+    /// The proxy name that a Service must have in its label. `None` selects the Services without the label.
     proxy_name: Option<String>,
     services: HashMap<ServiceKey, ServiceInfo>,
     /// How many Services have a cluster IP of each family.
@@ -92,7 +92,7 @@ pub struct Cluster {
     /// The load balancer addresses that `load-balancer-controller` assigned and that a node announces.
     assigned: HashMap<ServiceKey, Vec<IpAddr>>,
     slices: HashMap<ServiceKey, Slices>,
-    /// Which Service a slice belongs to, by `namespace/name`: a deleted slice may have lost its label.
+    /// The Service of each slice, by the slice's `namespace/name`. This is needed because a deleted slice may have lost its label.
     owners: HashMap<Arc<str>, ServiceKey>,
     /// The endpoints without a `nodeName`, for the slices that have any.
     unplaced: HashMap<Arc<str>, Vec<IpAddr>>,
@@ -107,7 +107,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Nothing, as a node of this name sees it.
+    /// Creates an empty cache for the node with this name.
     pub fn new(node_name: &str) -> Self {
         Self {
             node_name: node_name.into(),
@@ -131,14 +131,14 @@ impl Cluster {
         }
     }
 
-    /// The same for Services that a label gives to the proxy of this name.
+    /// Selects the Services whose label assigns them to the proxy with this name.
     #[must_use]
     pub fn for_proxy(mut self, name: Option<String>) -> Self {
         self.proxy_name = name;
         self
     }
 
-    /// The same with another scheduler for the Services that select none.
+    /// Sets the scheduler for the Services that select none.
     #[must_use]
     pub const fn with_scheduler(mut self, scheduler: Scheduler) -> Self {
         self.default_scheduler = scheduler;
@@ -163,7 +163,8 @@ impl Cluster {
         hasher.finish()
     }
 
-    /// The addresses that `load-balancer-controller` assigned, in order. The Node's own are left out: it has other uses for them.
+    /// The addresses that `load-balancer-controller` assigned, sorted. The Node's own addresses are omitted, because it has other uses for
+    /// them.
     pub(crate) fn assigned_addresses(&self, family: Family) -> Vec<IpAddr> {
         let of_node = |ip: &IpAddr| self.node.as_ref().is_some_and(|node| node.addresses.contains(ip));
         let all = self.assigned.values().flatten().copied();
@@ -185,7 +186,7 @@ impl Cluster {
         self.node.as_ref()
     }
 
-    /// A Service.
+    /// Returns a cached Service.
     pub fn service(&self, key: &ServiceKey) -> Option<&ServiceInfo> {
         self.services.get(key)
     }
@@ -194,7 +195,7 @@ impl Cluster {
         self.uids.get(key).map(AsRef::as_ref)
     }
 
-    /// All Services, in no order.
+    /// All Services, in arbitrary order.
     pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceInfo)> {
         self.services.iter()
     }
@@ -215,14 +216,14 @@ impl Cluster {
         slices.filter_map(|path| self.unplaced.get(path)).flatten().copied().collect()
     }
 
-    /// The ranges that cluster IPs come from, of one family, in order.
+    /// The ranges of one family from which cluster IPs are allocated, sorted.
     pub fn cidrs(&self, family: Family) -> Vec<IpNet> {
         let all: BTreeSet<IpNet> =
             self.cidrs.values().flatten().copied().filter(|net| Family::of(net.addr()) == family).collect();
         all.into_iter().collect()
     }
 
-    /// Takes in an event of the Services.
+    /// Applies a watch event for a Service.
     pub fn on_service(&mut self, seen: Seen<ServiceWire>) -> Touched {
         let mut touched = Touched::default();
         match seen {
@@ -253,7 +254,7 @@ impl Cluster {
         touched
     }
 
-    /// Takes in an event of the slices.
+    /// Applies a watch event for an EndpointSlice.
     pub fn on_slice(&mut self, seen: Seen<SliceWire>) -> Touched {
         let mut touched = Touched::default();
         match seen {
@@ -265,7 +266,7 @@ impl Cluster {
                     listed.insert(Arc::clone(&path));
                 }
                 let owner = owner_of(&wire).filter(|_| label(&wire.metadata, HEADLESS_LABEL).is_none());
-                // A slice that changes hands leaves its former Service.
+                // A slice whose label now names another Service is removed from its former Service.
                 if self.owners.get(&path) != owner.as_ref() {
                     self.drop_slice(&path, &mut touched);
                 }
@@ -299,7 +300,8 @@ impl Cluster {
         touched
     }
 
-    /// Takes in an event of the node's own object. One that is gone stays as it was last: its addresses still lead here.
+    /// Applies a watch event for this node's Node. A deleted Node stays cached in its last state, because its addresses still reach this
+    /// machine.
     pub fn on_node(&mut self, seen: Seen<NodeWire>) -> Touched {
         let mut touched = Touched::default();
         match seen {
@@ -330,7 +332,7 @@ impl Cluster {
         touched
     }
 
-    /// Takes in an event of the ServiceCIDRs.
+    /// Applies a watch event for a ServiceCIDR.
     pub fn on_cidr(&mut self, seen: Seen<ServiceCidrWire>) -> Touched {
         let before = self.cidrs.clone();
         match seen {
@@ -434,7 +436,7 @@ fn owner_of(wire: &SliceWire) -> Option<ServiceKey> {
     Some(ServiceKey::new(wire.metadata.namespace.as_deref()?, name))
 }
 
-/// A range as the API takes it: spaces around it and host bits in it are let through by its validation.
+/// Parses a CIDR as leniently as the API server's validation, which accepts surrounding spaces and host bits.
 pub(crate) fn net(text: &str) -> Option<IpNet> {
     let cidr = Cidr::parse_lenient(text.trim())?;
     IpNet::new(cidr.ip, cidr.prefix).ok().map(|net| net.trunc())

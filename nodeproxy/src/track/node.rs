@@ -1,4 +1,4 @@
-//! The Node as its own proxy keeps it.
+//! The cached fields of the proxy's own Node.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -9,24 +9,24 @@ use super::net;
 use crate::objects::NodeWire;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// The taint by which the cluster autoscaler says that a node is about to go.
+/// The taint that the cluster autoscaler sets on a node that it is about to delete.
 const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
 
-/// A Node.
+/// The cached fields of a Node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeInfo {
-    /// Its zone.
+    /// The node's zone.
     pub zone: Option<Arc<str>>,
-    /// Its addresses, internal ones first.
+    /// The node's addresses, internal ones first.
     pub addresses: Vec<IpAddr>,
-    /// Its pod networks.
+    /// The node's pod CIDRs.
     pub pod_cidrs: Vec<IpNet>,
-    /// It is being deleted, or about to be: load balancers should leave it.
+    /// Whether the node is being deleted or is about to be, so that load balancers should stop using it.
     pub leaving: bool,
 }
 
 impl NodeInfo {
-    /// The Node of the wire.
+    /// Extracts the cached fields from a decoded Node.
     pub fn read(wire: &NodeWire) -> Self {
         let of = |kind: &'static str| {
             let all = wire.status.addresses.iter().filter(move |address| address.kind == kind);
@@ -42,7 +42,7 @@ impl NodeInfo {
         }
     }
 
-    /// Its primary address of a family.
+    /// Returns the node's primary address of a family.
     pub fn primary(&self, family: Family) -> Option<IpAddr> {
         self.addresses.iter().copied().find(|ip| Family::of(*ip) == family)
     }

@@ -1,4 +1,4 @@
-//! A Service as the proxy keeps it.
+//! The cached fields of a Service.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,49 +12,50 @@ use crate::{
     objects::{IngressWire, ServiceWire},
 };
 
-/// How long a client stays with an endpoint if nothing is said: three hours, the API's default.
+/// The default timeout of session affinity, in seconds: three hours, as in the API.
 const STAY: u32 = 10_800;
 
-/// A Service that packets can be sent to.
+/// The cached fields of a Service that has a cluster IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceInfo {
-    /// Its cluster IPs.
+    /// The Service's cluster IPs.
     pub cluster_ips: SmallVec<[IpAddr; 1]>,
-    /// Addresses that somebody else leads to the nodes.
+    /// The Service's `externalIPs`, which are routed to the nodes by something outside Kubernetes.
     pub external_ips: Vec<IpAddr>,
     /// Addresses of load balancers that deliver packets with their own address as destination.
     pub vips: Vec<IpAddr>,
-    /// Who may reach those; empty means everybody.
+    /// The client CIDRs that may reach `vips`. An empty list allows all clients.
     pub source_ranges: Vec<IpNet>,
-    /// Its ports.
+    /// The Service's ports.
     pub ports: SmallVec<[PortInfo; 1]>,
-    /// Traffic from outside stays on the node.
+    /// Whether the Service has `externalTrafficPolicy: Local`.
     pub external_local: bool,
-    /// Traffic from inside stays on the node.
+    /// Whether the Service has `internalTrafficPolicy: Local`.
     pub internal_local: bool,
-    /// How many seconds a client stays with an endpoint.
+    /// The timeout of session affinity in seconds, or `None` without affinity.
     pub affinity: Option<u32>,
-    /// Where load balancers ask whether the node has endpoints.
+    /// The health check node port, on which load balancers check whether the node has endpoints.
     pub health_port: Option<u16>,
-    /// When it was created, in seconds since 1970: of two Services that claim the same address and port the elder has it.
+    /// When the Service was created, in seconds since 1970. If two Services claim the same address and port, the older one gets it.
     pub created: i64,
 }
 
 /// A port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortInfo {
-    /// Its name, empty for a single port.
+    /// The port's name, which may be empty if the Service has only one port.
     pub name: Arc<str>,
-    /// Its protocol.
+    /// The port's protocol.
     pub protocol: Protocol,
-    /// Its number.
+    /// The port number.
     pub port: u16,
-    /// Its number on the nodes.
+    /// The node port.
     pub node_port: Option<u16>,
 }
 
 impl ServiceInfo {
-    /// The Service of the wire; none if it is headless, an alias, or has no address yet.
+    /// Extracts the cached fields from a decoded Service. Returns `None` if it is headless, is of type ExternalName, or has no cluster IP
+    /// yet.
     pub fn read(wire: &ServiceWire) -> Option<Self> {
         let spec = &wire.spec;
         if spec.kind.as_deref() == Some("ExternalName") {
@@ -68,7 +69,7 @@ impl ServiceInfo {
             return None;
         }
         let balanced = spec.kind.as_deref() == Some("LoadBalancer");
-        // Without a way in from outside the policy says nothing, whatever is written (`service.spec.externalTrafficPolicy`).
+        // The policy is recorded as written, although it has no effect on a Service that has no external frontend.
         let external_local = spec.external_traffic_policy.as_deref() == Some("Local");
         Some(Self {
             cluster_ips,
@@ -91,7 +92,7 @@ impl ServiceInfo {
         })
     }
 
-    /// Its cluster IP of a family.
+    /// Returns the Service's cluster IP of a family.
     pub fn cluster_ip(&self, family: Family) -> Option<IpAddr> {
         self.cluster_ips.iter().copied().find(|ip| Family::of(*ip) == family)
     }
@@ -112,7 +113,7 @@ fn addresses(texts: &[String]) -> impl Iterator<Item = IpAddr> + '_ {
     texts.iter().filter_map(|text| parse_lenient(text))
 }
 
-/// The address of a load balancer, unless it answers itself (`ipMode: Proxy`).
+/// Returns the address of a load balancer, unless it terminates connections itself (`ipMode: Proxy`).
 fn vip(ingress: &IngressWire) -> Option<IpAddr> {
     if ingress.ip_mode.as_deref() == Some("Proxy") {
         return None;

@@ -1,4 +1,4 @@
-//! A slice as the proxy of one node keeps it.
+//! The fields of an EndpointSlice that one node's proxy caches.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -10,51 +10,51 @@ use crate::{
     objects::{EndpointWire, SliceWire},
 };
 
-/// A slice of a family.
+/// The cached fields of an IPv4 or IPv6 slice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SliceInfo {
-    /// The family of its addresses.
+    /// The family of the slice's addresses.
     pub family: Family,
-    /// Its ports.
+    /// The slice's ports.
     pub ports: SmallVec<[SlicePort; 1]>,
-    /// Its endpoints.
+    /// The slice's endpoints.
     pub endpoints: Box<[EndpointInfo]>,
-    /// How many endpoints have no address of this family and are left out.
+    /// The number of endpoints that are omitted because they have no valid address of this family.
     pub unusable: u32,
 }
 
 /// A port of a slice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlicePort {
-    /// Its name: that of the Service's port.
+    /// The port's name, which matches that of the Service's port.
     pub name: Arc<str>,
-    /// Its protocol.
+    /// The port's protocol.
     pub protocol: Protocol,
-    /// Its number.
+    /// The port number.
     pub port: u16,
 }
 
 /// An endpoint as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointInfo {
-    /// Its address.
+    /// The endpoint's address.
     pub ip: IpAddr,
-    /// It takes new connections.
+    /// Whether the endpoint is ready for new connections.
     pub ready: bool,
-    /// It answers, on its way out or not.
+    /// Whether the endpoint is serving, even if it is terminating.
     pub serving: bool,
-    /// It is on its way out.
+    /// Whether the endpoint is terminating.
     pub terminating: bool,
-    /// It is on this node.
+    /// Whether the endpoint is on this node.
     pub local: bool,
-    /// It is hinted to nodes: whether this node is one of them.
+    /// Whether the endpoint's node hints include this node, or `None` if it has no node hints.
     pub node_hint: Option<bool>,
-    /// The zones it is hinted to.
+    /// The zones in the endpoint's hints.
     pub zones: SmallVec<[Arc<str>; 1]>,
 }
 
 impl SliceInfo {
-    /// The slice of the wire, as a node of this name sees it; none if it holds names and not addresses.
+    /// Extracts the cached fields from a decoded slice, for the node with this name. Returns `None` for a slice of FQDNs.
     pub fn read(wire: &SliceWire, node: &str) -> Option<Self> {
         let family = Family::parse(&wire.address_type)?;
         let endpoints: Box<[_]> =

@@ -26,7 +26,7 @@ fn names(touched: &Touched) -> Vec<&str> {
 #[case(json!({"clusterIP": "None", "clusterIPs": ["None"]}), false)]
 #[case(json!({"type": "ExternalName", "externalName": "x.y", "clusterIPs": ["10.0.0.1"]}), false)]
 #[case(json!({}), false)]
-fn only_services_with_an_address_count(#[case] spec: Value, #[case] counts: bool) {
+fn only_services_with_a_cluster_ip_are_cached(#[case] spec: Value, #[case] counts: bool) {
     let mut cluster = Cluster::new("one");
     assert_eq!(!cluster.on_service(Seen::Object(service(&spec))).is_empty(), counts);
 }
@@ -37,7 +37,11 @@ fn only_services_with_an_address_count(#[case] spec: Value, #[case] counts: bool
 #[case(HEADLESS_LABEL, None, true)]
 #[case("other", Some("mine"), false)]
 #[case("other", None, true)]
-fn labels_give_services_to_others(#[case] label: &str, #[case] name: Option<&str>, #[case] counts: bool) {
+fn the_proxy_name_label_selects_the_proxy_of_a_service(
+    #[case] label: &str,
+    #[case] name: Option<&str>,
+    #[case] counts: bool,
+) {
     let mut cluster = Cluster::new("one").for_proxy(name.map(str::to_owned));
     let mut wire = service(&json!({"clusterIPs": ["10.0.0.1"]}));
     wire.metadata.labels = Some([(label.to_owned(), "mine".to_owned())].into());
@@ -59,7 +63,7 @@ fn only_the_headless_label_hides_a_slice(
 }
 
 #[test]
-fn an_event_that_changes_nothing_touches_nothing() {
+fn an_event_without_a_change_affects_no_service() {
     let mut cluster = Cluster::new("one");
     let wire = service(&json!({"clusterIPs": ["10.0.0.1"], "ports": [{"port": 80}]}));
     assert_eq!(names(&cluster.on_service(Seen::Object(wire.clone()))), ["demo/web"]);
@@ -70,7 +74,7 @@ fn an_event_that_changes_nothing_touches_nothing() {
 }
 
 #[test]
-fn a_slice_can_change_hands_and_lose_its_label() {
+fn a_slice_can_move_to_another_service_and_lose_its_label() {
     let mut cluster = Cluster::new("one");
     cluster.on_slice(Seen::Object(slice("web-1", Some("web"), &["10.1.0.1"])));
     let moved = cluster.on_slice(Seen::Object(slice("web-1", Some("api"), &["10.1.0.1"])));
@@ -81,7 +85,7 @@ fn a_slice_can_change_hands_and_lose_its_label() {
 }
 
 #[test]
-fn what_a_list_does_not_name_is_gone() {
+fn objects_missing_from_a_relist_are_removed() {
     let mut cluster = Cluster::new("one");
     cluster.on_slice(Seen::Object(slice("web-1", Some("web"), &["10.1.0.1"])));
     cluster.on_service(Seen::Object(service(&json!({"clusterIPs": ["10.0.0.1"]}))));
@@ -103,7 +107,7 @@ fn an_address_of_the_wrong_family_is_left_out_and_counted() {
 }
 
 #[test]
-fn a_load_balancer_that_answers_itself_is_no_address_of_ours() {
+fn a_load_balancer_address_with_ip_mode_proxy_is_ignored() {
     let mut wire =
         service(&json!({"type": "LoadBalancer", "clusterIPs": ["10.0.0.1"], "healthCheckNodePort": 31000,
         "externalTrafficPolicy": "Local", "loadBalancerSourceRanges": [" 10.0.0.1/8 "]}));
@@ -117,7 +121,7 @@ fn a_load_balancer_that_answers_itself_is_no_address_of_ours() {
 }
 
 #[test]
-fn a_node_that_goes_keeps_its_addresses() {
+fn a_deleted_node_keeps_its_addresses() {
     let mut cluster = Cluster::new("one");
     let wire: NodeWire = serde_json::from_value(json!({"metadata": {"name": "one"},
         "status": {"addresses": [{"type": "ExternalIP", "address": "192.0.2.9"}, {"type": "InternalIP", "address": "192.0.2.1"}]}}))

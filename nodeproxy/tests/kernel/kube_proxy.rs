@@ -1,7 +1,7 @@
-//! The same packets on the rules of an unmodified kube-proxy, when `KUBE_PROXY_BINARY` names one: what is expected of our rules is what its
-//! rules do.
+//! Runs an unmodified kube-proxy, if `KUBE_PROXY_BINARY` names one. The same packet tests run against its rules, which confirms that the
+//! expectations for our rules match its behaviour.
 //!
-//! It asks a server of its own in the node's namespace, which knows the scene's objects and nothing else.
+//! kube-proxy connects to a minimal API server in the node's namespace, which serves only the scene's objects.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -19,10 +19,10 @@ use crate::{
 };
 
 const VARIABLE: &str = "KUBE_PROXY_BINARY";
-/// How long it may take to write its rules.
+/// How long kube-proxy may take to write its rules.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// A kube-proxy at work on the node, killed when dropped.
+/// A kube-proxy process on the node, which is killed when this is dropped.
 pub(crate) struct KubeProxy {
     child: Child,
     dir: tempfile::TempDir,
@@ -36,7 +36,7 @@ impl Drop for KubeProxy {
 }
 
 impl KubeProxy {
-    /// Starts it for the scene and waits until it has written both tables.
+    /// Starts kube-proxy for the scene and waits until it has written both tables.
     pub(crate) fn start(network: &Network, scene: &Scene) -> Self {
         let program = std::env::var_os(VARIABLE).expect("KUBE_PROXY_BINARY must name a kube-proxy");
         // kube-proxy rewrites this chain, which removes the marker.
@@ -75,7 +75,7 @@ fn has_marker(network: &Network, family: &str) -> bool {
     network.node.run("nft", &["list", "chain", family, "kube-proxy", "services"]).contains("counter")
 }
 
-/// Serves the objects in the node's namespace, for as long as the tests run; the port.
+/// Serves the objects in the node's namespace until the test process exits, and returns the port.
 pub(crate) fn serve(network: &Network, scene: &Scene) -> u16 {
     let listener = network.node.enter(|| TcpListener::bind("127.0.0.1:0").unwrap());
     let port = listener.local_addr().unwrap().port();
@@ -89,7 +89,7 @@ pub(crate) fn serve(network: &Network, scene: &Scene) -> u16 {
     port
 }
 
-/// Lists, and watches in which nothing happens.
+/// Handles one connection. It responds to lists, and keeps watches open without sending events.
 fn answer(mut stream: TcpStream, objects: &Objects) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     loop {
@@ -159,7 +159,7 @@ fn answer_to(path: &str, objects: &Objects) -> (u16, Value) {
     }
 }
 
-/// A Service as a server completes it.
+/// Returns a Service with the defaults that an API server would set.
 pub(crate) fn completed(service: &Value) -> Value {
     let mut service = service.clone();
     let spec = &mut service["spec"];

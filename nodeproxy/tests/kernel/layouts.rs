@@ -1,4 +1,4 @@
-//! What is particular to the shared layout, and switching between layouts.
+//! Tests that are specific to the shared layout, and of switching between layouts.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
             assert_eq!(ask(&network.client, "10.96.0.6:80", false), format!("{name} from 10.7.0.9"));
         }
     };
-    // The client does not return to an endpoint that was away.
+    // The client does not return to an endpoint that was removed and added again.
     for (endpoints, name) in [
         (json!([pod]), "pod"),
         (json!([pod, remote]), "pod"),

@@ -1,4 +1,4 @@
-//! Traffic to load balancer addresses that no Service port takes, from a client on the node's own link.
+//! Traffic to load balancer addresses that matches no Service port, from a client on the node's own link.
 
 use std::{
     io::ErrorKind,
@@ -71,7 +71,7 @@ fn ping(from: &Namespace, ip: IpAddr, wait: Duration) -> bool {
 /// A layout of `None` is the iptables back end.
 #[rstest]
 #[ignore = "needs root, ip, nft and iptables"]
-fn an_assigned_address_answers_ping_and_refuses_unused_ports(
+fn an_assigned_address_answers_ping_and_rejects_unused_ports(
     #[values(Some(KubeProxy), Some(Shared), None)] layout: Option<RuleLayout>,
 ) {
     let (network, mut scene) = (Network::new(), Scene::new());

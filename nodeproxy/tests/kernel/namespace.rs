@@ -1,4 +1,4 @@
-//! Network namespaces for tests, and what runs in them.
+//! Network namespaces for tests, and helpers that run code in them.
 
 use std::{
     fs::File,
@@ -11,13 +11,13 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 static MADE: AtomicU32 = AtomicU32::new(0);
 
-/// A network namespace; dropped with all that is in it.
+/// A network namespace, which is deleted with all its contents when this is dropped.
 pub(crate) struct Namespace {
     name: String,
 }
 
 impl Namespace {
-    /// A new one with its loopback up.
+    /// Creates a namespace whose loopback interface is up.
     pub(crate) fn new() -> Self {
         let name = format!("scm-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
         run("ip", &["netns", "add", &name]);
@@ -26,19 +26,19 @@ impl Namespace {
         namespace
     }
 
-    /// Its name.
+    /// The namespace's name.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// `ip` in it.
+    /// Runs `ip` in the namespace.
     pub(crate) fn ip(&self, arguments: &[&str]) -> String {
         let mut all = vec!["-n", &self.name];
         all.extend_from_slice(arguments);
         run("ip", &all)
     }
 
-    /// A program in it; what it prints.
+    /// Runs a program in the namespace, and returns its standard output.
     pub(crate) fn run(&self, program: &str, arguments: &[&str]) -> String {
         let mut all = vec!["netns", "exec", &self.name, program];
         all.extend_from_slice(arguments);
@@ -52,7 +52,7 @@ impl Namespace {
         self.run("nft", &["-f", file.path().to_str().unwrap()]);
     }
 
-    /// Does something on a thread that is in it.
+    /// Runs `work` on a thread in the namespace.
     pub(crate) fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let path = format!("/var/run/netns/{}", self.name);
         std::thread::scope(|scope| {
@@ -74,7 +74,7 @@ impl Drop for Namespace {
     }
 }
 
-/// A program that must succeed; what it prints.
+/// Runs a program that must succeed, and returns its standard output.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -9,9 +9,9 @@ use std::{
 
 use crate::namespace::Namespace;
 
-/// What never comes is waited for this long.
+/// How long to wait for a response that is expected not to come.
 const NOTHING: Duration = Duration::from_millis(700);
-/// What must come may take this long on a busy machine.
+/// How long an expected response may take on a busy machine.
 const SOMETHING: Duration = Duration::from_secs(20);
 
 /// The namespaces.
@@ -51,7 +51,7 @@ impl Network {
             peer.ip(&["route", "add", "default", "via", "192.168.7.1"]);
             peer.ip(&["-6", "route", "add", "default", "via", "fd00:7::1"]);
         }
-        // The node's own packets to Services need a way before they are rewritten.
+        // The node's own packets to Services need a route before they are rewritten.
         node.ip(&["route", "add", "default", "dev", "outside"]);
         node.ip(&["-6", "route", "add", "default", "dev", "outside"]);
         let network = Self { node, pod, client, remote, outside };
@@ -64,7 +64,7 @@ impl Network {
     }
 }
 
-/// A server at 8080 that says its name and who asks, over TCP and UDP; it ends with the tests.
+/// Starts a TCP and UDP server on port 8080 that responds with its name and the client's address. It runs until the test process exits.
 fn serve(namespace: &Namespace, name: &'static str) {
     let (tcp, udp) =
         namespace.enter(|| (TcpListener::bind("[::]:8080").unwrap(), UdpSocket::bind("[::]:8080").unwrap()));
@@ -87,7 +87,7 @@ fn canonical(peer: SocketAddr) -> IpAddr {
     peer.ip().to_canonical()
 }
 
-/// Who answers from a place, or `refused`, or `nothing`.
+/// Connects from a namespace, and returns the server's response, or `refused`, or `nothing` after a timeout.
 pub(crate) fn ask(from: &Namespace, to: &str, expect_nothing: bool) -> String {
     let to: SocketAddr = to.parse().unwrap();
     let wait = if expect_nothing { NOTHING } else { SOMETHING };
@@ -106,7 +106,7 @@ pub(crate) fn ask(from: &Namespace, to: &str, expect_nothing: bool) -> String {
     })
 }
 
-/// A UDP socket of a place that has asked for something already is asked again and again until the answer is this one.
+/// Sends requests from a UDP socket until a response or an error contains `wanted`. The socket may already have a conntrack entry.
 pub(crate) fn udp_answers(socket: &UdpSocket, to: &str, wanted: &str) -> Result<(), String> {
     socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
     let mut last = "nothing".to_owned();
@@ -120,7 +120,7 @@ pub(crate) fn udp_answers(socket: &UdpSocket, to: &str, wanted: &str) -> Result<
         if last.contains(wanted) {
             return Ok(());
         }
-        // Entries are removed beside, and nobody says when.
+        // Conntrack entries are deleted in the background, without a notification.
         thread::sleep(Duration::from_millis(50));
     }
     Err(last)

@@ -1,4 +1,5 @@
-//! Packets through the rules in a real kernel: who answered, with which source address, refused or dropped.
+//! Sends packets through the rules in a real kernel, and checks which endpoint responds, which source address it sees, and which packets
+//! are rejected or dropped.
 
 use std::{collections::BTreeSet, net::UdpSocket, time::Instant};
 
@@ -23,7 +24,7 @@ use crate::{
     scene::{Scene, full, ready},
 };
 
-/// What programs the node.
+/// The implementation that programs the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Backend {
     Nftables(RuleLayout),
@@ -42,12 +43,12 @@ impl Backend {
     }
 }
 
-/// All answers of a few connections.
+/// Returns the distinct responses to a few connections.
 fn answers(from: &Namespace, to: &str) -> BTreeSet<String> {
     (0..12).map(|_| ask(from, to, false)).collect()
 }
 
-/// Asserts the exact set of answers. Endpoints are chosen at random, so a missing one gets more chances.
+/// Asserts the exact set of responses. Endpoints are chosen at random, so more connections are made while one is missing.
 fn assert_answers(from: &Namespace, to: &str, wanted: &[&str]) {
     let mut seen = answers(from, to);
     for _ in 0..3 {
@@ -93,17 +94,17 @@ fn suite_scene() -> Scene {
 #[case::iptables(Backend::Iptables)]
 #[case::upstream(Backend::Upstream)]
 #[ignore = "needs root, ip, nft, iptables and KUBE_PROXY_BINARY"]
-fn the_packet_suite(#[case] backend: Backend) {
+fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
     let network = Network::new();
     backend.program(&network, &suite_scene());
     let Network { node, pod, client, outside, .. } = &network;
 
-    // A cluster IP, from a pod with its own address, from elsewhere with the node's.
+    // Traffic to a cluster IP keeps its source address if it comes from a pod, and is masqueraded otherwise.
     assert_answers(client, "10.96.0.1:80", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
     assert_answers(node, "10.96.0.1:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_answers(outside, "10.96.0.1:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_answers(client, "[fd00:96::1]:80", &["pod from fd00:70::9", "remote from fd00:70::9"]);
-    // A pod that asks for itself.
+    // A pod connects to its own Service.
     assert_answers(pod, "10.96.0.20:80", &["pod from 192.168.7.1"]);
     // No endpoints.
     assert_eq!(ask(client, "10.96.0.7:80", false), "refused");
@@ -116,13 +117,13 @@ fn the_packet_suite(#[case] backend: Backend) {
     assert_answers(client, "192.168.7.1:30081", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
     assert_answers(outside, "[fd00:7::1]:30081", &["pod from 2001:db8:9::9"]);
     assert_eq!(ask(node, "127.0.0.1:30080", false), "refused");
-    // Inside stays on the node, outside does not.
+    // With `internalTrafficPolicy: Local`, traffic to the cluster IP stays on the node, but traffic to the external IP does not.
     assert_answers(client, "10.96.0.4:80", &["pod from 10.7.0.9"]);
     assert_answers(outside, "192.0.2.4:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
-    // A load balancer that only some may reach.
+    // A load balancer with source ranges.
     assert_answers(node, "192.0.2.5:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_eq!(ask(outside, "192.0.2.5:80", true), "nothing");
-    // A client stays where it is.
+    // With session affinity, a client keeps its endpoint.
     assert_eq!(answers(client, "10.96.0.6:80").len(), 1);
     assert_eq!(answers(client, "[fd00:96::6]:80").len(), 1);
     assert_answers(outside, "192.168.7.1:30025", &[&ask(outside, "10.96.0.25:80", false)]);

@@ -70,7 +70,7 @@ pub(crate) fn assert_programmed(namespace: &Namespace, layout: RuleLayout, scene
     assert_eq!(report.steps, 0, "the kernel's table differs from the plan");
 }
 
-/// What the kernel has for the Service `demo/NAME`.
+/// Reads the frontends of the Service `demo/NAME` from the kernel.
 pub(crate) fn frontends(namespace: &Namespace, name: &str) -> Vec<Frontend> {
     namespace.enter(|| service_endpoints(&ServiceKey::new("demo", name), &BOTH).unwrap())
 }

@@ -1,4 +1,4 @@
-//! Other programs, small buffers and rejected Services.
+//! Recovery from changes by other programs, small socket buffers and rejected Services.
 
 use std::{
     process::Command,

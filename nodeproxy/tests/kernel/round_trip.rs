@@ -1,4 +1,4 @@
-//! The encoder against the kernel, up to the API's limits: what is read back equals the plan.
+//! Tests the encoder against the kernel, up to the API's limits: the table that is read back must equal the plan.
 
 use std::{collections::BTreeSet, net::IpAddr, ops::Range, time::Instant};
 
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug, Clone)]
 struct Shape {
     number: u16,
-    /// Of the namespace, the name and the port names.
+    /// The length of the namespace, the name and the port names.
     name_length: usize,
     ports: u16,
     endpoints: Range<u16>,
@@ -130,7 +130,7 @@ impl Shape {
 #[case::longest_comments(6, 63, 100, 0, "None")]
 #[case::many_endpoints(1, 63, 1, 2500, "None")]
 #[ignore = "needs root, ip and nft"]
-fn the_limits_of_the_api(
+fn services_at_the_limits_of_the_api_are_programmed(
     #[case] services: u16,
     #[case] name_length: usize,
     #[case] ports: u16,
@@ -160,7 +160,9 @@ fn the_limits_of_the_api(
 /// Set `ROUND_TRIP_SEEDS` for a longer run.
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn random_changes_and_restarts(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+fn the_kernel_matches_the_plan_after_random_changes_and_restarts(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
     for seed in 0..std::env::var("ROUND_TRIP_SEEDS").map_or(1, |text| text.parse().unwrap()) {
         let mut rng = StdRng::seed_from_u64(seed);
         let (namespace, mut scene) = (Namespace::new(), Scene::new());

@@ -1,4 +1,4 @@
-//! What is in the kernel after a sync, as `nft` lists it.
+//! Checks the kernel's table after a sync, as `nft` lists it.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ use crate::{
     schedulers,
 };
 
-/// The whole table as `nft` lists it, without handles and in a fixed order of chains.
+/// Returns the whole table as `nft` lists it, without handles.
 pub(crate) fn listed(namespace: &Namespace, word: &str) -> String {
     namespace.run("nft", &["list", "table", word, "kube-proxy"])
 }
@@ -67,7 +67,7 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH);
         settle(&mut syncer, &scene, now);
         assert!(!syncer.suspect().unwrap());
-        // As after a restart: nothing is known of what is there.
+        // A new syncer knows nothing about the kernel's table, as after a restart.
         let mut again = Syncer::new(Netlink::open().unwrap(), &BOTH);
         let report = settle(&mut again, &scene, now);
         assert_eq!((report.steps, report.put_right), (0, 0), "{report:?}");
@@ -93,7 +93,7 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn a_flip_is_one_transaction_of_two_steps() {
+fn a_readiness_change_is_one_transaction_of_two_steps() {
     let namespace = Namespace::new();
     let mut scene = full();
     namespace.enter(|| {

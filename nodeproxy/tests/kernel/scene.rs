@@ -19,12 +19,12 @@ pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
     pub(crate) node: NodeView,
     pub(crate) settings: RuleSettings,
-    /// What an API server would hold.
+    /// The objects that an API server would store.
     pub(crate) objects: Objects,
 }
 
 impl Scene {
-    /// Nothing but the node, at 192.168.7.1 and fd00:7::1, with pods in 10.7.0.0/16 and fd00:70::/64.
+    /// Creates a cluster without Services. The node is at 192.168.7.1 and fd00:7::1, with pods in 10.7.0.0/16 and fd00:70::/64.
     pub(crate) fn new() -> Self {
         let mut cluster = Cluster::new("one");
         let cidr =
@@ -58,7 +58,7 @@ impl Scene {
         Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }
     }
 
-    /// A Service `demo/NAME`. `spec` may also hold its `status` and `annotations`.
+    /// Sets the Service `demo/NAME`. `spec` may also hold its `status` and `annotations`.
     pub(crate) fn service(&mut self, name: &str, spec: &Value) -> Touched {
         let status = spec.get("status").cloned().unwrap_or_else(|| json!({}));
         let service = json!({"metadata": {"namespace": "demo", "name": name, "annotations": spec["annotations"]}, "spec": spec, "status": status});
@@ -66,7 +66,7 @@ impl Scene {
         self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()))
     }
 
-    /// Its slice, with a port `http` at 8080 of a protocol.
+    /// Sets the slice of the Service `demo/NAME`, with the port `http` at 8080 and this protocol.
     pub(crate) fn slice(&mut self, name: &str, protocol: &str, endpoints: &Value) -> Touched {
         self.slice_at(name, protocol, 8080, endpoints)
     }
@@ -113,7 +113,7 @@ pub(crate) fn remote_endpoints(numbers: std::ops::Range<u16>) -> Value {
     numbers.map(|n| ready(&format!("10.8.{}.{}", n / 250, n % 250 + 1), "two")).collect()
 }
 
-/// One of everything.
+/// A scene with one Service of each kind.
 pub(crate) fn full() -> Scene {
     let mut scene = Scene::new();
     let port = |node_port: u16| json!([{"name": "http", "port": 80, "nodePort": node_port}]);

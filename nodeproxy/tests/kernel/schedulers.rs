@@ -150,7 +150,9 @@ fn round_robin_does_not_return_to_the_lowest_address_after_each_change(
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn two_nodes_hash_alike_and_a_removal_moves_no_other_client(#[values("None", "ClientIP")] affinity: &str) {
+fn two_nodes_choose_the_same_endpoint_and_a_removal_moves_no_other_client(
+    #[values("None", "ClientIP")] affinity: &str,
+) {
     let (nodes, mut scene) = ([Node::new(), Node::new()], Scene::new());
     put(&mut scene, 1, "source-hash", affinity, 1..11);
     start(&nodes[0].network.node, KubeProxy, &scene);

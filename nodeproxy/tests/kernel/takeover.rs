@@ -1,4 +1,4 @@
-//! A table that is there already: kube-proxy's, one that is neither's, and one that a process left in the middle.
+//! Starting with an existing table: kube-proxy's, another program's, and one that a killed proxy left incomplete.
 
 use std::{
     io::{Read as _, Write as _},
@@ -27,7 +27,7 @@ use crate::{
     scene::{Scene, full, ready},
 };
 
-/// As kube-proxy leaves it: two Services with endpoints that are old by now, one that is gone, one without endpoints.
+/// A table that kube-proxy left. It has two Services with outdated endpoints, one deleted Service, and one without endpoints.
 const LEFT: &str = include_str!("left-by-kube-proxy.nft");
 
 fn web() -> Scene {
@@ -38,7 +38,7 @@ fn web() -> Scene {
     scene
 }
 
-/// Waits for a connection and sends back what comes over it.
+/// Accepts one connection and echoes what it receives.
 fn echo(at: &Namespace, port: u16) {
     let listener = at.enter(|| TcpListener::bind(("0.0.0.0", port)).unwrap());
     thread::spawn(move || {
@@ -59,11 +59,11 @@ fn says(stream: &mut TcpStream, word: [u8; 4]) -> [u8; 4] {
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn kube_proxys_table_is_taken_over_and_connections_go_on() {
+fn kube_proxys_table_is_taken_over_without_breaking_connections() {
     let (network, fresh) = (Network::new(), Namespace::new());
     let scene = web();
     network.node.load(LEFT);
-    // The old table leads to a port that the new one does not know.
+    // The old table sends connections to a port that the new table does not use.
     echo(&network.pod, 9090);
     let front: SocketAddr = "10.96.0.30:80".parse().unwrap();
     let mut stream = network.client.enter(|| TcpStream::connect(front).unwrap());
@@ -75,7 +75,7 @@ fn kube_proxys_table_is_taken_over_and_connections_go_on() {
     assert!(report.put_right > 0);
     assert_eq!(says(&mut stream, *b"new!"), *b"new!");
     assert!(crate::network::ask(&network.client, "10.96.0.30:80", false).ends_with("from 10.7.0.9"));
-    // Chains that nothing leads to go a moment later; then it is as if nobody had been there before.
+    // Unused chains are deleted a moment later. The table then equals one that was written from scratch.
     syncer.overdue(Instant::now() + std::time::Duration::from_secs(2));
     fresh.enter(|| settle(&mut Syncer::new(Netlink::open().unwrap(), &[Family::V4]), &scene, Instant::now()));
     assert_eq!(normal(&listed(&network.node, "ip")), normal(&listed(&fresh, "ip")));
@@ -101,7 +101,7 @@ fn a_table_that_is_neither_ours_nor_kube_proxys_is_left_alone() {
     assert_eq!(listed(&namespace, "ip"), before);
 }
 
-/// A kernel whose caller is gone after so many transactions, as a process that is killed.
+/// A kernel that fails after a number of transactions, to simulate a proxy that is killed.
 struct Killed {
     kernel: Netlink,
     left: usize,
@@ -125,7 +125,7 @@ impl Kernel for Killed {
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn what_a_killed_proxy_left_is_finished_by_the_next() {
+fn the_next_proxy_completes_the_table_that_a_killed_one_left() {
     let mut scene = full();
     scene.many(700);
     let whole = Namespace::new();

@@ -1,4 +1,4 @@
-//! Which UDP flows the whole proxy moves, and which it leaves, when it starts.
+//! Checks which UDP flows the whole proxy moves when it starts, and which it leaves unchanged.
 
 use std::{net::UdpSocket, thread::JoinHandle, time::Duration};
 
@@ -123,7 +123,10 @@ fn the_flows_of_an_address_that_two_services_claim_stay() {
 #[case(Backend::Nftables, RuleLayout::Shared)]
 #[case(Backend::Iptables, RuleLayout::KubeProxy)]
 #[ignore = "needs root, ip, nft and iptables"]
-fn the_flows_of_a_service_deleted_during_a_restart_end(#[case] backend: Backend, #[case] layout: RuleLayout) {
+fn the_flows_of_a_service_deleted_during_a_restart_are_removed(
+    #[case] backend: Backend,
+    #[case] layout: RuleLayout,
+) {
     let (network, mut scene) = (Network::new(), Scene::new());
     dns(&mut scene, 1, &[], &json!([ready("10.7.0.2", "one")]));
     match backend {
@@ -134,7 +137,7 @@ fn the_flows_of_a_service_deleted_during_a_restart_end(#[case] backend: Backend,
     scene.gone("dns-1");
     let _agent = Agent::start(&network, &scene, backend, layout);
     for (socket, to) in flows {
-        // A timeout is an error of the operating system.
+        // The request is rejected or times out. Both are reported as errors of the operating system.
         udp_answers(&socket, to, "os error").unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! When the loop drains IPVS, and when it maintains the firewall rules that kube-proxy had.
+//! Decides when the event loop drains IPVS, and when it maintains the firewall rules that kube-proxy had.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,7 @@ impl Agent {
 
     /// Also call this before the first sync, which can already remove kube-proxy's protection of the Service addresses.
     pub(super) fn step_drain(&mut self) {
-        // The previous process's rules know the node ports, and this one does not yet.
+        // The previous process's rules already cover the node ports, which this process does not know until its caches are synced.
         if !self.synced.complete() {
             self.drain_due = Instant::now() + DRAIN_PERIOD;
             return;
@@ -52,7 +52,7 @@ impl Agent {
             && self.started.is_some()
             && !self.unmigrated.iter().any(|family| self.cluster.has_services(*family));
         let protected = drain.protect(known);
-        // A drain without its rules ends immediately, which a read that was merely interrupted must not cause.
+        // A drain without its rules stops immediately. A read that was merely interrupted must not cause that.
         let must_retry = matches!(protected, Err(DrainError::Kernel(_)));
         let ended = if is_replaced && !must_retry { drain.advance(known) } else { Ok(false) };
         if matches!(ended, Ok(true)) {
@@ -65,7 +65,7 @@ impl Agent {
     /// Call this once another proxy serves the node.
     pub(super) fn yield_drain(&mut self) {
         let result = match (self.drain.take(), self.handover.kube_proxy_may_use_ipvs()) {
-            // In mode `iptables`, kube-proxy would leave the virtual servers for good.
+            // In mode `iptables`, kube-proxy would never delete the virtual servers.
             (Some(drain), Some(false)) => drain.end(),
             (drain, Some(true)) => {
                 if drain.is_some() {
@@ -86,7 +86,7 @@ impl Agent {
         }
     }
 
-    /// The iptables back end has these rules among its own.
+    /// Maintains the `KUBE-FORWARD` chain for the nftables back end. The iptables back end writes these rules together with its others.
     pub(super) async fn allow_forwarding(&mut self, is_start: bool) {
         let is_main_proxy = self.settings.proxy_name.is_none();
         if !(is_main_proxy && self.options.forward_chain && self.options.backend == Backend::Nftables) {

@@ -1,4 +1,4 @@
-//! The loop that takes watch events and timers, syncs the rules and does the work that follows a sync.
+//! The event loop, which handles watch events and timers, syncs the rules, and does the work that follows a sync.
 
 mod leftovers;
 mod roles;
@@ -45,9 +45,9 @@ use crate::{
 };
 use takeover::Takeover;
 
-/// The most watch events between two syncs.
+/// The maximum number of watch events that are handled between two syncs.
 const BATCH: usize = 1000;
-/// Short, because load balancers drop the node while a health check node port is closed.
+/// This is short, because load balancers drop the node while a health check node port is closed.
 const BIND_RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Agent {
@@ -74,13 +74,13 @@ pub(super) struct Agent {
     synced: Synced,
     /// Services that changed since the last successful sync.
     changed: BTreeSet<ServiceKey>,
-    /// The pending sync concerns every Service: the first, a repair, or a change of the node.
+    /// Whether the pending sync affects every Service, because it is the first sync, a repair, or follows a change of the node.
     full: bool,
     /// When the pending endpoint changes happened.
     triggers: Vec<(Family, Timestamp)>,
     unserved: HashMap<ServiceKey, Vec<(Family, &'static str)>>,
     last_sync: Option<Instant>,
-    /// When the first sync of a family succeeded, since the proxy took over.
+    /// When the first sync of a family succeeded after the proxy took over.
     started: Option<Timestamp>,
     /// The families that the last sync left out of date.
     lagging: Vec<Family>,
@@ -245,7 +245,7 @@ impl Agent {
                     if let Seen::Object(slice) = &seen { Family::parse(&slice.address_type) } else { None };
                 let trigger = watches::trigger(&seen);
                 let touched = self.cluster.on_slice(seen);
-                // A relist repeats old trigger times. They have whole seconds.
+                // A relist repeats old trigger times. Trigger times have a resolution of one second.
                 if let Some(started) = self.started
                     && !touched.is_empty()
                 {
@@ -288,7 +288,7 @@ impl Agent {
     fn see_node(&mut self) -> bool {
         let mut info = self.cluster.node().cloned().unwrap_or_default();
         info.addresses.splice(0..0, self.options.node_ip);
-        // A Node that is registered again has no addresses at first, but the machine still has them.
+        // A recreated Node has no addresses at first, but the machine still has them.
         if info.addresses.is_empty() {
             info.addresses.clone_from(&self.node.info.addresses);
         }
@@ -321,7 +321,7 @@ impl Agent {
         NodeProblem::of(known).filter(|_| self.synced.node)
     }
 
-    /// Why the Node keeps the proxy from being ready.
+    /// Returns the problem of the Node that keeps the proxy from being ready, if any.
     fn node_obstacle(&self) -> Option<String> {
         self.node_problem().filter(|problem| problem.fails_readiness()).map(|problem| problem.to_string())
     }
@@ -406,7 +406,8 @@ impl Agent {
         }
     }
 
-    /// Removes the previous proxy's rules from the families that have ours, unless they may be those of a new kube-proxy.
+    /// Removes the previous proxy's rules from the families that have this proxy's rules, unless they may belong to a newly started
+    /// kube-proxy.
     async fn migrate(&mut self) {
         let families: Vec<Family> =
             self.unmigrated.iter().copied().filter(|family| !self.lagging.contains(family)).collect();
@@ -463,7 +464,7 @@ impl Agent {
         }
         self.udp.suspect(self.dataplane.take_removed_fronts());
         if full {
-            // Flows that began while their rule was missing are tracked untranslated.
+            // Flows that began while their rule was missing have conntrack entries without NAT.
             self.udp.suspect_all();
         }
         let mut stale = self.udp.take_stale();

@@ -1,4 +1,4 @@
-//! What the loop does when it takes the node over, waits for another proxy, or exits.
+//! The actions of the event loop when the proxy takes over the node, waits for another proxy, or exits.
 
 use super::{Agent, takeover::Takeover};
 use crate::{
@@ -69,7 +69,7 @@ impl Agent {
         Ok(())
     }
 
-    /// The work of a waiting proxy whose caches are synced. A wrong pod range is best reported before the takeover.
+    /// Does the work of a waiting proxy whose caches are synced. A wrong pod range should be reported before the takeover.
     pub(super) async fn stand_by(&mut self) {
         if self.takeover == Takeover::Unchecked {
             self.check_takeover().await;
@@ -95,7 +95,7 @@ impl Agent {
         }
     }
 
-    /// Leaves the rules for a successor, or the node to kube-proxy.
+    /// Prepares the exit. The proxy either leaves its rules in place for a successor, or hands the node back to kube-proxy.
     pub(super) async fn leave(&mut self) {
         if self.role == Role::Waiting && !self.ports.is_empty() {
             tracing::warn!(

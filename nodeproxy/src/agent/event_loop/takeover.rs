@@ -1,4 +1,4 @@
-//! Whether this proxy can replace the previous one, and what the probes say if it cannot.
+//! Checks whether this proxy can replace the previous one, and makes the probes report it if it cannot.
 
 use super::Agent;
 use crate::{
@@ -6,11 +6,11 @@ use crate::{
     sync::Known,
 };
 
-/// How far the replacement of the previous proxy has come.
+/// The progress of replacing the previous proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Takeover {
     Unchecked,
-    /// The kernel cannot take the rules, or the Node is unusable. Each resync checks it again.
+    /// The kernel does not support the rules, or the Node is unusable. Each resync checks this again.
     Impossible,
     Possible,
     /// The kernel rejects Services that the previous proxy's rules may still serve, so these rules stay.
@@ -79,7 +79,8 @@ impl Agent {
         }
     }
 
-    /// A firewall, or a Service with a health check node port, can appear at any time.
+    /// Logs warnings about firewalls. This is repeated because a firewall, or a Service with a health check node port, can appear at any
+    /// time.
     pub(super) async fn log_firewall_warnings(&mut self) {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         let Some(replacement) = replacement(known, &self.settings, &self.options) else { return };

@@ -28,7 +28,7 @@ const INPUT: &str = "input";
 const ALLOW: &str = "allow";
 /// The prefix of an empty chain whose name ends with a Unix time.
 const SINCE: &str = "since-";
-/// IPVS takes its packets at priority 99. Before that, a UDP flow without replies would be rejected as new.
+/// IPVS intercepts its packets at priority 99. Before that, a UDP flow without replies would be rejected as new.
 const AFTER_IPVS: i32 = 200;
 
 /// The contents of the table.
@@ -63,7 +63,7 @@ impl Guard {
         Self { service_ips, node_ports, exceptions, since }
     }
 
-    /// The IPv4 table always exists, because it has the time.
+    /// The families that need a table. The IPv4 table always exists, because it stores the start time.
     fn families(&self) -> impl Iterator<Item = Family> {
         [Family::V4].into_iter().chain(self.service_ips.iter().any(IpAddr::is_ipv6).then_some(Family::V6))
     }
@@ -120,7 +120,7 @@ fn chains() -> [Chain; 4] {
     [
         Chain::new(ALLOW, []),
         Chain {
-            // The proxy's own rules would take a Service address for one of the node's, and serve node ports on it.
+            // The proxy's own rules would mistake a Service address for one of the node's, and serve node ports on it.
             base: Some(Base {
                 kind: BaseKind::Filter,
                 hook: Hook::Prerouting,

@@ -45,7 +45,7 @@ const CLUSTER_IPS_AND_NODE_PORTS: [FrontendSet; 4] = [
     ("NODE-PORT-TCP", Some(Protocol::Tcp)),
     ("NODE-PORT-UDP", Some(Protocol::Udp)),
 ];
-/// Network policy controllers use the prefix `KUBE-` too, so every set is named.
+/// kube-proxy's remaining sets. Network policy controllers use the prefix `KUBE-` too, so every set is listed by name.
 const OTHERS: [&str; 10] = [
     "HEALTH-CHECK-NODE-PORT",
     "IPVS-IPS",

@@ -69,13 +69,13 @@ pub(crate) enum DrainError {
     Guard(#[from] RunError),
 }
 
-/// A drain in progress. All that a restart needs is in the kernel.
+/// A drain in progress. All the state that a restarted process needs to continue it is in the kernel.
 #[derive(Debug)]
 pub(crate) struct Drain {
     settings: DrainSettings,
     /// The frontends whose virtual servers are kube-proxy's.
     frontends: HashSet<Frontend>,
-    /// The addresses among them that can pass to a host outside the cluster.
+    /// The external addresses among those frontends, which may later be reassigned to a host outside the cluster.
     external_ips: BTreeSet<IpAddr>,
     since: Option<Timestamp>,
     written: Option<Guard>,
@@ -124,7 +124,7 @@ impl Drain {
         Ok(())
     }
 
-    /// Removes what no connection needs, and returns whether the drain has ended. The proxy's rules must be complete.
+    /// Removes everything that no connection needs, and returns whether the drain has finished. The proxy's rules must be complete.
     pub(crate) fn advance(&mut self, known: Known<'_>) -> Result<bool, DrainError> {
         let services = Services::new(known);
         if self.since.is_none() {
@@ -230,7 +230,7 @@ pub fn remove_ipvs(settings: &DrainSettings) -> io::Result<()> {
     drain.map_or(Ok(()), |drain| drain.end().map_err(io::Error::other))
 }
 
-/// What IPVS does on a node that kube-proxy has set up.
+/// How IPVS is used on a node that kube-proxy has set up.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     pub(super) node_port_ips: BTreeSet<IpAddr>,

@@ -1,4 +1,4 @@
-//! Decides which virtual servers are kube-proxy's, and what to remove from each. Pure.
+//! Decides which virtual servers are kube-proxy's, and what to remove from each, without I/O.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -119,7 +119,7 @@ pub(super) fn drain(
     let (mut changes, mut connections) = (Vec::new(), 0);
     for real in reals {
         let is_removed = !endpoints.contains(&real.address);
-        // A UDP flow never ends by itself, so it must leave a removed endpoint.
+        // A UDP flow never closes by itself, so it must be moved off a removed endpoint.
         if is_removed && (protocol == Protocol::Udp || real.connections == 0) {
             changes.push(Change::DeleteRealServer(real.address));
             continue;

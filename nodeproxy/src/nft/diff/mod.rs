@@ -1,7 +1,7 @@
-//! The desired table, by Service, and the steps from one state to the next. Pure.
+//! The desired table, by Service, and the steps from one state to the next. No I/O.
 //!
-//! Two Services may claim the same address and port. One of them owns it in every set and map: the one whose cluster IP it is, or
-//! else the older. A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the kernel rejects it.
+//! Two Services may claim the same address and port. One of them owns it in every set and map: the one whose cluster IP it is, or else the
+//! older. A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the kernel rejects it.
 
 mod part;
 
@@ -20,10 +20,10 @@ use super::{
 };
 use crate::{endpoint::ServiceKey, names::Name, scheduler::Scheduler};
 
-/// An element's place in a table.
+/// The container and key that identify an element in a table.
 pub type Slot = (Container, Key);
 
-/// A table by its parts.
+/// The desired contents of a table: a base that all Services share, and one part for each Service.
 #[derive(Debug, Default)]
 pub struct Table {
     base: Fragment,
@@ -36,11 +36,11 @@ pub struct Table {
     /// Whether `route_localnet` is on, which needs a guard whatever the settings are.
     pub(crate) routes_loopback: bool,
     pub(crate) nat_order: NatOrder,
-    /// The features that the kernel lacks. The plan does without the optional ones.
+    /// The features that the kernel lacks. The planner omits the rules that need optional ones.
     pub(crate) missing: Vec<Feature>,
 }
 
-/// What all sets and maps hold for one key.
+/// The contents of all sets and maps for one key.
 #[derive(Debug)]
 struct Held {
     elements: Vec<Element>,
@@ -67,12 +67,12 @@ pub struct Change {
 }
 
 impl Change {
-    /// The Services that it is about.
+    /// The Services that the change affects.
     pub fn services(&self) -> impl Iterator<Item = &ServiceKey> {
         self.before.iter().map(|(key, _)| key)
     }
 
-    /// About how many steps it has; exact but for the elements.
+    /// The approximate number of steps. Only the steps for elements are estimated.
     pub fn len(&self) -> usize {
         self.flushes.len()
             + self.set_deletes.len()
@@ -88,13 +88,13 @@ impl Change {
         self.len() == 0
     }
 
-    /// The chains that nothing leads to any more. They are empty then, and can be removed a little later: kernels before 6.2 hold on
-    /// to a chain for a moment after the last element that led there.
+    /// The chains that nothing refers to any more. The change empties them, and they can be deleted a little later: kernels before 6.2 keep
+    /// a reference to a chain for a moment after the last element that referred to it is deleted.
     pub fn stale(&self) -> &[Name] {
         &self.stale
     }
 
-    /// Works out the steps from one part to its next state, each with its scheduler.
+    /// Computes the steps from the old state of a part to the new one. Each state comes with its scheduler.
     fn add_part(
         &mut self,
         (old, previous): (&Fragment, Scheduler),
@@ -103,7 +103,7 @@ impl Change {
         let chains: HashMap<&str, &Chain> = old.chains.iter().map(|chain| (&*chain.name, chain)).collect();
         let timeouts: HashMap<&str, u32> = old.affinity.iter().map(|set| (&*set.name, set.timeout)).collect();
         let (mut kept_chains, mut kept_sets) = (0, 0);
-        // A set whose time changes is made anew, so the rules that use it are too.
+        // A set whose timeout changes is recreated, so the rules that use it must be rewritten too.
         let mut remade = Vec::new();
         for set in &new.affinity {
             match timeouts.get(&*set.name) {
@@ -158,7 +158,7 @@ impl Change {
     }
 }
 
-/// The step that makes a chain without its rules.
+/// Returns the step that creates a chain without its rules.
 pub fn add_chain(chain: &Chain) -> Op {
     Op::AddChain(Chain { rules: Vec::new(), ..chain.clone() })
 }
@@ -169,7 +169,7 @@ impl Table {
         &self.base
     }
 
-    /// The parts of the Services, in no order.
+    /// The parts of the Services, in arbitrary order.
     pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceRules)> {
         self.services.iter().map(|(key, part)| (key, &part.rules))
     }
@@ -191,7 +191,7 @@ impl Table {
             .flat_map(|(fragment, scheduler)| fragment.chains.iter().map(move |chain| (chain, scheduler)))
     }
 
-    /// All sets of clients.
+    /// All session affinity sets.
     pub fn affinity(&self) -> impl Iterator<Item = &super::model::AffinitySet> {
         self.services.values().flat_map(|part| &part.rules.fragment.affinity)
     }

@@ -22,7 +22,7 @@ pub struct ServiceRules {
 pub(crate) struct Part {
     pub rules: ServiceRules,
     pub shared: SharedPart,
-    /// Replaces the random choices in `rules`.
+    /// The scheduler that replaces the random choices in `rules`.
     pub scheduler: Scheduler,
 }
 

@@ -41,7 +41,7 @@ fn the_older_service_owns_a_contested_frontend() {
 }
 
 #[test]
-fn a_change_that_failed_leaves_no_trace() {
+fn reverting_a_change_restores_the_table() {
     let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
     apply(&mut table, &key, Some(rules(1, "x", Statement::Drop)));
     let mut change = Change::default();
@@ -53,7 +53,7 @@ fn a_change_that_failed_leaves_no_trace() {
 }
 
 #[test]
-fn a_set_with_another_time_is_made_anew_after_its_rules_are_gone() {
+fn a_set_with_a_new_timeout_is_recreated_after_its_rules_are_flushed() {
     let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
     let with = |timeout| {
         let mut rules = rules(1, "x", Statement::Remember("affinity-x".into()));

@@ -117,7 +117,8 @@ pub(crate) struct AffinityChain {
 }
 
 impl AffinityChain {
-    /// Known clients first, then a uniform choice. If the set is full, no rule matches a new client and the shared maps serve it.
+    /// Returns the rules: first those for known clients, then a uniform choice. If the affinity set is full, no rule matches a new client
+    /// and the shared maps serve it.
     pub(crate) fn rules(&self) -> Vec<Vec<Term>> {
         let rule = |condition, &(endpoint, id): &(Place, u32)| {
             vec![

@@ -5,11 +5,12 @@ use crate::{names::Name, nft::model::Statement};
 
 /// The chain through which packets enter the shared layout.
 pub(crate) const ENTRY_CHAIN: &str = "shared/services";
-/// Takes the packets that match no address and port, and passes on those for the node's addresses.
+/// The chain for packets that match no address and port. It passes on those that are addressed to the node.
 pub(crate) const NODE_IPS_CHAIN: &str = "shared/node-ips";
 /// Looks up the node ports of Services that have chains of their own.
 pub(crate) const OWN_NODE_PORTS_CHAIN: &str = "shared/own-nodeports";
-/// Draws per connection. More than half of the slots are filled, so fewer than one connection in 65,536 misses every time.
+/// The maximum number of draws per connection. More than half of the slots are filled, so fewer than one connection in 65,536 misses every
+/// time.
 const DRAWS: usize = 16;
 
 /// A part of a rule.
@@ -29,7 +30,7 @@ pub(crate) enum Term {
         id: u32,
         timeout: u32,
     },
-    /// Matches one packet in so many, at random.
+    /// Matches at random with a probability of one in this number.
     OneIn(u32),
     /// Redirects an ICMP echo request to the node. Both layouts use it.
     RedirectPing,
@@ -82,7 +83,7 @@ impl Capacity {
                 }
                 chains.push(SharedChain { name, rules: draws });
             }
-            // For a packet that is in these chains while a transaction changes the size class.
+            // This fallback serves a packet that is traversing these chains while a transaction changes the size class.
             rules.push(vec![Term::Draw(list, 1)]);
             chains.push(SharedChain { name: list.chain(), rules });
         }

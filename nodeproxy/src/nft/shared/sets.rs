@@ -38,9 +38,9 @@ impl FrontendKind {
 /// What happens to a connection before its endpoint is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Policy {
-    /// A cluster IP: nothing.
+    /// A cluster IP: the connection is not changed.
     Internal,
-    /// `externalTrafficPolicy: Cluster`: it is masqueraded.
+    /// `externalTrafficPolicy: Cluster`: the connection is masqueraded.
     External,
     /// `externalTrafficPolicy: Local`: an external client gets the local list.
     ExternalLocal,

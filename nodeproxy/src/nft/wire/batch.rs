@@ -1,4 +1,4 @@
-//! A transaction as one buffer of messages.
+//! Builds a transaction as one buffer of netlink messages.
 
 use netlink_bindings::{
     builtin::Nlmsghdr,
@@ -9,11 +9,11 @@ const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 const NLM_F_REQUEST: u16 = 1;
-/// Refuses what is there already.
+/// `NLM_F_EXCL`: fail if the object already exists.
 pub(crate) const EXCLUSIVE: u16 = 0x200;
-/// Makes what is not there.
+/// `NLM_F_CREATE`: create the object if it does not exist.
 pub(crate) const CREATE: u16 = 0x400;
-/// Adds at the end.
+/// `NLM_F_APPEND`: add the object at the end of its list.
 pub(crate) const APPEND: u16 = 0x800;
 
 /// The kinds of messages (`enum nf_tables_msg_types`).
@@ -45,7 +45,7 @@ impl Kind {
     }
 }
 
-/// A message of this kind at the end of a buffer.
+/// Appends a message of the type `number` to a buffer.
 pub(crate) fn message(
     buffer: &mut Vec<u8>,
     number: u16,
@@ -71,12 +71,14 @@ pub(crate) fn of_family(number: u8) -> Nfgenmsg {
     header
 }
 
-/// Digits of a set's number, the lowest first, so that names differ where they begin.
+/// The digits of a set's number. The least significant digit is written first, so that consecutive names differ in their first character.
 const DIGITS: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
 
-/// Names for the sets that belong to rules, which nobody sees. For each new set the kernel compares its name with that of every set of
-/// the table, and for the rule again, so names are short and differ in their first letters: that is most of what a rule costs in a
-/// large table. Left to itself the kernel would look for a free number among them, which costs more.
+/// Generates names for the anonymous sets of rules, which `nft` does not display.
+///
+/// The kernel compares the name of each new set with that of every set in the table, and does so again for the rule that uses it. In a
+/// large table this is most of the cost of adding a rule, so the names are short and differ in their first characters. If the kernel chose
+/// the names, it would search all sets for a free number, which costs more.
 #[derive(Debug)]
 pub(crate) struct OwnNames {
     ending: String,
@@ -84,11 +86,11 @@ pub(crate) struct OwnNames {
 }
 
 impl OwnNames {
-    /// Names that none of these sets has.
+    /// Returns a generator whose names differ from all the existing set names in `there`.
     pub(crate) fn beside<'a>(there: &(impl Iterator<Item = &'a str> + Clone)) -> Self {
         let mut ending = String::new();
         loop {
-            // Names end with one of these letters, so one of them is free as soon as there are more of them than sets.
+            // Find a suffix that no existing name has. If every letter is taken, try again with a longer suffix.
             let free = ('A'..='Z').find(|letter| {
                 let ending = format!("{letter}{ending}");
                 !there.clone().any(|name| name.ends_with(&ending))
@@ -102,7 +104,8 @@ impl OwnNames {
 
     fn next(&mut self) -> String {
         let mut number = self.next;
-        // After so many rules they begin anew; should one still be there the kernel refuses it, and a look finds other names.
+        // The counter eventually wraps around. If a set still has the same name then, the kernel rejects the new one, and the full sync
+        // that follows chooses another suffix.
         self.next = self.next.wrapping_add(1);
         let mut name = String::with_capacity(8);
         loop {
@@ -116,16 +119,16 @@ impl OwnNames {
     }
 }
 
-/// A set that was made in this transaction.
+/// A reference to a set that was created in this transaction.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnRef {
-    /// Its number in the transaction.
+    /// The set's ID within the transaction.
     pub id: u32,
-    /// Its name.
+    /// The set's name.
     pub name: String,
 }
 
-/// A transaction: all or nothing.
+/// A transaction, which the kernel applies atomically.
 #[derive(Debug)]
 pub(crate) struct Batch<'a> {
     /// The messages.
@@ -134,7 +137,7 @@ pub(crate) struct Batch<'a> {
     pub table: &'a [u8],
     family: u8,
     sequence: u32,
-    /// Which step of the caller each message belongs to, by its sequence number; the first one opens the batch.
+    /// The caller's step for each message, indexed by sequence number. The first message opens the batch.
     steps: Vec<u32>,
     step: u32,
     sets: u32,
@@ -142,7 +145,7 @@ pub(crate) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// A transaction about one table.
+    /// Begins a transaction for one table.
     pub(crate) fn begin(family: u8, table: &'a str, names: &'a mut OwnNames) -> Self {
         let mut batch = Self {
             buffer: Vec::with_capacity(4096),
@@ -168,18 +171,18 @@ impl<'a> Batch<'a> {
         self.sequence += 1;
     }
 
-    /// The messages that follow belong to this step.
+    /// Assigns the messages that follow to this step.
     pub(crate) fn step(&mut self, step: usize) {
         self.step = u32::try_from(step).unwrap_or(u32::MAX);
     }
 
-    /// A number for a new set.
+    /// Allocates an ID for a new set.
     pub(crate) fn set_id(&mut self) -> u32 {
         self.sets += 1;
         self.sets
     }
 
-    /// A new set that belongs to a rule.
+    /// Allocates an ID and a name for a new anonymous set.
     pub(crate) fn own_set(&mut self) -> OwnRef {
         OwnRef { id: self.set_id(), name: self.names.next() }
     }
@@ -191,7 +194,7 @@ impl<'a> Batch<'a> {
         self.sequence += 1;
     }
 
-    /// The whole transaction, and the step of each message.
+    /// Finishes the transaction. Returns its bytes, and the step of each message.
     pub(crate) fn end(mut self) -> (Vec<u8>, Vec<u32>) {
         self.edge(BATCH_END);
         (self.buffer, self.steps)
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_short_and_differ_where_they_begin() {
+    fn names_are_short_and_differ_in_their_first_character() {
         let mut names = beside(&[]);
         let all: Vec<String> = (0..40_000).map(|_| names.next()).collect();
         assert_eq!(all[..2], ["0A", "1A"]);
@@ -219,13 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn no_name_is_one_that_is_there() {
+    fn new_names_differ_from_existing_ones() {
         let mut first = beside(&["service-ips", "__map0"]);
         let there: Vec<String> = (0..100).map(|_| first.next()).collect();
         let mut second = OwnNames::beside(&there.iter().map(String::as_str));
         let more: Vec<String> = (0..100).map(|_| second.next()).collect();
         assert!(more.iter().all(|name| !there.contains(name)));
-        // Also where every letter is the end of one already.
+        // This also holds if every letter is already the suffix of a name.
         let letters: Vec<String> = ('A'..='Z').map(String::from).collect();
         assert_eq!(OwnNames::beside(&letters.iter().map(String::as_str)).next(), "0AZ");
     }

@@ -42,7 +42,7 @@ fn name(of: &CStr) -> Name {
     of.to_string_lossy().into()
 }
 
-/// The text of a note, if there is one of this kind.
+/// Returns the text of the user data entry of this kind, if there is one.
 fn note(notes: &[u8], kind: u8) -> Option<String> {
     let value = note_bytes(notes, kind)?;
     Some(String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned())
@@ -60,7 +60,7 @@ fn note_bytes(notes: &[u8], kind: u8) -> Option<&[u8]> {
     None
 }
 
-/// The messages' attributes begin after this header.
+/// Calls `read` if the message has a complete `nfgenmsg` header, which precedes its attributes.
 fn framed<T>(body: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
     (body.len() >= NLM_HEADER && Nfgenmsg::new_from_slice(&body[..NLM_HEADER]).is_some())
         .then(|| read(body))
@@ -82,7 +82,7 @@ pub(crate) fn generation_of(body: &[u8]) -> Option<u32> {
 }
 
 impl Snapshot {
-    /// Takes in a table.
+    /// Decodes a table message.
     pub(crate) fn on_table(&mut self, body: &[u8]) {
         let found = framed(body, |body| {
             let (_, attrs) = OpNewtableDo::decode_request(body);
@@ -94,7 +94,7 @@ impl Snapshot {
         self.table = found;
     }
 
-    /// Takes in a chain.
+    /// Decodes a chain message.
     pub(crate) fn on_chain(&mut self, body: &[u8]) {
         framed(body, |body| {
             let (_, attrs) = OpNewchainDo::decode_request(body);
@@ -109,7 +109,7 @@ impl Snapshot {
         });
     }
 
-    /// Takes in a set or a map.
+    /// Decodes a message about a set or a map.
     pub(crate) fn on_set(&mut self, body: &[u8]) {
         framed(body, |body| {
             let (_, attrs) = OpNewsetDo::decode_request(body);
@@ -128,7 +128,7 @@ impl Snapshot {
         });
     }
 
-    /// Takes in elements of a set.
+    /// Decodes a message with the elements of a set.
     pub(crate) fn on_elements(&mut self, body: &[u8], family: Family) {
         framed(body, |body| {
             let (_, attrs) = OpNewsetelemDo::decode_request(body);
@@ -161,7 +161,7 @@ impl Snapshot {
 
     /// The sets whose elements must be read: the fixed ones, and those of rules without a digest. Affinity clients are not compared.
     ///
-    /// An endpoint map follows the sets that describe it.
+    /// Each endpoint map comes after the sets that describe it.
     pub(crate) fn to_read(&self) -> Vec<Name> {
         let shared = SharedSet::all().filter(|set| *set != SharedSet::Affinity).map(SharedSet::name);
         let fixed =
@@ -170,7 +170,7 @@ impl Snapshot {
         fixed.map(Name::from).chain(rules.flat_map(|rule| rule.own.clone())).collect()
     }
 
-    /// Sorts what was read. A dump can repeat elements while the kernel resizes a set.
+    /// Sorts the entries and removes duplicates. A dump can repeat elements while the kernel resizes a set.
     pub(crate) fn finish(&mut self) {
         for entries in self.entries.values_mut() {
             entries.sort_unstable();
@@ -178,7 +178,7 @@ impl Snapshot {
         }
     }
 
-    /// Takes in a rule. All sets must be there.
+    /// Decodes a rule message. All sets must have been decoded first.
     pub(crate) fn on_rule(&mut self, body: &[u8]) {
         framed(body, |body| {
             let (_, attrs) = OpNewruleDo::decode_request(body);
@@ -251,7 +251,7 @@ impl Snapshot {
             ExprOps::Immediate(attrs) => {
                 Expr::Immediate { to: attrs.get_dreg()?, value: value(&attrs.get_data()?)? }
             }
-            // The kernel notes for itself that it is told an address and a port.
+            // The kernel itself sets the two lowest flags, which record that an address and a port were specified.
             ExprOps::Nat(attrs) if attrs.get_type()? == 1 && attrs.get_flags().unwrap_or(0) & !3 == 0 => {
                 Expr::Nat {
                     family: attrs.get_family()?,
@@ -264,7 +264,7 @@ impl Snapshot {
         })
     }
 
-    /// The instructions that the specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
+    /// Decodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
     fn by_hand(&self, kind: &[u8], elem: &[u8], rule: &mut KernelRule) -> Option<Expr> {
         let attrs = find_attr(elem, 2)?;
         let number =
@@ -301,7 +301,7 @@ impl Snapshot {
         }
     }
 
-    /// A set of the table, or the rule's own one.
+    /// Resolves a set name to either a named set of the table or an anonymous set of the rule.
     fn set_ref(&self, of: &CStr, rule: &mut KernelRule) -> SetRef {
         let named = name(of);
         let Some(set) = self.sets.get(&named).filter(|set| set.is_own()) else {

@@ -1,7 +1,7 @@
-//! What a rule's own sets hold, in a few bytes that are kept beside the rule.
+//! A digest of the contents of a rule's anonymous sets, which is stored in the rule's user data.
 //!
-//! Such a set cannot be changed while its rule is there, so a rule that is read back with these bytes has what it had when it was
-//! written, and its sets need not be read: the kernel finds each by its name among all of them.
+//! An anonymous set cannot change while its rule exists, so a rule that is read back with the expected digest still has the elements that
+//! were written. Its sets then need not be read, which is slow because the kernel searches all sets by name for each.
 
 use ring::digest::{Context, SHA256};
 
@@ -10,10 +10,10 @@ use super::{
     expr::{LoweredRule, OwnKey},
 };
 
-/// Bytes of a digest; enough that two rules of a table never have the same by chance.
+/// The length of a digest in bytes. It is long enough that two rules of a table never collide by chance.
 pub(crate) const LENGTH: usize = 16;
 
-/// The digest of a rule's own sets; none if it has none.
+/// Returns the digest of a rule's anonymous sets, or `None` if it has none.
 pub(super) fn digest(rule: &LoweredRule) -> Option<[u8; LENGTH]> {
     if rule.sets.is_empty() {
         return None;
@@ -48,7 +48,7 @@ fn add(context: &mut Context, element: &Raw) {
     part(context, chain.map_or(&[], |chain| chain.as_bytes()));
 }
 
-/// Bytes after how many they are, so that parts cannot be taken for one another.
+/// Hashes the length and then the bytes, so that the boundaries between parts are unambiguous.
 fn part(context: &mut Context, bytes: &[u8]) {
     context.update(&bytes.len().to_be_bytes());
     context.update(bytes);
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn another_content_is_another_digest() {
+    fn different_set_contents_have_different_digests() {
         assert_eq!(of(&["10.0.0.0/8"]), None, "one network needs no set");
         let two = of(&["10.0.0.0/8", "192.168.0.0/16"]);
         assert!(two.is_some());

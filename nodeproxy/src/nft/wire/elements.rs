@@ -1,4 +1,4 @@
-//! Elements of sets and maps as bytes: keys, places, ranges.
+//! Encodes the elements of sets and maps as bytes: keys, endpoints and ranges.
 
 use std::net::IpAddr;
 
@@ -14,36 +14,36 @@ use crate::{
 
 const WORD: usize = 4;
 
-/// Bytes of a value; most are addresses.
+/// The bytes of a value. Most values are addresses.
 pub(crate) type Bytes = SmallVec<[u8; 16]>;
 
-/// Where an instruction or an element leads.
+/// The verdict of an instruction or a map element.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RawVerdict {
-    /// Nowhere.
+    /// Drops the packet.
     Drop,
-    /// To a chain and back.
+    /// Jumps to a chain, and returns afterwards.
     Jump(Name),
-    /// To a chain.
+    /// Continues in a chain without returning.
     Goto(Name),
 }
 
-/// An element as the kernel has it.
+/// An element in the kernel's representation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Raw {
-    /// Its key.
+    /// The element's key.
     pub key: Bytes,
-    /// Whether a range ends before it.
+    /// Whether the element marks the exclusive end of a range.
     pub ends: bool,
-    /// What it stands for, in a map of values.
+    /// The value, in a map of values.
     pub data: Option<Bytes>,
-    /// Where it leads, in a map of verdicts.
+    /// The verdict, in a verdict map.
     pub jump: Option<RawVerdict>,
-    /// What it is for.
+    /// The element's comment.
     pub comment: Option<Name>,
 }
 
-/// An address in the order of the network.
+/// Encodes an address in network byte order.
 pub(crate) fn address_bytes(ip: IpAddr) -> Bytes {
     match ip {
         IpAddr::V4(ip) => ip.octets()[..].into(),
@@ -55,7 +55,7 @@ fn fill(bytes: &mut Bytes) {
     bytes.resize(bytes.len().next_multiple_of(WORD), 0);
 }
 
-/// A place as the value of a map: each part fills whole words.
+/// Encodes an endpoint as the value of a map. The address and the port are each padded to whole words.
 pub(crate) fn place_bytes(place: Place) -> Bytes {
     let mut bytes = address_bytes(place.ip);
     bytes.extend_from_slice(&place.port.to_be_bytes());
@@ -72,7 +72,7 @@ pub(crate) fn place_of(bytes: &[u8]) -> Option<Place> {
     Some(Place { ip: ip.ok()?, port: u16::from_be_bytes([high, low]) })
 }
 
-/// A number as the key of a map, in the machine's order.
+/// Encodes a number as the key of a map, in host byte order.
 pub(crate) fn index_key(index: u32) -> Bytes {
     index.to_ne_bytes()[..].into()
 }
@@ -129,7 +129,7 @@ pub(crate) fn key_of(container: Container, bytes: &[u8], family: Family) -> Opti
     (*raw_key(key) == *bytes).then_some(key)
 }
 
-/// An element of a container as the kernel has it.
+/// Converts an element of a container to the kernel's representation.
 pub(crate) fn raw_element(element: &Element) -> Raw {
     let jump = element.verdict.as_ref().map(|verdict| match verdict {
         Verdict::Drop => RawVerdict::Drop,
@@ -138,8 +138,8 @@ pub(crate) fn raw_element(element: &Element) -> Raw {
     Raw { key: raw_key(element.key), ends: false, data: None, jump, comment: element.comment.clone() }
 }
 
-/// Networks as ranges: an element where each begins and one after its end, none overlapping or touching another. An end opens the
-/// row unless a range begins at zero, as the `nft` tool has it.
+/// Encodes networks as ranges, with one element at the start of each range and one just after its end. Ranges that overlap or touch are
+/// merged. As in the `nft` tool, the list begins with an end marker at zero unless a range starts there.
 pub(crate) fn intervals(nets: &[IpNet]) -> Vec<Raw> {
     let mut ranges: Vec<(u128, Option<u128>, bool)> = nets
         .iter()

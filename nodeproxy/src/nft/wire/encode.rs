@@ -1,4 +1,4 @@
-//! Steps of a transaction to messages.
+//! Encodes the steps of a transaction as netlink messages.
 
 use netlink_bindings::{
     nftables::{
@@ -24,7 +24,7 @@ use crate::{names::TABLE_COMMENT, scheduler::Scheduler};
 /// An element list ends once it has this many bytes. An attribute's length has 16 bits, and an element takes less than 1 KiB.
 const LIST_BYTES: usize = 60 << 10;
 
-/// Types of values as the `nft` tool numbers them (`enum datatypes` there), and how many bits one takes in a compound.
+/// The numbers that the `nft` tool uses for data types (its `enum datatypes`), and the bits that each takes in a concatenated type.
 pub(super) mod datatype {
     pub(super) const INTEGER: u32 = 4;
     pub(super) const IPV4: u32 = 7;
@@ -51,10 +51,10 @@ mod set_flag {
     pub(super) const EVAL: u32 = 32;
 }
 
-/// Notes that the `nft` tool keeps beside objects, to list them as they were written.
+/// The kinds of user data that the `nft` tool stores with objects, so that it can list them as they were written.
 pub(super) mod note {
     pub(super) const COMMENT: u8 = 0;
-    /// Ours, beside a rule; the tool skips what it does not know.
+    /// The proxy's own kind, for the digest of a rule. The tool skips kinds that it does not know.
     pub(crate) const DIGEST: u8 = 0x6b;
     pub(super) const KEY_BYTE_ORDER: u8 = 0;
     pub(super) const DATA_BYTE_ORDER: u8 = 1;
@@ -68,7 +68,7 @@ pub(super) mod note {
 const ACCEPT: u32 = 1;
 const RANGE_ENDS: u32 = 1;
 
-/// The messages of the steps, and for each message the number of its step.
+/// Returns the messages of the steps, and for each message the index of its step.
 pub(crate) fn encode(
     steps: &[Step],
     family: Family,
@@ -149,7 +149,7 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
             PushSetAttrs::new(buffer).push_table_bytes(table).push_name_bytes(name.as_bytes());
         }),
         Op::AddChain(chain) => add_chain(batch, chain),
-        // Without a rule's number all rules of the chain go.
+        // Without a rule handle, the request deletes all rules of the chain.
         Op::FlushChain(name) => batch.add(Kind::DeleteRule, 0, |buffer| {
             PushRuleAttrs::new(buffer).push_table_bytes(table).push_chain_bytes(name.as_bytes());
         }),
@@ -163,7 +163,7 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
     }
 }
 
-/// A note with a text, ended by zero as the tool expects it.
+/// Encodes a user data entry with a NUL-terminated text, as the tool expects it.
 fn text_note(kind: u8, text: &str) -> Vec<u8> {
     let text = &text.as_bytes()[..text.len().min(usize::from(u8::MAX) - 1)];
     let length = u8::try_from(text.len() + 1).unwrap_or(u8::MAX);
@@ -344,11 +344,11 @@ fn add_own_set(batch: &mut Batch<'_>, set: &OwnSet, family: Family) -> OwnRef {
     made
 }
 
-/// Which set elements go into.
+/// Identifies the set that a list of elements belongs to.
 #[derive(Clone, Copy)]
 enum In<'a> {
     Named(&'a str),
-    /// One of this transaction. Its name is left out: the kernel would look for it among all sets first.
+    /// The ID of a set that was created in this transaction. Its name is omitted, because the kernel would first search all sets for it.
     Made(u32),
 }
 
@@ -361,7 +361,7 @@ fn element_lists(batch: &mut Batch<'_>, kind: Kind, set: In<'_>, elements: impl 
     }
 }
 
-/// Takes elements until the list is full.
+/// Encodes elements from the iterator until the list is full.
 fn element_list(buffer: &mut Vec<u8>, table: &[u8], set: In<'_>, elements: &mut impl Iterator<Item = Raw>) {
     let full = buffer.len() + LIST_BYTES;
     let attrs = PushSetelemListAttrs::new(buffer).push_table_bytes(table);

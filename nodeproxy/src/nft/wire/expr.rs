@@ -1,5 +1,5 @@
-//! A rule as the kernel's instructions, in the same order and registers as the `nft` tool makes them, so that it lists them as
-//! people know them.
+//! Translates a rule to the kernel's instructions. They have the same order and registers as those that the `nft` tool generates, so the
+//! tool lists the rules in their familiar form.
 
 use ipnet::IpNet;
 use service_api::address::Family;
@@ -17,7 +17,7 @@ use crate::{
     scheduler::{SEED, Scheduler, Slots},
 };
 
-/// The verdict register, and the first of those for data (`enum nft_registers`).
+/// The verdict register (`enum nft_registers`).
 pub(crate) const VERDICT: u32 = 0;
 /// The first register for data.
 pub(crate) const REG1: u32 = 1;
@@ -37,49 +37,49 @@ pub(crate) enum Header {
 pub(crate) mod meta {
     /// The packet's mark.
     pub(crate) const MARK: u32 = 3;
-    /// The name of the interface it came by.
+    /// The name of the input interface.
     pub(crate) const IIFNAME: u32 = 6;
-    /// Its transport protocol.
+    /// The packet's transport protocol.
     pub(crate) const L4PROTO: u32 = 16;
 }
 
-/// Keys of `ct` and the bits looked for there (`enum nft_ct_keys`, `enum ip_conntrack_status`).
+/// Keys of `ct`, and the bits that rules test in their values (`enum nft_ct_keys`, `enum ip_conntrack_status`).
 pub(crate) mod ct {
     /// The state of the connection.
     pub(crate) const STATE: u32 = 0;
-    /// What was done to it.
+    /// The status bits of the connection.
     pub(crate) const STATUS: u32 = 2;
     /// The state `new`.
     pub(crate) const NEW: u32 = 8;
-    /// Its destination was rewritten.
+    /// The status bit of a connection whose destination was rewritten.
     pub(crate) const DNAT: u32 = 1 << 5;
 }
 
-/// A set that an instruction looks into.
+/// The set in which an instruction looks up a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SetRef {
-    /// One of the table.
+    /// A named set of the table.
     Named(Name),
-    /// One that belongs to the rule: its number in [`LoweredRule::sets`].
+    /// An anonymous set of the rule, by its index in [`LoweredRule::sets`].
     Own(usize),
 }
 
-/// An instruction of the kernel's.
+/// An nftables instruction, which the kernel calls an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Expr {
     /// Loads bytes of a header.
     Payload { header: Header, offset: u32, len: u32, to: u32 },
-    /// Loads something that is known of the packet.
+    /// Loads a metadata field of the packet.
     Meta { key: u32, to: u32 },
-    /// Sets something.
+    /// Sets a metadata field of the packet.
     MetaSet { key: u32, from: u32 },
-    /// Compares.
+    /// Compares a register with a constant.
     Cmp { from: u32, differs: bool, with: Bytes },
     /// Masks and flips bits, in place.
     Bitwise { reg: u32, mask: Bytes, xor: Bytes },
-    /// Loads something that is known of the connection.
+    /// Loads a conntrack field of the connection.
     Ct { key: u32, to: u32 },
-    /// Loads the kind of an address, as the routes have it: 1 for the source, 2 for the destination (`NFTA_FIB_F_*`).
+    /// Loads the type of an address from the routing table. `flags` is 1 for the source and 2 for the destination (`NFTA_FIB_F_*`).
     Fib { flags: u32, to: u32 },
     /// Loads `offset` plus a random number below `below`.
     Numgen { below: u32, offset: u32, to: u32 },
@@ -89,11 +89,11 @@ pub(crate) enum Expr {
     Hash { from: u32, len: u32, seed: u32, below: u32, to: u32 },
     /// Converts a number of four bytes to network byte order, in place.
     ToNetworkOrder { reg: u32 },
-    /// Looks into a set; into a map if there is a register for what it says.
+    /// Looks up a key in a set. For a map, `to` is the register that receives the value.
     Lookup { from: u32, set: SetRef, to: Option<u32>, absent: bool },
     /// Loads a value.
     Immediate { to: u32, value: Bytes },
-    /// Decides.
+    /// Issues a verdict.
     Verdict(RawVerdict),
     /// Rewrites the destination.
     Nat { family: u32, address: u32, port: u32 },
@@ -101,46 +101,46 @@ pub(crate) enum Expr {
     Masquerade,
     /// Rewrites the destination to an address of this machine.
     Redirect,
-    /// Refuses with "port unreachable".
+    /// Rejects the packet with "port unreachable".
     Reject { code: u8 },
-    /// Puts a value into a set or renews it. With a timeout of zero, the set's own applies.
+    /// Adds a value to a set, or refreshes its timeout. With a timeout of zero, the set's default applies.
     Update { set: Name, from: u32, timeout_ms: u64 },
-    /// Something that no rule of ours has.
+    /// An instruction that the proxy never writes.
     Unknown(String),
 }
 
-/// A set that belongs to a rule.
+/// An anonymous set, which belongs to one rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OwnSet {
-    /// What its keys are.
+    /// The kind of set.
     pub key: OwnKey,
-    /// Its elements, in the order of their keys.
+    /// The elements, sorted by key.
     pub elements: Vec<Raw>,
 }
 
-/// What a rule's own set is for.
+/// The kind of a rule's anonymous set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OwnKey {
-    /// A number to a place.
+    /// A map from a number to an endpoint.
     Places,
-    /// A number to a chain.
+    /// A map from a number to a chain.
     Chains,
-    /// Ranges of addresses.
+    /// A set of address ranges.
     Addresses,
 }
 
-/// A rule in instructions.
+/// A rule that has been translated to instructions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LoweredRule {
     /// The instructions.
     pub exprs: Vec<Expr>,
-    /// Its own sets.
+    /// The rule's anonymous sets.
     pub sets: Vec<OwnSet>,
-    /// Its comment.
+    /// The rule's comment.
     pub comment: Option<String>,
 }
 
-/// A rule of a family in instructions.
+/// Translates a rule of a family to instructions.
 pub(crate) fn lower(rule: &Rule, family: Family, scheduler: Scheduler) -> LoweredRule {
     let comment = rule.comment.map(str::to_owned);
     let mut lowering =
@@ -151,7 +151,7 @@ pub(crate) fn lower(rule: &Rule, family: Family, scheduler: Scheduler) -> Lowere
     lowering.rule
 }
 
-/// The rule that a step adds, in instructions.
+/// Translates the rule that a step adds, if any, to instructions.
 pub(crate) fn lower_step(step: &Step, family: Family) -> Option<LoweredRule> {
     match step {
         Step::Op(Op::AddRule { rule, .. }) => Some(lower(rule, family, Scheduler::Random)),
@@ -161,7 +161,7 @@ pub(crate) fn lower_step(step: &Step, family: Family) -> Option<LoweredRule> {
     }
 }
 
-/// A rule of the shared layout in instructions.
+/// Translates a rule of the shared layout to instructions.
 pub(super) fn lower_terms(terms: &[Term], family: Family) -> LoweredRule {
     let mut lowering = Lowering { family, scheduler: Scheduler::Random, rule: LoweredRule::default() };
     for term in terms {
@@ -170,13 +170,13 @@ pub(super) fn lower_terms(terms: &[Term], family: Family) -> LoweredRule {
     lowering.rule
 }
 
-/// The register where the word at this place of a concatenation stands, counted from [`REG1`].
+/// Returns the register that holds the word at this index of a concatenation, counted from [`REG1`].
 fn register(word: usize) -> u32 {
     let word_u32 = u32::try_from(word).unwrap_or(0);
     if word.is_multiple_of(WORDS) { REG1 + word_u32 / 4 } else { REG32 + word_u32 }
 }
 
-/// Where an address stands in the IP header, and how long it is.
+/// Returns the offset and the length of an address in the IP header.
 const fn address_at(family: Family, side: Side) -> (u32, u32) {
     match (family, side) {
         (Family::V4, Side::Source) => (12, 4),
@@ -397,7 +397,7 @@ impl Lowering {
         self.nat(register(len as usize / WORDS));
     }
 
-    /// Loads an address to a place of a concatenation; how many words it takes there.
+    /// Loads an address into a concatenation at the index `word`, and returns the number of words that it occupies.
     fn address(&mut self, side: Side, word: usize) -> usize {
         let (offset, len) = address_at(self.family, side);
         self.push(Expr::Payload { header: Header::Network, offset, len, to: register(word) });
@@ -418,7 +418,7 @@ impl Lowering {
         self.bits(bits);
     }
 
-    /// Whether one of the bits is set.
+    /// Adds a match for a register that has at least one of these bits set.
     fn bits(&mut self, bits: u32) {
         let zero: Bytes = smallvec![0; 4];
         self.push(Expr::Bitwise { reg: REG1, mask: bits.to_ne_bytes()[..].into(), xor: zero.clone() });
@@ -442,7 +442,7 @@ impl Lowering {
         let (offset, len) = address_at(self.family, side);
         let bits = net.prefix_len();
         let bytes = address_bytes(net.network());
-        // Whole bytes are read and compared as they are; else the rest is masked.
+        // A prefix of whole bytes is loaded and compared directly. Any other prefix needs a mask.
         if bits > 0 && bits % 8 == 0 {
             let len = u32::from(bits / 8);
             self.push(Expr::Payload { header: Header::Network, offset, len, to: REG1 });

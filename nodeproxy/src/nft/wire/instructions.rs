@@ -118,7 +118,7 @@ pub(super) fn push_expr<P: Pusher>(
     .end_nested()
 }
 
-/// The instructions that the specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
+/// Encodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
 fn by_hand<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprAttrs<P> {
     match expr {
         Expr::Lookup { from, set, to, absent } => raw(elem, b"lookup", |buffer| {

@@ -1,7 +1,7 @@
-//! The table as the kernel's nf_tables takes and tells it, over netlink.
+//! The netlink encoding in which the kernel's nf_tables receives and reports a table.
 //!
-//! Owns the translation between the model and the kernel's instructions, and the socket. The message format itself is
-//! `netlink-bindings`' (generated from the kernel's specifications). It decides nothing about what the rules are.
+//! This module translates between the model and the kernel's instructions, and owns the socket. The message format comes from
+//! `netlink-bindings`, which is generated from the kernel's specifications. It makes no decisions about the content of rules.
 
 pub(crate) mod attributes;
 mod batch;

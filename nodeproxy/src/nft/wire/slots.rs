@@ -1,6 +1,6 @@
 //! Reads a large endpoint map of the shared layout by key.
 //!
-//! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes tell
+//! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes show
 //! which keys a rule can draw, and looking those up is linear.
 //!
 //! On older kernels, this can miss another program's element that no rule draws.
@@ -30,7 +30,7 @@ use crate::{
 const LARGE_MAP: usize = 1 << 15;
 /// A larger size class was not written by the proxy.
 const LARGEST_CLASS: u32 = 1 << 20;
-/// Each reply takes a buffer of its own. So many fit into the smallest usual receive buffer.
+/// Each reply needs its own buffer. This many fit into the smallest usual receive buffer.
 const LOOKUPS_PER_CALL: usize = 64;
 /// The path to an element's value: `NFTA_SET_ELEM_LIST_ELEMENTS`, `NFTA_LIST_ELEM`, `NFTA_SET_ELEM_DATA`, `NFTA_DATA_VALUE`.
 const VALUE: [u16; 4] = [3, 1, 2, 1];
@@ -44,7 +44,7 @@ struct Slots {
 }
 
 impl Slots {
-    /// Whether the proxy could have written them: without gaps, and in the smallest class that holds them.
+    /// Whether the proxy could have written these slots: they have no gaps, and are in the smallest class that holds them.
     fn is_regular(&self) -> bool {
         self.filled.last().is_some_and(|(last, _)| {
             *last as usize + 1 == self.filled.len() && (last + 1).next_power_of_two() == self.class
@@ -106,7 +106,7 @@ impl Snapshot {
     }
 }
 
-/// Looks up every slot, each in a message of its own, because the kernel ends a request at the first missing key.
+/// Looks up every slot, each in its own message, because the kernel aborts a request at the first missing key.
 ///
 /// Returns false if a reply was lost.
 fn fill(
@@ -145,7 +145,7 @@ fn fill(
     Ok(true)
 }
 
-/// The request for a slot of `frontend`, without the slot's number, which ends it.
+/// Returns the request for a slot of `frontend`, without its last four bytes, which hold the slot's number.
 fn request_start(table: &str, map: &str, family: Family, frontend: Key) -> Vec<u8> {
     let (mut request, slot) = (Vec::new(), 0_u32.to_ne_bytes());
     let key = [&raw_key(frontend), &slot[..]].concat();

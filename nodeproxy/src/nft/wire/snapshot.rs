@@ -20,25 +20,25 @@ use crate::{
 const ANONYMOUS: u32 = 1;
 const MAP: u32 = 8;
 
-/// A chain as the kernel has it.
+/// A chain as read from the kernel.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct KernelChain {
     /// Type, hook and priority of a base chain.
     pub base: Option<(String, u32, i32)>,
-    /// Whether its policy is `drop`.
+    /// Whether the chain's policy is `drop`.
     pub drops: bool,
-    /// Its rules.
+    /// The chain's rules.
     pub rules: Vec<KernelRule>,
 }
 
-/// A rule as the kernel has it.
+/// A rule as read from the kernel.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct KernelRule {
-    /// The instructions; what its own sets hold is not said here.
+    /// The instructions, without the elements of the rule's anonymous sets.
     pub(super) rule: LoweredRule,
-    /// The names of its own sets.
+    /// The names of the rule's anonymous sets.
     pub own: Vec<Name>,
-    /// What we noted about them.
+    /// The digest of those sets, which the proxy stored with the rule.
     pub(super) digest: Option<Vec<u8>>,
 }
 
@@ -90,7 +90,7 @@ impl KernelRule {
         }))
     }
 
-    /// Whether it is the rule that should be there.
+    /// Whether this rule equals the planned rule.
     pub(crate) fn is(&self, wanted: &LoweredRule, snapshot: &Snapshot) -> bool {
         let keys = |rule: &LoweredRule| rule.sets.iter().map(|set| set.key).collect::<Vec<_>>();
         if self.rule.exprs != wanted.exprs
@@ -103,7 +103,7 @@ impl KernelRule {
             return self.digest.as_deref() == digest(wanted).as_ref().map(|digest| &digest[..]);
         }
         self.own.iter().zip(&wanted.sets).all(|(own, wanted)| {
-            // The kernel tells elements in its own order.
+            // The kernel returns elements in its own order.
             let mut wanted: Vec<&Raw> = wanted.elements.iter().collect();
             let mut there: Vec<&Raw> =
                 snapshot.sets.get(own).map(|set| set.elements.iter().collect()).unwrap_or_default();
@@ -114,7 +114,7 @@ impl KernelRule {
     }
 }
 
-/// A set as the kernel has it.
+/// A set as read from the kernel.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct KernelSet {
     /// Flags (`enum nft_set_flags`).
@@ -123,7 +123,7 @@ pub(crate) struct KernelSet {
     pub key_type: u32,
     /// The type of its values.
     pub data_type: u32,
-    /// How many seconds it remembers.
+    /// The timeout of its elements, in seconds.
     pub timeout: u32,
     /// How many elements it has. Older kernels do not report this.
     pub count: Option<u32>,
@@ -142,10 +142,10 @@ impl KernelSet {
     }
 }
 
-/// A table as the kernel has it.
+/// A table as read from the kernel.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Snapshot {
-    /// The table's comment, and whether a process owns it; none if there is no such table.
+    /// The table's comment, and whether a process owns it. `None` if the table does not exist.
     pub(crate) table: Option<(Option<String>, bool)>,
     /// Its chains.
     pub(crate) chains: HashMap<Name, KernelChain>,

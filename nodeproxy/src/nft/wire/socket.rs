@@ -1,4 +1,4 @@
-//! A netlink socket: sends a buffer, takes what the kernel answers.
+//! A netlink socket, which sends requests and receives the kernel's replies.
 
 use std::{io, os::fd::OwnedFd};
 
@@ -12,31 +12,31 @@ use super::system;
 
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-/// A dump that was disturbed by a change, and may lack or repeat something.
+/// The flag of a dump that a change interrupted, so that it may lack or repeat objects.
 const NLM_F_DUMP_INTR: u16 = 0x10;
 const HEADER: usize = 16;
 /// The position of the sequence number in a header.
 const SEQUENCE: std::ops::Range<usize> = 8..12;
-/// Room for the largest transaction: the kernel takes one in a single piece.
+/// The send buffer must fit the largest transaction, because a transaction is sent in one system call.
 const SEND_BUFFER: usize = 16 << 20;
 const RECEIVE_BUFFER: usize = 4 << 20;
 const RECEIVE: usize = 256 * 1024;
 
-/// Why the kernel did not do something.
+/// The reason why a netlink request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// The socket does not work.
+    /// A system call on the socket failed.
     #[error("netlink: {0}")]
     Io(#[from] io::Error),
-    /// The kernel refuses a message.
+    /// The kernel rejected a message.
     #[error("the kernel rejected message {sequence}: {source}")]
     Refused {
-        /// Its number in what was sent.
+        /// The sequence number of the message.
         sequence: u32,
-        /// Why.
+        /// The kernel's error.
         source: io::Error,
     },
-    /// Something changed while it was told.
+    /// A change interrupted the dump.
     #[error("the ruleset changed while it was being read")]
     Disturbed,
 }
@@ -194,13 +194,13 @@ impl Socket {
     }
 }
 
-/// What a message of an error says; none if it is only a yes.
+/// Returns the error in the body of an error message, or `None` if the message is only an acknowledgement.
 pub(super) fn error_of(body: &[u8]) -> Option<io::Error> {
     let code = i32::from_ne_bytes(body.get(..4)?.try_into().ok()?);
     (code < 0).then(|| io::Error::from_raw_os_error(code.saturating_neg()))
 }
 
-/// The messages of what was received.
+/// An iterator over the messages in a received buffer.
 pub(super) struct Messages<'a>(pub &'a [u8]);
 
 impl<'a> Iterator for Messages<'a> {

@@ -1,4 +1,4 @@
-//! The rules of a node as text, against committed files: what differs is seen in review.
+//! Compares the rendered rules of a node with committed files, so that every change is visible in review.
 //!
 //! `UPDATE_DOCS=1` regenerates the files.
 
@@ -44,7 +44,7 @@ fn rules(format: OutputFormat, node: &str) -> Result<String, dump::DumpError> {
 #[case(OutputFormat::Nft, "rules.nft")]
 #[case(OutputFormat::Iptables, "rules.iptables")]
 #[case(OutputFormat::Json, "rules.json")]
-fn the_text_is_as_committed(#[case] format: OutputFormat, #[case] name: &str) {
+fn the_rendered_rules_match_the_committed_files(#[case] format: OutputFormat, #[case] name: &str) {
     let text = rules(format, "one").unwrap();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(file(name), &text).unwrap();
@@ -57,12 +57,12 @@ fn the_text_is_as_committed(#[case] format: OutputFormat, #[case] name: &str) {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_named() {
+fn an_unknown_node_is_named_in_the_error() {
     let error = rules(OutputFormat::Nft, "other").unwrap_err().to_string();
     assert!(error.contains("\"other\""), "{error}");
 }
 
-/// A program's opinion of the rules, in a namespace of its own where the tables are empty.
+/// Asserts that a program accepts the rules, in a new network namespace whose tables are empty.
 fn is_taken(program: &str, arguments: &[&str], text: &str) {
     let input = std::env::temp_dir().join(format!("scm-dry-run-{}-{}", std::process::id(), arguments.len()));
     std::fs::write(&input, text).unwrap();
