@@ -1,4 +1,4 @@
-//! What the admission webhook costs as a whole process: `hack/bench/webhook.sh`. Prints a table; asserts nothing.
+//! Measures the admission webhook as a whole process, and prints a table without asserting anything. `hack/bench/webhook.sh` runs it.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 use std::{
@@ -28,7 +28,7 @@ const CONNECTIONS: usize = 16;
 const RATE: u32 = 500;
 const QUESTIONS: u32 = 5_000;
 
-/// A pool of a /20 and a thousand ports, for all Services that are asked about.
+/// A pool of a /20 and a thousand node ports, which selects the Services of all admission requests.
 fn pool() -> Value {
     json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
         "spec": {"addresses": ["10.96.16.0/20"], "nodePorts": [{"firstPort": 31000, "lastPort": 31999}],
@@ -43,7 +43,7 @@ fn question(uid: u32) -> Value {
     json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": {
         "uid": format!("u{uid}"), "resource": {"group": "", "version": "v1", "resource": "services"},
         "name": format!("s{uid}"), "namespace": NAMESPACE, "operation": "CREATE", "object": object, "oldObject": null,
-        // Nothing is kept, so that the pool does not run full.
+        // A dry run claims nothing, so the pool does not become full.
         "dryRun": true}})
 }
 

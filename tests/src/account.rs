@@ -1,6 +1,6 @@
-//! The accounts that `manifests/` make for the programs, and the rights that they have there.
+//! The service accounts that `manifests/` defines for the programs, and their RBAC permissions.
 //!
-//! A server with roles is asked in their name, so that a right that a manifest lacks is refused; the lab has no roles.
+//! Requests to a server with RBAC impersonate these accounts, so a permission that a manifest lacks is denied. The lab has no RBAC.
 
 use std::{error::Error, iter};
 
@@ -8,16 +8,16 @@ use serde_json::Value;
 
 use crate::permissions::Rules;
 
-/// In whose name a program asks a server.
+/// The identity with which a program sends requests to a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Account {
-    /// Who may do everything.
+    /// An administrator, who has all permissions.
     Admin,
     /// `manifests/rbac.yaml`: the controllers of endpoints and ServiceCIDRs.
     Controllers,
     /// `manifests/ledger`: the controllers of addresses and node ports.
     Ledger,
-    /// `manifests/shadow`: who plans and does not write.
+    /// `manifests/shadow`: shadow mode, which plans changes but does not write them.
     Shadow,
     /// `manifests/webhook`.
     Webhook,
@@ -40,17 +40,17 @@ impl Account {
         }
     }
 
-    /// Its objects: the service account, its roles and their bindings. An administrator has none.
+    /// Returns the objects of its manifest: the service account, its roles and their bindings. An administrator has none.
     pub fn objects(self) -> Result<Vec<Value>, UnreadableManifest> {
         self.manifest().map_or(Ok(Vec::new()), documents)
     }
 
-    /// What its roles allow.
+    /// Returns the rules of its roles.
     pub fn rules(self) -> Result<Rules, UnreadableManifest> {
         Rules::read(self.objects()?).map_err(|error| UnreadableManifest(Box::new(error)))
     }
 
-    /// The name under which RBAC knows it. An administrator has none of these.
+    /// Returns the user name of the service account in RBAC, or `None` for an administrator.
     pub fn user(self) -> Result<Option<String>, UnreadableManifest> {
         let account = self.objects()?.into_iter().find(|object| object["kind"] == "ServiceAccount");
         Ok(account.map(|account| {
@@ -60,7 +60,7 @@ impl Account {
     }
 }
 
-/// A manifest that is no list of YAML documents, or has a role that is none.
+/// A manifest that is not a list of YAML documents, or that contains an invalid role.
 #[derive(Debug, thiserror::Error)]
 #[error("a manifest cannot be read: {0}")]
 pub struct UnreadableManifest(Box<dyn Error + Send + Sync>);
@@ -72,7 +72,7 @@ pub fn documents(text: &str) -> Result<Vec<Value>, UnreadableManifest> {
         .collect()
 }
 
-/// Where an object of a manifest is on a server.
+/// Returns the API path of an object from a manifest.
 pub fn path(object: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let version = text(&object["apiVersion"]);
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accounts_have_names_and_their_objects_places() {
+    fn manifests_yield_user_names_object_paths_and_rules() {
         let user = Account::Ledger.user().unwrap();
         assert_eq!(user.as_deref(), Some("system:serviceaccount:kube-system:service-ledger"));
         assert_eq!(Account::Admin.user().unwrap(), None);

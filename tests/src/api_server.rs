@@ -1,9 +1,8 @@
-//! The API server that a whole-system test runs against: a cluster that `SCM_TEST_KUBECONFIG` names, a real kube-apiserver from
-//! the binaries that `KUBEBUILDER_ASSETS` names (etcd, kube-apiserver and kubectl in one directory, as envtest has them), or
-//! else the lab.
+//! The API server that a system test runs against. It is the cluster that `SCM_TEST_KUBECONFIG` names, a real kube-apiserver from the
+//! binaries in `KUBEBUILDER_ASSETS` (etcd, kube-apiserver and kubectl in one directory, as in envtest), or otherwise the lab.
 //!
-//! A test asks for *a server* and gets one of these, with all rights, our kinds and a namespace of its own; what it starts
-//! beside it has the rights of an account of `manifests/`.
+//! In each case, the test gets all permissions, our CRDs and its own namespace. The programs that it runs against the server have the
+//! permissions of a service account from `manifests/`.
 
 use std::{env, ffi::OsString, fmt, path::PathBuf, time::Duration};
 
@@ -25,11 +24,11 @@ use crate::{
     real_server::RealServer,
 };
 
-/// Where a cluster is named.
+/// The environment variable with the path of a cluster's kubeconfig.
 pub const CLUSTER: &str = "SCM_TEST_KUBECONFIG";
-/// Where the binaries of a real API server are named.
+/// The environment variable with the directory of a real API server's binaries.
 pub const ASSETS: &str = "KUBEBUILDER_ASSETS";
-/// What stands for the namespace of the test in paths.
+/// The placeholder for the test's namespace in paths.
 const HERE: &str = "{namespace}";
 const RANGE: &str = "10.96.0.0/16";
 const NODE_PORTS: &str = "30000-32767";
@@ -45,19 +44,19 @@ static TURN: Semaphore = Semaphore::const_new(1);
 /// How many kube-apiservers run at a time.
 static SLOTS: Semaphore = Semaphore::const_new(3);
 
-/// Which server there is to run against.
+/// The kind of server to run against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Choice {
-    /// That of a cluster, by its kubeconfig. Its own endpoint controllers have to be switched off.
+    /// An existing cluster, identified by its kubeconfig. Its own endpoint controllers must be disabled.
     Cluster(PathBuf),
-    /// One that is started from these binaries.
+    /// A kube-apiserver that is started from the binaries in this directory.
     Assets(PathBuf),
     /// The lab.
     Lab,
 }
 
 impl Choice {
-    /// What the environment asks for.
+    /// Returns the server that the environment variables select.
     pub fn of_environment() -> Self {
         Self::of(|name| env::var_os(name))
     }
@@ -78,34 +77,34 @@ impl fmt::Display for Choice {
     }
 }
 
-/// What is wrong with a server, or what did not come to pass on it.
+/// A failure of a server, or a timeout while waiting for a state on it.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// It does not start, or not end.
+    /// The server failed to start or to stop.
     #[error(transparent)]
     Launch(#[from] LaunchError),
-    /// No request gets through.
+    /// A request got no response.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// What is to be installed on it cannot be read.
+    /// A manifest that should be installed on the server cannot be read.
     #[error(transparent)]
     Manifest(#[from] UnreadableManifest),
-    /// It refuses a request.
+    /// The server rejected a request.
     #[error("{method} {path}: {said}")]
     Refused {
-        /// How.
+        /// The method of the request.
         method: String,
-        /// What.
+        /// The path of the request.
         path: String,
-        /// The answer.
+        /// The body of the response.
         said: Value,
     },
-    /// It takes too long.
+    /// A wait timed out.
     #[error("{what} did not come to pass; the last that was seen: {seen}")]
     Overdue {
-        /// What was waited for.
+        /// A description of the expected state.
         what: String,
-        /// What there was instead.
+        /// The last state that was observed.
         seen: String,
     },
 }
@@ -116,7 +115,7 @@ impl From<std::io::Error> for ServerError {
     }
 }
 
-/// What keeps the server there.
+/// The processes that keep the server available.
 #[derive(Debug)]
 enum Held {
     Lab(Box<Server>),
@@ -128,32 +127,32 @@ enum Held {
 pub struct ApiServer {
     /// A client with all rights.
     pub client: Client,
-    /// Where it is.
+    /// The server's address and credentials.
     pub target: Target,
     /// The namespace of this test.
     pub namespace: String,
     choice: Choice,
-    /// What the test made outside of its namespace.
+    /// The paths of the objects that the test created outside its namespace.
     made: Mutex<Vec<String>>,
     held: Held,
-    /// Given back after all else is gone.
+    /// This is the last field, so the permit is released after everything else is dropped.
     _turn: Option<SemaphorePermit<'static>>,
 }
 
-/// The ranges of a server that is started here.
+/// Returns the Service CIDR and the node port range of the servers that this module starts.
 pub fn ranges() -> ServerOptions {
     ServerOptions { service_cidrs: vec![RANGE.to_owned()], node_port_range: NODE_PORTS.to_owned() }
 }
 
 impl ApiServer {
-    /// Starts the server that the environment asks for, by default the lab of the product's binary without controllers, and
-    /// says which one it is.
+    /// Starts the server that the environment selects, and prints which one it is. The default is the lab from the product's binary,
+    /// without controllers.
     pub async fn start(binary: &str) -> Result<Self, ServerError> {
         let choice = Choice::of_environment();
         println!("this test runs against {choice}");
         let (turn, real) = match &choice {
             Choice::Lab => return Self::started(Self::lab(binary, &["--controllers", "none"]).await?).await,
-            // Nobody closes it.
+            // The semaphores are never closed.
             Choice::Cluster(file) => (TURN.acquire().await.ok(), RealServer::reach(file).await?),
             Choice::Assets(dir) => (SLOTS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?),
         };
@@ -172,7 +171,7 @@ impl ApiServer {
         .await
     }
 
-    /// Starts a lab with these arguments, for what no other server does. The namespace is `default`.
+    /// Starts a lab with these arguments, to test behaviour that only the lab has. The namespace is `default`.
     pub async fn lab(binary: &str, more: &[&str]) -> Result<Self, ServerError> {
         let server = Launcher::Binary(binary.into()).start(&ranges(), more).await?;
         Ok(Self::new(Choice::Lab, server.target.clone(), Held::Lab(Box::new(server))))
@@ -184,13 +183,13 @@ impl ApiServer {
         Self { client, target, namespace, choice, made, held, _turn: None }
     }
 
-    /// Gives a server that has started what every test finds there.
+    /// Creates what every test expects on a started server: its namespace and our CRDs.
     async fn started(mut self) -> Result<Self, ServerError> {
         self.namespace = format!("scm-test-{:08x}", rand::rng().random::<u32>());
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}});
         self.send("POST", "/api/v1/namespaces", &object).await?;
         if matches!(self.choice, Choice::Cluster(_)) {
-            // Pods want it, and there a controller makes it.
+            // Pods need the default service account, which a controller creates in a cluster.
             let account = "/api/v1/namespaces/{namespace}/serviceaccounts/default";
             self.until("the account of pods", account, |object| object["metadata"].is_object()).await?;
         }
@@ -215,12 +214,12 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Whether it is the lab: nobody has roles there, and it has our kinds built in.
+    /// Whether the server is the lab, which has no RBAC and has our CRDs built in.
     pub fn is_lab(&self) -> bool {
         self.choice == Choice::Lab
     }
 
-    /// Why it asks no admission webhook on this machine, or nothing if it does.
+    /// Returns the reason why the server cannot call an admission webhook on this machine, or `None` if it can.
     pub fn asks_no_webhook(&self) -> Option<&'static str> {
         match self.choice {
             Choice::Lab => Some("the lab asks no admission webhooks"),
@@ -231,18 +230,18 @@ impl ApiServer {
         }
     }
 
-    /// A path with the namespace of the test in place of `{namespace}`.
+    /// Replaces `{namespace}` in a path with the test's namespace.
     pub fn at(&self, path: &str) -> String {
         path.replace(HERE, &self.namespace)
     }
 
-    /// A path in the namespace of the test: of the core group if `group` is empty.
+    /// Returns the path of a resource in the test's namespace. An empty `group` means the core group.
     pub fn path(&self, group: &str, resource: &str) -> String {
         let prefix = if group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{group}") };
         format!("{prefix}/namespaces/{}/{resource}", self.namespace)
     }
 
-    /// Sends a request that it must take; gives the answer.
+    /// Sends a request that must succeed, and returns the response.
     pub async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, ServerError> {
         let path = self.at(path);
         let (code, said) = self.client.call(method, &path, body).await?;
@@ -256,7 +255,7 @@ impl ApiServer {
         Ok(said)
     }
 
-    /// Applies an object of a manifest; gives its path.
+    /// Applies an object from a manifest, and returns its path.
     pub async fn apply(&self, object: &Value) -> Result<String, ServerError> {
         let path = account::path(object);
         let query = "?fieldManager=service-tests&force=true";
@@ -270,7 +269,7 @@ impl ApiServer {
         Err(ServerError::Refused { method: "PATCH".to_owned(), path, said: answer.json() })
     }
 
-    /// Waits until what a path gives is as it should be.
+    /// Polls a path until the response satisfies `holds`.
     pub async fn until(
         &self,
         what: &str,
@@ -288,13 +287,13 @@ impl ApiServer {
         }
     }
 
-    /// A kubeconfig for it, with all rights.
+    /// Returns a kubeconfig for the server, with all permissions.
     pub fn kubeconfig(&self) -> String {
         kubeconfig_as(&self.target.url(), None)
     }
 
-    /// Makes an account with its roles, where there are roles; gives a kubeconfig with which the server at `url` is asked in its
-    /// name: the server itself, or a proxy before it.
+    /// Creates a service account and its roles, unless the server is the lab, and returns a kubeconfig that impersonates the account. `url`
+    /// is that of the server, or of a proxy in front of it.
     pub async fn kubeconfig_of(&self, account: Account, url: &str) -> Result<String, ServerError> {
         if self.is_lab() {
             return Ok(kubeconfig_as(url, None));
@@ -323,12 +322,12 @@ impl ApiServer {
         }
     }
 
-    /// Removes what the test made and ends what was started.
+    /// Deletes the objects that the test created, and stops the server's processes.
     pub async fn stop(self) -> Result<(), ServerError> {
         let mut made = self.made.into_inner();
         if self.namespace != "default" {
             let namespace = format!("/api/v1/namespaces/{}", self.namespace);
-            // The next test may want the same address or port, and a namespace takes its time to go.
+            // The next test may need the same IP address or port, and deleting a namespace is slow, so delete the Services first.
             let services = format!("{namespace}/services");
             let (_, list) = self.client.get(&services).await?;
             let items = list["items"].as_array().into_iter().flatten();
@@ -337,7 +336,7 @@ impl ApiServer {
             made.push(namespace);
         }
         for path in &made {
-            // What is gone already is no error.
+            // An object that is already deleted is not an error.
             self.client.call("DELETE", path, &Value::Null).await?;
         }
         match self.held {
@@ -348,7 +347,7 @@ impl ApiServer {
     }
 }
 
-/// Fails when something has taken too long since `start`.
+/// Fails if the timeout has expired since `start`.
 pub(crate) fn overdue(start: Instant, what: &str, seen: impl FnOnce() -> String) -> Result<(), ServerError> {
     if start.elapsed() < PATIENCE {
         Ok(())
@@ -362,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_environment_decides_and_a_cluster_comes_first() {
+    fn the_environment_selects_the_server_and_a_cluster_takes_precedence() {
         let of = |set: &[(&str, &str)]| {
             Choice::of(|name| set.iter().find(|(key, _)| *key == name).map(|(_, value)| value.into()))
         };

@@ -1,4 +1,4 @@
-//! Controllers as a process of their own beside a server, with a proxy between them that remembers what they ask for.
+//! Runs the controllers as a separate process against a server, through a proxy that records their requests.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -17,35 +17,35 @@ use crate::{
     proxy::Proxy,
 };
 
-/// Services of the namespace of the test, and what belongs to them.
+/// The path of the Services in the test's namespace.
 pub const SERVICES: &str = "/api/v1/namespaces/{namespace}/services";
-/// Pods of the namespace of the test.
+/// The path of the Pods in the test's namespace.
 pub const PODS: &str = "/api/v1/namespaces/{namespace}/pods";
-/// Endpoints of the namespace of the test.
+/// The path of the Endpoints in the test's namespace.
 pub const ENDPOINTS: &str = "/api/v1/namespaces/{namespace}/endpoints";
-/// Events of the namespace of the test.
+/// The path of the Events in the test's namespace.
 pub const EVENTS: &str = "/api/v1/namespaces/{namespace}/events";
-/// EndpointSlices of the namespace of the test.
+/// The path of the EndpointSlices in the test's namespace.
 pub const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices";
-/// The kinds of ours.
+/// The path of the API group of our CRDs.
 pub const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// A server, and controllers beside it. In paths `{namespace}` stands for the namespace of the test.
+/// A server, and controllers that run against it. In paths, `{namespace}` stands for the test's namespace.
 #[derive(Debug)]
 pub struct Beside {
     /// The server.
     pub server: ApiServer,
-    /// What the controllers ask for.
+    /// The proxy that records the controllers' requests.
     pub proxy: Proxy,
     controllers: Process,
     _dir: TempDir,
 }
 
 impl Beside {
-    /// Starts both, the controllers by the product's binary in the name of an account with more arguments for `run`, and after
-    /// `objects`, by the path that takes them, are there.
+    /// Starts a server, creates each of `objects` at its path, and then starts the controllers. They run from `binary` as `account`, with
+    /// `more` as additional arguments of `run`.
     pub async fn start(
         binary: &str,
         account: Account,
@@ -59,7 +59,7 @@ impl Beside {
         Self::on(server, binary, account, more).await
     }
 
-    /// Starts controllers beside a server.
+    /// Starts controllers against a running server.
     pub async fn on(
         server: ApiServer,
         binary: &str,
@@ -76,12 +76,12 @@ impl Beside {
         Ok(Self { server, proxy, controllers, _dir: dir })
     }
 
-    /// Sends a request to the server that it must take; gives the answer.
+    /// Sends the server a request that must succeed, and returns the response.
     pub async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, ServerError> {
         self.server.send(method, path, body).await
     }
 
-    /// Waits until what a path gives is as it should be.
+    /// Polls a path until the response satisfies `holds`.
     pub async fn until(
         &self,
         what: &str,
@@ -91,7 +91,7 @@ impl Beside {
         self.server.until(what, path, holds).await
     }
 
-    /// Waits until the controllers have asked for it.
+    /// Waits until the controllers have sent a request with this verb and resource.
     pub async fn until_asked(&self, verb: &str, resource: &str) -> Result<(), ServerError> {
         let start = Instant::now();
         while !self.proxy.asked().iter().any(|asked| asked.verb == verb && asked.resource == resource) {
@@ -117,7 +117,7 @@ impl Beside {
         self.controllers.output()
     }
 
-    /// Asks the controllers for a path of their own port, with a token or without.
+    /// Sends a GET request to the controllers' secure port, with an optional token.
     pub async fn ask_controllers(
         &self,
         path: &str,
@@ -126,7 +126,7 @@ impl Beside {
         self.ask_controllers_to("GET", path, "", token).await
     }
 
-    /// Asks the controllers for something else than to show a path.
+    /// Sends a request with any method and body to the controllers' secure port.
     pub async fn ask_controllers_to(
         &self,
         method: &str,
@@ -139,13 +139,13 @@ impl Beside {
         Ok((answer.code, String::from_utf8_lossy(&answer.body).into_owned()))
     }
 
-    /// Kills the controllers; gives the server.
+    /// Kills the controllers, and returns the server.
     pub async fn kill(self) -> Result<ApiServer, ServerError> {
         self.controllers.kill().await.map_err(LaunchError::from)?;
         Ok(self.server)
     }
 
-    /// Ends both in order.
+    /// Stops the controllers gracefully, and then the server.
     pub async fn stop(self) -> Result<(), ServerError> {
         self.controllers.terminate().await.map_err(LaunchError::from)?;
         self.server.stop().await

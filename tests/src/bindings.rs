@@ -14,7 +14,7 @@ pub struct Bindings(BTreeMap<String, Value>);
 pub struct Unbound(pub String);
 
 impl Bindings {
-    /// Binds a value; if the name is bound already, the old value stays and is returned when it differs.
+    /// Binds a value to a name. If the name is already bound, it keeps its old value, which is returned as the error if it differs.
     pub fn bind(&mut self, name: &str, value: &Value) -> Result<(), Value> {
         match self.0.get(name) {
             Some(bound) if bound == value => Ok(()),
@@ -26,7 +26,7 @@ impl Bindings {
         }
     }
 
-    /// Binds a value in place of whatever was bound.
+    /// Binds a value to a name, replacing any previous value.
     pub fn set(&mut self, name: &str, value: Value) {
         self.0.insert(name.to_owned(), value);
     }
@@ -36,7 +36,7 @@ impl Bindings {
         self.0.get(name)
     }
 
-    /// Puts values in place of the references in a string. A string that is one reference takes the value with its type.
+    /// Substitutes the references in a string. If the whole string is one reference, the value keeps its JSON type.
     pub fn in_text(&self, text: &str) -> Result<Value, Unbound> {
         if let Some(name) = sole_reference(text) {
             return self.value(name).cloned();
@@ -44,7 +44,7 @@ impl Bindings {
         Ok(Value::String(self.in_path(text)?))
     }
 
-    /// Puts values in place of the references in a string, always as text.
+    /// Substitutes the references in a string, always as text.
     pub fn in_path(&self, text: &str) -> Result<String, Unbound> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
@@ -60,7 +60,7 @@ impl Bindings {
         Ok(out)
     }
 
-    /// Puts values in place of all references in all strings of a body.
+    /// Substitutes the references in all strings of a body.
     pub fn in_body(&self, body: &Value) -> Result<Value, Unbound> {
         Ok(match body {
             Value::String(text) => self.in_text(text)?,
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_take_the_type_alone_and_text_inside() {
+    fn a_sole_reference_keeps_its_type_and_an_embedded_one_becomes_text() {
         let mut bindings = Bindings::default();
         bindings.bind("port", &json!(30080)).unwrap();
         bindings.bind("ip", &json!("10.96.0.9")).unwrap();

@@ -1,4 +1,4 @@
-//! A headless Chromium, driven by chromedriver (WebDriver, W3C): opens pages, types, looks, takes pictures.
+//! A headless Chromium, driven by chromedriver (W3C WebDriver). It opens pages, sends input, runs scripts and takes screenshots.
 
 use std::{
     path::Path,
@@ -18,11 +18,11 @@ use crate::{
     tls,
 };
 
-/// What stands before the port in what chromedriver says.
+/// The text that precedes the port in chromedriver's output.
 const LISTENS: &str = "started successfully on port ";
 const PATIENCE: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
-/// Chromium as a test wants it: it asks nobody for anything, and keeps nothing.
+/// Flags that make Chromium run headless, without background requests and without syncing any state.
 const FLAGS: &[&str] = &[
     "--headless",
     "--disable-gpu",
@@ -33,24 +33,24 @@ const FLAGS: &[&str] = &[
     "--disable-sync",
 ];
 
-/// A browser that does not do what it is asked.
+/// A failure of the browser.
 #[derive(Debug, thiserror::Error)]
 pub enum BrowserError {
     /// It cannot be started.
     #[error(transparent)]
     Launch(#[from] LaunchError),
-    /// chromedriver does not answer.
+    /// chromedriver did not respond.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// It refuses.
+    /// chromedriver rejected a command.
     #[error("{command}: {said}")]
     Refused {
-        /// What was asked.
+        /// The command.
         command: String,
-        /// What it says.
+        /// The error message.
         said: String,
     },
-    /// What is waited for does not come.
+    /// A script did not become true before the timeout.
     #[error("{script} is not true: {last}")]
     Never {
         /// The script whose value was waited for.
@@ -58,7 +58,7 @@ pub enum BrowserError {
         /// Its last value.
         last: Value,
     },
-    /// A picture cannot be kept.
+    /// A screenshot cannot be saved.
     #[error("picture: {0}")]
     Picture(String),
 }
@@ -72,7 +72,7 @@ pub struct Browser {
     _profile: TempDir,
 }
 
-/// Whether there is a chromedriver.
+/// Whether chromedriver is installed.
 pub async fn is_there() -> bool {
     let mut command = Command::new("chromedriver");
     command.arg("--version").stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
@@ -94,7 +94,7 @@ async fn start_driver(log: &Path) -> Result<(Process, u16), LaunchError> {
 }
 
 impl Browser {
-    /// Starts one that trusts the certificates of tests.
+    /// Starts a browser that accepts the tests' certificates.
     pub async fn start() -> Result<Self, BrowserError> {
         let profile = tempfile::tempdir().map_err(LaunchError::from)?;
         let (process, port) = start_driver(&profile.path().join("driver.log")).await?;
@@ -124,7 +124,7 @@ impl Browser {
         self.command("POST", "/url", &json!({"url": url})).await.map(drop)
     }
 
-    /// Makes the window so large, and the theme dark or light.
+    /// Sets the size of the window, and selects the dark or the light theme.
     pub async fn look(&self, width: u32, height: u32, dark: bool) -> Result<(), BrowserError> {
         self.command("POST", "/window/rect", &json!({"width": width, "height": height})).await?;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
@@ -140,12 +140,12 @@ impl Browser {
             .map(drop)
     }
 
-    /// The value of a script in the page, which says `return`.
+    /// Runs a script in the page, and returns the value of its `return` statement.
     pub async fn run(&self, script: &str) -> Result<Value, BrowserError> {
         self.command("POST", "/execute/sync", &json!({"script": script, "args": []})).await
     }
 
-    /// Waits until the value of a script is true, or something else that counts as such; gives it.
+    /// Waits until a script returns a truthy value, and returns that value.
     pub async fn until(&self, script: &str) -> Result<Value, BrowserError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -160,7 +160,7 @@ impl Browser {
         }
     }
 
-    /// Presses keys, one after another, in what has the focus: letters, or names such as `Tab`.
+    /// Presses keys in order in the focused element. Each key is a character or a name such as `Tab`.
     pub async fn press(&self, keys: &[&str]) -> Result<(), BrowserError> {
         let strokes = keys.iter().flat_map(|key| {
             let key = key_code(key);
@@ -170,7 +170,7 @@ impl Browser {
         self.command("POST", "/actions", &json!({"actions": [keyboard]})).await.map(drop)
     }
 
-    /// Moves the pointer to a point of the window, and clicks there if asked to.
+    /// Moves the pointer to a position in the window, and clicks there if `click` is set.
     pub async fn point(&self, x: i64, y: i64, click: bool) -> Result<(), BrowserError> {
         let mut steps = vec![json!({"type": "pointerMove", "duration": 0, "x": x, "y": y})];
         if click {
@@ -183,7 +183,7 @@ impl Browser {
         self.command("POST", "/actions", &json!({"actions": [pointer]})).await.map(drop)
     }
 
-    /// What the page and the browser complained of since the last time.
+    /// Returns the errors in the browser's console since the last call.
     pub async fn complaints(&self) -> Result<Vec<String>, BrowserError> {
         let lines = self.command("POST", "/se/log", &json!({"type": "browser"})).await?;
         let lines = lines.as_array().cloned().unwrap_or_default();
@@ -191,7 +191,7 @@ impl Browser {
         Ok(severe.map(|line| line["message"].as_str().unwrap_or_default().to_owned()).collect())
     }
 
-    /// Keeps a picture of the window, as PNG.
+    /// Saves a screenshot of the window as a PNG file.
     pub async fn picture(&self, file: &Path) -> Result<(), BrowserError> {
         let picture = self.command("GET", "/screenshot", &Value::Null).await?;
         let bytes = STANDARD.decode(picture.as_str().unwrap_or_default());
@@ -200,7 +200,7 @@ impl Browser {
             .map_err(|error| BrowserError::Picture(format!("{}: {error}", file.display())))
     }
 
-    /// Ends it.
+    /// Closes the browser and stops chromedriver.
     pub async fn end(self) -> Result<(), BrowserError> {
         self.command("DELETE", "", &Value::Null).await?;
         self.process.terminate().await.map_err(LaunchError::from)?;
@@ -208,7 +208,7 @@ impl Browser {
     }
 }
 
-/// A key as WebDriver writes it.
+/// Returns the WebDriver code of a key.
 fn key_code(key: &str) -> &str {
     match key {
         "Backspace" => "\u{e003}",

@@ -1,5 +1,5 @@
-//! The file format of a recorded case, read strictly: a field nobody knows is an error, so that no expectation is skipped.
-//! Owns no behaviour.
+//! The file format of a recorded case. Parsing is strict: an unknown field is an error, so that no expectation is skipped. This module only
+//! defines and loads the data.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::Value;
 
-/// One recorded case: requests in order and the answer to each.
+/// One recorded case: a sequence of requests and the expected response to each.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Case {
@@ -17,11 +17,11 @@ pub struct Case {
     pub name: String,
     /// What a user does and what must happen.
     pub about: String,
-    /// Subjects.
+    /// The topics that the case covers.
     pub tags: Vec<String>,
     /// Options of the server that the case needs.
     pub server: ServerOptions,
-    /// Controllers that run beside the server, by their kube-controller-manager names.
+    /// The controllers that run against the server, by their kube-controller-manager names.
     pub controllers: Vec<String>,
     /// Settings of the controllers by flag name.
     #[serde(default)]
@@ -30,7 +30,7 @@ pub struct Case {
     pub steps: Vec<Step>,
 }
 
-/// Ranges of the server.
+/// The server's Service CIDRs and node port range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServerOptions {
@@ -43,7 +43,7 @@ pub struct ServerOptions {
 /// One step of a case.
 #[derive(Debug, Clone)]
 pub enum Step {
-    /// Ends or starts the controllers.
+    /// Stops or starts the controllers.
     Controllers(ControllersStep),
     /// Waits until the controllers are quiet, then compares listed objects.
     Settle(SettleStep),
@@ -52,7 +52,7 @@ pub enum Step {
 }
 
 impl<'de> Deserialize<'de> for Step {
-    /// Tells the kinds apart by key, so that an error names the field and not just "no variant".
+    /// Selects the variant by key, so that an error names the invalid field instead of only reporting that no variant matched.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = Value::deserialize(deserializer)?;
         let step = if value.get("settle").is_some() {
@@ -78,9 +78,9 @@ pub struct ControllersStep {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StopOrStart {
-    /// End them.
+    /// Stop the controllers.
     Stop,
-    /// Start them anew.
+    /// Start the controllers.
     Start,
 }
 
@@ -93,17 +93,17 @@ pub type Writes = BTreeMap<String, BTreeMap<String, u64>>;
 pub struct SettleStep {
     /// Always true; marks the step.
     pub settle: bool,
-    /// Seconds without a write of the controllers that end the wait.
+    /// The wait ends when the controllers have not written for this many seconds.
     #[serde(default = "default_quiet")]
     pub quiet: f64,
-    /// The state may take that many seconds to come about.
+    /// How many seconds the objects may take to reach the expected state.
     pub within: Option<f64>,
     /// A remark for the reader.
     pub note: Option<String>,
     /// What the server must list.
     #[serde(default)]
     pub expect_objects: Vec<ExpectObjects>,
-    /// The most writes since the previous settle step.
+    /// The maximum number of writes since the previous settle step.
     pub writes: Option<Writes>,
 }
 
@@ -145,13 +145,13 @@ pub struct ExpectGroups {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Group {
-    /// The common rest.
+    /// The fields that the slices have in common.
     pub object: Value,
     /// Endpoints per slice, largest first.
     pub counts: Option<Vec<usize>>,
     /// Bounds of the number of slices, where the counts are arbitrary too.
     pub slices: Option<(usize, usize)>,
-    /// The most endpoints a slice may have.
+    /// The maximum number of endpoints in a slice.
     pub max_per_slice: Option<usize>,
     /// All endpoints of the group.
     pub endpoints: Vec<Value>,
@@ -159,7 +159,7 @@ pub struct Group {
     pub hints: Option<BTreeMap<String, BTreeMap<String, u64>>>,
 }
 
-/// A request and the answer to it.
+/// A request and its expected response.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RequestStep {
@@ -180,21 +180,21 @@ pub struct RequestStep {
     /// Whether to repeat the request for up to ten seconds.
     #[serde(default)]
     pub retry: bool,
-    /// Seconds to wait after the answer.
+    /// Seconds to wait after the response.
     pub pause: Option<f64>,
-    /// A number to count through: one request for each.
+    /// A variable and its inclusive range. The request is sent once for each number in the range.
     #[serde(rename = "for")]
     pub repeat: Option<BTreeMap<String, (u64, u64)>>,
-    /// Fields of the answer to bind, by name.
+    /// The fields of the response to bind, by name.
     #[serde(default)]
     pub bind: BTreeMap<String, String>,
     /// A remark for the reader.
     pub note: Option<String>,
-    /// The expected answer.
+    /// The expected response.
     pub expect: Expect,
 }
 
-/// An expected answer.
+/// An expected response.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Expect {
@@ -220,15 +220,15 @@ pub enum CaseError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// Not a case.
+    /// The file is not a valid case.
     #[error("{path} is no case: {source}")]
     Parse {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: serde_json::Error,
     },
 }
@@ -245,7 +245,7 @@ impl Case {
         serde_json::from_slice(text)
     }
 
-    /// Whether controllers run beside the server.
+    /// Whether controllers run against the server.
     pub fn has_controllers(&self) -> bool {
         !self.controllers.is_empty()
     }
@@ -260,7 +260,7 @@ impl Case {
     }
 }
 
-/// All cases of a folder, by name.
+/// Loads all cases of a folder, sorted by name.
 pub fn load_folder(folder: &Path) -> Result<Vec<Case>, CaseError> {
     let read = |source| CaseError::Read { path: folder.to_owned(), source };
     let mut paths = Vec::new();

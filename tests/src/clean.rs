@@ -1,4 +1,4 @@
-//! Removes what a recorded case left on a server that the next case uses too. For servers that nobody else uses.
+//! Deletes the objects that a recorded case left on a server, before the next case uses it. Do not use this on a shared server.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::http::{Client, HttpError};
 
-/// What cases make, in the order in which it goes: Services first, for what is theirs goes with them.
+/// The collections in which cases create objects, in order of deletion. Services come first, because their dependents are deleted with
+/// them.
 const MADE: [&str; 8] = [
     "/api/v1/namespaces/default/services",
     "/api/v1/namespaces/default/pods",
@@ -18,31 +19,31 @@ const MADE: [&str; 8] = [
     "/apis/networking.k8s.io/v1/servicecidrs",
     "/apis/networking.k8s.io/v1/ipaddresses",
 ];
-/// The server's own Service, its slice and its range.
+/// The name of the server's own Service, and of its slice and its ServiceCIDR.
 const OWN: &str = "kubernetes";
 const PATIENCE: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
 
-/// Why it cannot be removed.
+/// A failure to delete the objects.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    /// No request gets through.
+    /// A request got no response.
     #[error(transparent)]
     Http(#[from] HttpError),
     /// The server has not created its own Service.
     #[error("the Service default/kubernetes does not exist")]
     NoService,
-    /// It stays.
+    /// An object still exists after the timeout.
     #[error("{path} of the case before stays: {seen}")]
     Stays {
-        /// What.
+        /// The path of the object.
         path: String,
-        /// How it is.
+        /// The last list response.
         seen: Value,
     },
 }
 
-/// Removes all that cases make, whatever holds it.
+/// Deletes all objects that cases create, regardless of finalizers and grace periods.
 pub async fn clean(client: &Client) -> Result<(), CleanError> {
     let address = own_address(client).await?;
     let own = [OWN, &address];
@@ -59,7 +60,7 @@ pub async fn clean(client: &Client) -> Result<(), CleanError> {
                 return Err(CleanError::Stays { path: first.clone(), seen });
             }
             for path in &left {
-                // No kubelet ends pods here, and finalizers are of controllers that are gone.
+                // There is no kubelet to terminate pods, and the controllers that own the finalizers have stopped.
                 client.call("PATCH", path, &json!({"metadata": {"finalizers": null}})).await?;
                 client.call("DELETE", path, &json!({"gracePeriodSeconds": 0})).await?;
             }

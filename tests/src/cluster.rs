@@ -1,4 +1,4 @@
-//! A lab to write tests against: started by the product's binary, with short ways to create, change and look.
+//! A lab for tests, started from the product's binary, with helpers to create, change and read objects.
 
 use std::path::{Path, PathBuf};
 
@@ -24,7 +24,7 @@ pub const SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1/servicecidrs";
 pub struct Lab {
     /// The process.
     pub server: Server,
-    /// A client with all rights.
+    /// A client with all permissions.
     pub client: Client,
     binary: PathBuf,
     options: ServerOptions,
@@ -63,12 +63,12 @@ impl Lab {
         Ok(Self { data: Some(data), ..Self::start_with(binary, cidrs, node_ports, &more).await? })
     }
 
-    /// Where it keeps its objects.
+    /// Returns the data directory, if the lab has one.
     pub fn data_dir(&self) -> Option<&Path> {
         self.data.as_ref().map(TempDir::path)
     }
 
-    /// Ends it in order and starts it again with the same arguments.
+    /// Stops the lab gracefully, and starts it again with the same arguments.
     pub async fn restart(self) -> Result<Self, LaunchError> {
         let Self { server, binary, options, more, data, .. } = self;
         server.stop().await?;
@@ -78,7 +78,7 @@ impl Lab {
         Ok(Self { server, client, binary, options, more, data })
     }
 
-    /// Ends it in order.
+    /// Stops the lab gracefully.
     pub async fn stop(self) -> Result<(), LaunchError> {
         self.server.stop().await
     }
@@ -114,7 +114,7 @@ impl Lab {
         Ok(self.client.get(&format!("{IP_ADDRESSES}/{name}")).await?.0 == 200)
     }
 
-    /// What is wrong with all Services and IPAddresses together.
+    /// Returns the inconsistencies among all Services and IPAddresses.
     pub async fn complaints(&self) -> Result<Vec<String>, HttpError> {
         let (services, addresses) = (self.items("/api/v1/services").await?, self.items(IP_ADDRESSES).await?);
         Ok(ledger::complaints(&services, &addresses))

@@ -1,7 +1,7 @@
-//! Kills a server under write load and compares what it answered with what is there after the next start.
+//! Kills a server under write load, and compares the writes that it acknowledged with its state after a restart.
 //!
-//! Every writer has a namespace of its own, so what must be there follows from its answers alone. A write that was answered
-//! must be there; the one that was under way when the server died may be there or not, but nothing else.
+//! Every writer has its own namespace, so the expected state follows from that writer's responses alone. An acknowledged write must be
+//! persisted. The write that was in flight when the server died may or may not be persisted, and no other difference is allowed.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -17,20 +17,20 @@ use crate::{
 };
 
 const WRITERS: usize = 6;
-/// Names a writer uses over and over.
+/// The number of Service names that each writer reuses.
 const NAMES: usize = 12;
 const LABEL: &str = "written-by";
 
-/// Something that must not happen.
+/// A failure of the crash test.
 #[derive(Debug, thiserror::Error)]
 pub enum CrashError {
-    /// The server does not start again.
+    /// The server failed to start or to stop.
     #[error(transparent)]
     Launch(#[from] LaunchError),
-    /// No request gets through to a server that runs.
+    /// A request to a running server got no response.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// What is there is not what was answered.
+    /// The stored state differs from the acknowledged writes.
     #[error("after kill {round}: {}", complaints.join("\n"))]
     Lost {
         /// The round, from 1.
@@ -48,15 +48,15 @@ pub enum CrashError {
 pub struct Tally {
     /// Servers killed.
     pub kills: usize,
-    /// Writes that were answered with success.
+    /// Writes that the server acknowledged.
     pub answered: usize,
-    /// Writes that were under way when the server died.
+    /// Writes that were in flight when the server died.
     pub under_way: usize,
-    /// Of these, how many had come to be.
+    /// How many of the writes in flight were persisted.
     pub came_to_be: usize,
 }
 
-/// Kills and restarts a server over one data directory, `rounds` times. The seed decides what is written and when it dies.
+/// Kills and restarts a server `rounds` times on one data directory. The seed determines the writes and the time of each kill.
 pub async fn run(
     launcher: &Launcher,
     data_dir: &Path,
@@ -98,23 +98,23 @@ pub async fn run(
     Ok(tally)
 }
 
-/// A write that got no answer.
+/// A write that got no response.
 #[derive(Debug, Clone, PartialEq)]
 struct UnderWay {
     name: String,
-    /// The label of the object it would leave; `None` for a delete.
+    /// The label that the write sets on the object, or `None` for a delete.
     label: Option<String>,
 }
 
-/// Writes Services in its own namespace and remembers every answer.
+/// Writes Services in its own namespace, and records every response.
 struct Writer {
     number: usize,
     chance: StdRng,
-    /// The last answered state by name.
+    /// The last acknowledged state of each Service, by name.
     known: BTreeMap<String, Value>,
     under_way: Option<UnderWay>,
     answered: usize,
-    /// Answers that were no success although nothing spoke against it.
+    /// The error responses. Every request is valid, so each of them fails the test.
     refused: Vec<String>,
     writes: usize,
     has_namespace: bool,
@@ -143,7 +143,7 @@ impl Writer {
         let namespace =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace()}});
         if !self.has_namespace {
-            // It may be there already, from a create that was not answered.
+            // The namespace may already exist, from a create that got no response.
             let made = client.call("POST", "/api/v1/namespaces", &namespace).await;
             let Ok((201 | 409, _)) = made else { return self };
             self.has_namespace = true;
@@ -208,7 +208,7 @@ fn change_type(chance: &mut StdRng, service: &mut Value) {
     let kinds = ["ClusterIP", "NodePort", "LoadBalancer"];
     let spec = &mut service["spec"];
     spec["type"] = json!(kinds.choose(chance));
-    // What belongs to the old type is left to the server.
+    // Omit the fields that belong to the old type, so that the server sets or clears them.
     if let Some(spec) = spec.as_object_mut() {
         for owned in ["healthCheckNodePort", "externalTrafficPolicy", "allocateLoadBalancerNodePorts"] {
             spec.remove(owned);
@@ -226,7 +226,7 @@ fn stripped(mut service: Value) -> Value {
     service
 }
 
-/// Compares what is there with what the writers know, and takes over what came to be.
+/// Compares the stored state with each writer's record, after adding the unacknowledged writes that were persisted.
 async fn inspect(
     target: &Target,
     writers: &mut [Writer],
@@ -272,7 +272,7 @@ async fn inspect(
     Ok(complaints)
 }
 
-/// Takes an unanswered write over if it came to be.
+/// Adds an unacknowledged write to `known` if it was persisted, and returns whether it was.
 fn take_over(
     pending: &UnderWay,
     there: &BTreeMap<String, Value>,
@@ -291,7 +291,7 @@ fn take_over(
     }
 }
 
-/// A listed Service as an answer to a request for it would show it.
+/// Converts a listed Service to the form that a GET request returns.
 fn typed(service: &Value) -> Value {
     let mut service = stripped(service.clone());
     service["kind"] = json!("Service");
@@ -310,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unanswered_write_is_taken_over_only_if_it_came_to_be() {
+    fn an_unacknowledged_write_is_adopted_only_if_it_was_persisted() {
         let service = |label: &str| json!({"metadata": {"name": "a", "labels": {LABEL: label}}});
         let there = BTreeMap::from([("a".to_owned(), service("1-2"))]);
         let pending =

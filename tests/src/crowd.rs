@@ -1,7 +1,7 @@
-//! Services with many pods, made and kept by requests alone: what the controllers are measured with.
+//! The benchmark workloads for the controllers: Services with many pods, created and updated only through API requests.
 //!
-//! A pod has the size of one that a Deployment made (about 5 KB with its managed fields), so that decoding it costs what it
-//! costs in a cluster. Owns the bodies of the requests; sends nothing.
+//! A pod is as large as one that a Deployment creates (about 5 KB with its managed fields), so decoding it costs as much as in a cluster.
+//! This module builds the requests, but does not send them.
 
 use bytes::Bytes;
 use http::Method;
@@ -9,36 +9,36 @@ use serde_json::{Value, json};
 
 use crate::load::Shot;
 
-/// Services and pods by number.
+/// A workload of numbered Services and pods.
 #[derive(Debug, Clone, Copy)]
 pub struct Crowd {
-    /// What it is called.
+    /// The name of the workload.
     pub name: &'static str,
-    /// Services.
+    /// The number of Services.
     pub services: usize,
-    /// Pods of each Service.
+    /// The number of pods in each Service.
     pub pods: usize,
-    /// Namespaces that the Services are spread over.
+    /// The number of namespaces that the Services are spread over.
     pub namespaces: usize,
 }
 
-/// The crowds that figures are given for.
+/// The workloads for which benchmark results are reported.
 pub const CROWDS: [Crowd; 5] = [
     Crowd { name: "medium", services: 1000, pods: 10, namespaces: 10 },
     Crowd { name: "medium1ns", services: 1000, pods: 10, namespaces: 1 },
     Crowd { name: "large", services: 2000, pods: 20, namespaces: 10 },
     Crowd { name: "huge", services: 1, pods: 5000, namespaces: 1 },
-    // What Kubernetes is built for: 5,000 nodes and 150,000 pods, here behind 10,000 Services.
+    // Kubernetes' scalability limits: 5,000 nodes and 150,000 pods, here behind 10,000 Services.
     Crowd { name: "limit", services: 10_000, pods: 15, namespaces: 100 },
 ];
 
-/// Nodes of a crowd with fewer pods than [`MANY`], and with more.
+/// The number of nodes in a workload with fewer than [`MANY`] pods, and in a larger one.
 const NODES: [usize; 2] = [100, 5000];
 const MANY: usize = 100_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
 impl Crowd {
-    /// All pods.
+    /// Returns the total number of pods.
     pub const fn all_pods(&self) -> usize {
         self.services * self.pods
     }
@@ -55,7 +55,7 @@ impl Crowd {
         self.namespace(pod % self.services)
     }
 
-    /// Nodes in three zones, and namespaces.
+    /// Returns the requests that create the nodes, in three zones, and the namespaces.
     pub fn ground(&self) -> Vec<Shot> {
         let node = |number: usize| {
             let name = format!("node-{number}");
@@ -76,7 +76,7 @@ impl Crowd {
         [self.ground(), self.services(), creations, statuses]
     }
 
-    /// The Services.
+    /// Returns the requests that create the Services.
     pub fn services(&self) -> Vec<Shot> {
         (0..self.services).map(|number| service(&self.namespace(number), number)).collect()
     }
@@ -97,7 +97,7 @@ impl Crowd {
         Shot { method: Method::DELETE, path: self.path(pod, ""), body: Bytes::new() }
     }
 
-    /// The pod runs, has its address, and is ready or not.
+    /// A status update that makes the pod running, with its IP address and the given readiness.
     pub fn status(&self, pod: usize, ready: bool) -> Shot {
         self.patch(pod, &status(pod, ready))
     }
@@ -120,10 +120,10 @@ impl Crowd {
     }
 }
 
-/// Numbers of pods, and of the Service, of a roll-out: those of a crowd end below.
+/// The first pod number, and the Service number, of a rollout. The numbers of every workload are lower.
 const ROLL_OUT: usize = 1_000_000;
 
-/// The Service of a roll-out.
+/// The creation of a rollout's Service.
 pub fn roll_out_service() -> Shot {
     service("crowd-0", ROLL_OUT)
 }
@@ -138,7 +138,7 @@ pub fn roll_out_creation(pod: usize) -> Shot {
     post("/api/v1/namespaces/crowd-0/pods", &body(pod, ROLL_OUT, pod % NODES[0]))
 }
 
-/// A pod of a roll-out runs, has its address, and is ready or not.
+/// A status update that makes a rollout's pod running, with its IP address and the given readiness.
 pub fn roll_out_status(pod: usize, ready: bool) -> Shot {
     let body = Bytes::from(json!({ "status": status(pod, ready) }).to_string());
     Shot {
@@ -162,7 +162,7 @@ pub fn name(pod: usize) -> String {
     format!("pod-{pod}")
 }
 
-/// The number of the pod of a name.
+/// Parses the number from a pod's name.
 pub fn number(name: &str) -> Option<usize> {
     name.strip_prefix("pod-")?.parse().ok()
 }

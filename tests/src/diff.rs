@@ -1,4 +1,4 @@
-//! Shows mismatches to a person: path, expected and got, each on its line.
+//! Formats mismatches for display, with one line each for the path, the expected value and the actual value.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use crate::matcher::Mismatch;
 const MOST_MISMATCHES: usize = 12;
 const LONGEST_VALUE: usize = 600;
 
-/// Mismatches as text, `-` expected and `+` got.
+/// Formats mismatches, with `-` before the expected value and `+` before the actual one.
 pub fn render(mismatches: &[Mismatch]) -> String {
     let mut out = String::new();
     for mismatch in mismatches.iter().take(MOST_MISMATCHES) {

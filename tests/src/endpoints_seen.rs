@@ -1,4 +1,4 @@
-//! A reader of all EndpointSlices that knows for each pod whether its endpoint is ready, and when that became so.
+//! Watches all EndpointSlices, and tracks whether each pod's endpoint is ready and when that last changed.
 
 use std::{
     collections::HashMap,
@@ -17,16 +17,16 @@ use crate::{
     http::{Client, HttpError, Target, request},
 };
 
-/// What the slices say, as far as they have been read.
+/// The state of the slices, as of the last event that was read.
 #[derive(Debug, Default)]
 struct View {
-    /// Of each pod by number: whether its endpoint is ready, and since when that is known.
+    /// Whether each pod's endpoint is ready, and when that state was first observed, by pod number.
     pods: HashMap<usize, (bool, Instant)>,
     slices: HashMap<String, Vec<usize>>,
     events: usize,
 }
 
-/// The reader; it ends when dropped.
+/// A watch of all EndpointSlices. It closes when this is dropped.
 #[derive(Debug)]
 pub struct EndpointsSeen {
     view: Arc<Mutex<View>>,
@@ -41,7 +41,7 @@ impl Drop for EndpointsSeen {
 }
 
 impl EndpointsSeen {
-    /// Reads what is there and what comes.
+    /// Starts the watch, which begins with the existing slices.
     pub async fn follow(target: &Target) -> Result<Self, HttpError> {
         let path = "/apis/discovery.k8s.io/v1/endpointslices?watch=true&resourceVersion=0";
         let response = Client::new(target.clone()).open(request("GET", path, Bytes::new())?).await?;
@@ -55,12 +55,12 @@ impl EndpointsSeen {
         self.view.lock().pods.values().filter(|(ready, _)| *ready).count()
     }
 
-    /// How many events of slices came.
+    /// Returns the number of watch events received.
     pub fn events(&self) -> usize {
         self.view.lock().events
     }
 
-    /// Waits until the endpoint of a pod is ready, or not; gives when it was seen.
+    /// Waits until a pod's endpoint has the given readiness. Returns when that was first observed, or `None` on a timeout.
     pub async fn until(&self, pod: usize, ready: bool, patience: Duration) -> Option<Instant> {
         let wait = async {
             loop {
@@ -90,7 +90,7 @@ impl EndpointsSeen {
         timeout(patience, wait).await.ok()
     }
 
-    /// Waits until so many pods have a ready endpoint; gives whether that came.
+    /// Waits until exactly `pods` pods have a ready endpoint. Returns false on a timeout.
     pub async fn until_ready(&self, pods: usize, patience: Duration) -> bool {
         let wait = async {
             while self.ready() != pods {

@@ -1,4 +1,4 @@
-//! Waits for what will be so.
+//! Polls until a condition holds.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 const PATIENCE: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Looks again and again until there is something to give.
+/// Calls `look` repeatedly until it returns a value.
 ///
 /// # Panics
-/// When that does not come to pass: it is for tests.
+/// On a timeout, which fails the calling test.
 pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {

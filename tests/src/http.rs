@@ -1,4 +1,4 @@
-//! A small HTTP/1.1 client for one server: keeps one connection, opens another for a watch. Knows nothing of cases.
+//! A small HTTP/1.1 client for one server. It reuses one connection, and opens another for each watch. It is independent of the cases.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,42 +17,42 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// The longest wait for an answer.
+/// The timeout for a response.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// A request that got no answer.
+/// A request that got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    /// The URL names no server.
+    /// The URL is not a valid server URL.
     #[error("{0:?} is no server URL: it must be http://host:port or https://host:port")]
     Url(String),
-    /// No connection.
+    /// The connection could not be established.
     #[error("cannot connect to {0}: {1}")]
     Connect(String, std::io::Error),
-    /// The connection ended.
+    /// The connection failed or was closed.
     #[error("no answer: {0}")]
     Connection(#[from] hyper::Error),
-    /// The request cannot be sent.
+    /// The request is invalid.
     #[error("no proper request: {0}")]
     Request(#[from] http::Error),
-    /// It took too long.
+    /// The request timed out.
     #[error("no answer within {} s", .0.as_secs())]
     Timeout(Duration),
 }
 
-/// Where a server is and how to talk to it.
+/// A server's address and credentials.
 #[derive(Debug, Clone)]
 pub struct Target {
     /// `host:port`.
     pub authority: String,
-    /// The trust, for HTTPS.
+    /// The TLS configuration, for HTTPS.
     pub tls: Option<Arc<ClientConfig>>,
     /// The bearer token.
     pub token: Option<String>,
 }
 
 impl Target {
-    /// A target by URL; `tls` is used for HTTPS.
+    /// Creates a target from a URL. `tls` is used only for HTTPS.
     pub fn new(url: &str, tls: Arc<ClientConfig>, token: Option<String>) -> Result<Self, HttpError> {
         let bad = || HttpError::Url(url.to_owned());
         let uri: http::Uri = url.parse().map_err(|_| bad())?;
@@ -71,7 +71,7 @@ impl Target {
         format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.authority)
     }
 
-    /// A kept connection if it still stands (the server may have closed it in the meantime), or a new one.
+    /// Returns the `kept` connection if it is still open, or otherwise a new one. The server may have closed it in the meantime.
     pub async fn reconnect(
         &self,
         kept: Option<SendRequest<Full<Bytes>>>,
@@ -84,7 +84,7 @@ impl Target {
         self.connect().await
     }
 
-    /// Opens a connection; a task of its own drives it.
+    /// Opens a connection, and spawns a task that drives it.
     pub async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, HttpError> {
         let failed = |error| HttpError::Connect(self.authority.clone(), error);
         let stream = TcpStream::connect(&self.authority).await.map_err(failed)?;
@@ -102,24 +102,24 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Its end shows in the next request.
+    // If the connection closes, the next request detects that.
     tokio::spawn(connection);
     Ok(sender)
 }
 
-/// A whole answer.
+/// A complete response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// Status code.
     pub code: u16,
     /// Headers.
     pub headers: HeaderMap,
-    /// The body as it came.
+    /// The raw body.
     pub body: Bytes,
 }
 
 impl Answer {
-    /// The body as JSON, or as a string if it is none.
+    /// Returns the body as JSON, or as a string if it is not valid JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body)
             .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&self.body).into_owned()))
@@ -140,7 +140,7 @@ pub fn warnings(headers: &HeaderMap) -> Vec<String> {
         .collect()
 }
 
-/// The text of one warning: `299 - "text"` with backslashes before quotes and backslashes.
+/// Extracts the text from a `299 - "text"` header, in which quotes and backslashes are escaped with a backslash.
 fn warning_text(header: &str) -> String {
     let Some((_, quoted)) = header.split_once('"') else { return header.to_owned() };
     let mut text = String::new();
@@ -168,12 +168,12 @@ impl Client {
         Self { target, kept: Mutex::new(None) }
     }
 
-    /// Where the server is.
+    /// Returns the server's address and credentials.
     pub fn target(&self) -> &Target {
         &self.target
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the whole response.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Answer, HttpError> {
         within(async {
             let mut kept = self.kept.lock().await;
@@ -186,7 +186,7 @@ impl Client {
         .await
     }
 
-    /// Sends a request over a connection of its own and gives the answer before its body was read.
+    /// Sends a request over a new connection, and returns the response without reading its body.
     pub async fn open(&self, request: Request<Bytes>) -> Result<Response<Incoming>, HttpError> {
         within(async {
             let mut sender = self.target.connect().await?;
@@ -195,7 +195,7 @@ impl Client {
         .await
     }
 
-    /// Gets a path as JSON; the status code comes with it.
+    /// Sends a GET request, and returns the status code and the body as JSON.
     pub async fn get(&self, path: &str) -> Result<(u16, Value), HttpError> {
         let answer = self.send(request("GET", path, Bytes::new())?).await?;
         Ok((answer.code, answer.json()))
@@ -227,7 +227,7 @@ pub fn request(method: &str, path: &str, body: Bytes) -> Result<Request<Bytes>, 
     Ok(Request::builder().method(method).uri(path).body(body)?)
 }
 
-/// Reads an answer to its end.
+/// Reads a response to its end.
 pub async fn collect(response: Response<Incoming>) -> Result<Answer, HttpError> {
     let (parts, body) = response.into_parts();
     let body = body.collect().await?.to_bytes();

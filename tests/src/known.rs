@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-/// Why a case may fail.
+/// The reason why a case may fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// The recorded behaviour is plainly wrong and ours is right; says where ours is described.
+    /// The recorded behaviour is clearly wrong and ours is correct. The text specifies where ours is documented.
     Better(String),
     /// Only a message of the Go runtime or its JSON decoder differs.
     Wording(String),
@@ -17,13 +17,13 @@ pub enum Reason {
     "line {line}: {text:?} must read `case-name: better: <where>` or `case-name: wording: <what>`, each case once"
 )]
 pub struct BadLine {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     /// The line.
     pub text: String,
 }
 
-/// Reads the list; empty lines and lines that start with `#` do not count.
+/// Parses the list, ignoring empty lines and lines that start with `#`.
 pub fn parse(text: &str) -> Result<BTreeMap<String, Reason>, BadLine> {
     let mut known = BTreeMap::new();
     for (index, line) in text.lines().enumerate() {
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_lines_are_refused() {
+    fn invalid_lines_are_rejected() {
         for bad in
             ["a", "a: better", "a: better:", "a: later: x", ": better: x", "a: better: x\na: better: y"]
         {

@@ -19,16 +19,16 @@ const PATIENCE: Duration = Duration::from_mins(1);
 pub struct Kubectl {
     /// The program.
     pub program: PathBuf,
-    /// The file that says where the server is.
+    /// The path of the server's kubeconfig.
     pub kubeconfig: PathBuf,
-    /// Where it keeps what it learnt of the server.
+    /// The directory of kubectl's discovery cache.
     pub cache: PathBuf,
 }
 
-/// What a run of kubectl gave.
+/// The result of running kubectl.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Whether it says that all went well.
+    /// Whether it exited with status 0.
     pub success: bool,
     /// Standard output.
     pub out: String,
@@ -36,7 +36,7 @@ pub struct Output {
     pub err: String,
 }
 
-/// kubectl on `PATH`, and the newest where `hack/install-kubectl.sh` puts it; those that can be run.
+/// Returns the kubectl on `PATH` and the newest one, which `hack/install-kubectl.sh` installs, omitting any that cannot be run.
 ///
 /// # Panics
 /// If there is none.
@@ -81,7 +81,7 @@ impl Kubectl {
         let mut command = self.command(arguments);
         let mut child = command.envs(env.iter().copied()).stdin(Stdio::piped()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
-            // kubectl may end without reading it.
+            // kubectl may exit without reading its input.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
         let output = timeout(PATIENCE, child.wait_with_output()).await??;
@@ -89,7 +89,7 @@ impl Kubectl {
         Ok(Output { success: output.status.success(), out: text(output.stdout), err: text(output.stderr) })
     }
 
-    /// Starts a watch and gives its lines; it ends when the lines are dropped.
+    /// Starts a watch and returns its output lines. kubectl is killed when the result is dropped.
     pub fn watch(&self, arguments: &[&str]) -> std::io::Result<Watched> {
         let mut child = self.command(arguments).stdin(Stdio::null()).spawn()?;
         let stdout = child.stdout.take().ok_or_else(|| std::io::Error::other("kubectl has no output"))?;
@@ -105,7 +105,7 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// The next line, within a while.
+    /// Returns the next line, or fails after a timeout.
     pub async fn line(&mut self) -> std::io::Result<String> {
         let line = timeout(PATIENCE, self.lines.next_line()).await??;
         line.ok_or_else(|| std::io::Error::other("the watch ended"))

@@ -1,4 +1,4 @@
-//! Starts servers and controllers as processes of their own and waits until they are ready.
+//! Starts servers and controllers as separate processes, and waits until they are ready.
 
 use std::{
     ffi::OsString,
@@ -24,14 +24,14 @@ const READY_WITHIN: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(15);
 /// How often a start is tried when another process takes the port in between.
 pub(crate) const STARTS: usize = 3;
-/// What the port of the lab stands behind in its output, and that of the controllers' metrics and readiness.
+/// The text that precedes the lab's port in its output. `SHOWS` is the same for the controllers' metrics and readiness port.
 const LISTENS: &str = "The API server listens on https://127.0.0.1:";
 const SHOWS: [&str; 3] = [
     "metrics and readiness address=127.0.0.1:",
     "\"metrics and readiness\" address=127.0.0.1:",
     "\"metrics and readiness\",\"address\":\"127.0.0.1:",
 ];
-/// A controller that belongs to the server: nothing else collects there.
+/// The only controller that runs inside the lab's process, because nothing else provides garbage collection there.
 pub const GARBAGE_COLLECTOR: &str = "garbage-collector-controller";
 
 /// A server or controllers that cannot be started.
@@ -40,10 +40,10 @@ pub enum LaunchError {
     /// The process fails.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// No request gets through.
+    /// A request got no response.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// No trust.
+    /// The TLS configuration cannot be built.
     #[error(transparent)]
     Trust(#[from] TrustError),
     /// Files cannot be written, or no port is free.
@@ -65,14 +65,14 @@ pub enum Launcher {
 pub struct Server {
     /// The process.
     pub process: Process,
-    /// How to talk to it.
+    /// The server's address and credentials.
     pub target: Target,
-    /// Where it may write.
+    /// The server's temporary working directory.
     pub dir: TempDir,
 }
 
 impl Server {
-    /// Ends the server and checks that it ends in order.
+    /// Sends the server SIGTERM, and fails if it does not exit within the grace period.
     pub async fn stop(self) -> Result<(), LaunchError> {
         self.process.terminate().await?;
         Ok(())
@@ -93,7 +93,7 @@ pub(crate) fn free_port() -> std::io::Result<u16> {
 }
 
 impl Launcher {
-    /// Starts a server for a case and waits until everything is there that a case begins with.
+    /// Starts a server for a case, and waits for the initial objects that every case expects.
     pub async fn server(&self, case: &Case) -> Result<Server, LaunchError> {
         let collects = case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
         let controllers = if collects { GARBAGE_COLLECTOR } else { "none" };
@@ -102,7 +102,7 @@ impl Launcher {
         Ok(server)
     }
 
-    /// Starts a server with more arguments (of our binary) and waits until it is ready.
+    /// Starts a server and waits until it is ready. The arguments in `more` apply only to our binary.
     pub async fn start(&self, options: &ServerOptions, more: &[&str]) -> Result<Server, LaunchError> {
         let mut tries = 1;
         loop {
@@ -117,7 +117,7 @@ impl Launcher {
         let dir = tempfile::tempdir()?;
         let (mut command, port) = match self {
             Self::Binary(binary) => {
-                // The server has a working directory of its own.
+                // The path must be absolute, because the server runs in its own working directory.
                 let mut command = Command::new(std::path::absolute(binary)?);
                 command.args(lab_arguments(options)).args(more);
                 (command, None)
@@ -169,8 +169,8 @@ fn fill(template: &str, port: u16, options: &ServerOptions, dir: &Path) -> Strin
         .replace("{dir}", &dir.to_string_lossy())
 }
 
-/// The port that a process took, as it says behind some of these words. Were it chosen here, another process could take it first, and
-/// answer in the place of this one.
+/// Waits until a process prints its port after one of `words`, and returns the port. If the test chose the port instead, another process
+/// could bind it first and respond in place of this one.
 pub(crate) async fn announced(process: &mut Process, words: &[&str]) -> Result<u16, LaunchError> {
     let deadline = Instant::now() + READY_WITHIN;
     loop {
@@ -186,7 +186,7 @@ pub(crate) async fn announced(process: &mut Process, words: &[&str]) -> Result<u
     }
 }
 
-/// Starts controllers by a command, with their log in a file, and waits until they are ready.
+/// Runs a command that starts controllers, with their log in a file, and waits until they are ready.
 pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Process, LaunchError> {
     // A webhook would keep serving after SIGTERM.
     command.arg("--secure-port=0").env("SCM_SHUTDOWN_DELAY_DURATION", "0s");
@@ -207,13 +207,13 @@ pub fn secure_port(process: &Process) -> Result<Target, LaunchError> {
     Ok(Target::new(&format!("https://127.0.0.1:{port}"), tls::trusting_anyone()?, None)?)
 }
 
-/// The port that output names behind some words. The line is there as a whole when something follows the number.
+/// Parses the port that follows `words` in the output. The number is complete only if another character follows it.
 fn port_behind(output: &str, words: &str) -> Option<u16> {
     let (_, rest) = output.split_once(words)?;
     rest.split_once(|c: char| !c.is_ascii_digit())?.0.parse().ok()
 }
 
-/// Waits until `/readyz` answers 200.
+/// Waits until `/readyz` returns 200.
 pub(crate) async fn wait_ready(process: &mut Process, target: &Target) -> Result<(), LaunchError> {
     let client = Client::new(target.clone());
     let deadline = Instant::now() + READY_WITHIN;
@@ -244,7 +244,7 @@ async fn wait_for_start_objects(server: &Server) -> Result<(), LaunchError> {
     }
 }
 
-/// The first object of the start that is not there.
+/// Returns the first initial object that does not exist yet.
 pub async fn missing_start_object(client: &Client) -> Result<Option<&'static str>, HttpError> {
     const NETWORKING: &str = "/apis/networking.k8s.io/v1";
     if client.get("/api/v1/namespaces/default").await?.0 != 200 {
@@ -275,7 +275,7 @@ pub struct Controllers {
 }
 
 impl Controllers {
-    /// Controllers that will talk to the server at a URL without TLS; their files go to a directory.
+    /// Prepares controllers for the server at a plain-HTTP URL. Their files are written to `dir`.
     pub fn new(binary: PathBuf, case: &Case, server_url: &str, dir: &Path) -> Result<Self, LaunchError> {
         let kubeconfig = dir.join("controllers.kubeconfig");
         std::fs::write(&kubeconfig, kubeconfig_text(server_url))?;
@@ -302,7 +302,7 @@ impl Controllers {
         Ok(())
     }
 
-    /// Ends them.
+    /// Stops the controllers gracefully.
     pub async fn stop(&mut self) -> Result<(), LaunchError> {
         if let Some(process) = self.process.take() {
             process.terminate().await?;
@@ -310,18 +310,18 @@ impl Controllers {
         Ok(())
     }
 
-    /// Fails if they should run and do not.
+    /// Fails if the controllers were started and have exited.
     pub fn check(&mut self) -> Result<(), LaunchError> {
         self.process.as_mut().map_or(Ok(()), |process| Ok(process.check_running()?))
     }
 }
 
-/// A kubeconfig for a server without TLS, or with a certificate that is not looked at.
+/// Returns a kubeconfig for a server without TLS, or whose certificate is not verified.
 pub fn kubeconfig_text(server_url: &str) -> String {
     kubeconfig_as(server_url, None)
 }
 
-/// The same for an administrator who asks in somebody else's name.
+/// Like `kubeconfig_text`, but the administrator impersonates `user` if one is given.
 pub fn kubeconfig_as(server_url: &str, user: Option<&str>) -> String {
     let user = user.map(|user| format!("    as: {user}\n")).unwrap_or_default();
     format!(

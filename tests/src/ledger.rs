@@ -1,4 +1,4 @@
-//! What must hold of all Services and IPAddresses together, whatever happened before: nothing is given twice, nothing leaks.
+//! The invariants of all Services and IPAddresses, which must hold after any history: nothing is allocated twice, and nothing leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::case::field;
 /// The owner of an address or a port: `namespace/name` of a Service.
 type Owner = String;
 
-/// What is wrong with a listing of all Services and all IPAddresses; empty if nothing.
+/// Returns the violations of the invariants in complete lists of Services and IPAddresses.
 pub fn complaints(services: &[Value], addresses: &[Value]) -> Vec<String> {
     let mut found = Vec::new();
     let mut owners: BTreeMap<String, Owner> = BTreeMap::new();
@@ -68,7 +68,7 @@ pub fn cluster_ips(service: &Value) -> Vec<String> {
         .collect()
 }
 
-/// The node ports that a Service holds, each with its protocol; a health check has its port for itself.
+/// Returns a Service's node ports, each with its protocol. The health check node port is reserved for all protocols.
 pub fn node_ports(service: &Value) -> Vec<(String, u64)> {
     let number =
         |value: &Value, name: &str| field(value, name).and_then(Value::as_u64).filter(|number| *number > 0);
@@ -84,7 +84,7 @@ pub fn node_ports(service: &Value) -> Vec<(String, u64)> {
     ports
 }
 
-/// A field as text, empty if it is none.
+/// Returns a string field, or an empty string if the field is missing or is not a string.
 pub fn text(value: &Value, dotted: &str) -> String {
     field(value, dotted).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proper_state_has_no_complaints() {
+    fn a_consistent_state_has_no_violations() {
         let services = [
             service(
                 "a",
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_leaks_and_losses_are_found() {
+    fn duplicates_leaks_and_missing_ip_addresses_are_found() {
         let one = json!([{"protocol": "TCP", "nodePort": 30000}]);
         let services = [
             service("a", "10.0.0.1", &one),

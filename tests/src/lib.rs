@@ -1,7 +1,8 @@
 //! Whole-system tests: recorded conformance cases, faults, the real kubectl.
 //!
-//! The library owns the *replayer*: it reads a recorded case, sends its requests to a server over real HTTP and compares
-//! every answer as `tests/conformance/README.md` says. It knows nothing of the lab's insides: a server is a URL and a token.
+//! The library provides the *replayer*, which reads a recorded case, sends its requests to a server over real HTTP, and compares every
+//! response as `tests/conformance/README.md` specifies. It does not depend on the lab's internals: it needs only a server's URL and a
+//! token.
 //!
 //! ```text
 //! case ──> replay ──> http ──> server (lab, or any API server)

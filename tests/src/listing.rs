@@ -1,5 +1,5 @@
-//! Compares listed objects with an expected list or with groups of slices, where the order means nothing: an assignment is
-//! searched with backtracking, because a name bound by one object decides which other object fits. Never talks to a server.
+//! Compares listed objects with an expected list, or with groups of slices, in any order. The search for an assignment backtracks, because
+//! a name that one object binds determines which other objects match. This module sends no requests.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use crate::{
     normalise,
 };
 
-/// When the trigger of a change happened.
+/// The annotation with the time of the change that triggered an update.
 const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// Compares whole objects in any order; the matcher takes over the bindings, or the differences of the closest assignment.
+/// Compares whole objects in any order. The matcher receives the resulting bindings, or the differences of the closest assignment.
 pub fn items(matcher: &mut Matcher, expected: &[Value], got: &[Value]) {
     let mut expected = expected.to_vec();
     expected.iter_mut().for_each(normalise::object);
@@ -33,7 +33,7 @@ pub fn groups(matcher: &mut Matcher, expected: &[Group], got: &[Value]) {
     assign(matcher, &expected, &got, &match_group);
 }
 
-/// Something that is shown when nothing is found to match it.
+/// An item that can be displayed in a mismatch when nothing matches it.
 trait Shown {
     fn shown(&self) -> Value;
 }
@@ -50,7 +50,7 @@ impl Shown for Group {
     }
 }
 
-/// Slices that were found to agree in what a group compares.
+/// Listed slices that agree in all the fields that define a group.
 #[derive(Debug, Clone, PartialEq)]
 struct Found {
     object: Value,
@@ -77,7 +77,7 @@ impl Found {
     }
 }
 
-/// Collects slices that agree in everything but what is generated, times and endpoints.
+/// Groups slices that differ only in generated fields, timestamps and endpoints.
 fn into_groups(slices: &[Value]) -> Vec<Found> {
     let mut groups: BTreeMap<String, Found> = BTreeMap::new();
     for slice in slices {
@@ -147,7 +147,7 @@ fn match_group(matcher: &mut Matcher, index: usize, expected: &Group, got: &Foun
 
 type Hints = BTreeMap<String, BTreeMap<String, u64>>;
 
-/// Takes the hints off endpoints and counts them by zone and hinted zone.
+/// Removes the hints from endpoints, and counts them by zone and hinted zone.
 fn take_hints(endpoints: &mut [Value]) -> Hints {
     let mut counted = Hints::new();
     for endpoint in endpoints {
@@ -162,10 +162,10 @@ fn take_hints(endpoints: &mut [Value]) -> Hints {
     counted
 }
 
-/// Compares one expected thing, at an index, with one found.
+/// Compares the expected item at an index with one actual item.
 type Compare<'c, E, G> = &'c dyn Fn(&mut Matcher, usize, &E, &G);
 
-/// Finds an assignment of expected to got in which everything matches.
+/// Finds an assignment of expected items to actual items in which everything matches.
 fn assign<E: Shown, G: Shown>(matcher: &mut Matcher, expected: &[E], got: &[G], compare: Compare<'_, E, G>) {
     let mut used = vec![false; got.len()];
     if expected.len() == got.len()
@@ -208,7 +208,7 @@ fn search<E, G>(
     None
 }
 
-/// Pairs each expected with the one that differs least, to show useful differences.
+/// Pairs each expected item with the actual item that differs least, to report useful differences.
 fn closest<E: Shown, G: Shown>(matcher: &mut Matcher, expected: &[E], got: &[G], compare: Compare<'_, E, G>) {
     let mut left: Vec<usize> = (0..got.len()).collect();
     for (index, wanted) in expected.iter().enumerate() {
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn an_assignment_needs_backtracking() {
-        // The first expected takes either; only the second choice lets the others match.
+        // The listed objects are in reverse order, and the last expected object refers to a name that the second one binds.
         let expected =
             [json!({"a": "$any#x"}), json!({"a": "$any#y", "b": 1}), json!({"a": "1", "c": "${y}"})];
         let got = [json!({"a": "1", "c": "2"}), json!({"a": "2", "b": 1}), json!({"a": "3"})];

@@ -1,5 +1,5 @@
-//! A cheap load generator: keep-alive connections, bodies made before the clock runs, latencies kept as numbers. It shares the
-//! machine with the server it measures, so it parses nothing that it does not need.
+//! A cheap load generator. It uses keep-alive connections, builds the bodies before the measurement starts, and stores latencies as
+//! numbers. It shares the machine with the server that it measures, so it parses only what it needs.
 
 use std::{
     sync::{
@@ -35,13 +35,13 @@ impl Shot {
     }
 }
 
-/// A load that went wrong.
+/// A failure while generating load.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// No answer.
+    /// A request got no response.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// Another answer than success.
+    /// The server returned an error.
     #[error("{method} {path}: {code} {body}")]
     Refused {
         /// Method of the request.
@@ -50,7 +50,7 @@ pub enum LoadError {
         path: String,
         /// Status code.
         code: u16,
-        /// What the server says.
+        /// The body of the response.
         body: String,
     },
     /// A task of the load panicked.
@@ -107,17 +107,17 @@ impl Gun {
     }
 }
 
-/// How a volley went.
+/// The timing of a batch of requests.
 #[derive(Debug, Clone)]
 pub struct Volley {
-    /// From the first request to the last answer.
+    /// The time from the first request to the last response.
     pub elapsed: Duration,
-    /// Of every request, sorted.
+    /// The latency of every request, sorted.
     pub latencies: Vec<Duration>,
 }
 
 impl Volley {
-    /// Requests a second.
+    /// Returns the number of requests per second.
     pub fn rate(&self) -> f64 {
         count(self.latencies.len()) / self.elapsed.as_secs_f64()
     }
@@ -144,7 +144,7 @@ pub(crate) const fn count(number: usize) -> f64 {
     number as f64
 }
 
-/// Sends all shots over several connections as fast as they are answered.
+/// Sends all requests over several connections, as fast as the server responds.
 pub async fn fire_all(target: &Target, shots: Vec<Shot>, connections: usize) -> Result<Volley, LoadError> {
     let mut guns = Vec::new();
     for _ in 0..connections {
@@ -174,7 +174,7 @@ pub async fn fire_all(target: &Target, shots: Vec<Shot>, connections: usize) -> 
     Ok(Volley { elapsed, latencies })
 }
 
-/// Sends all shots over several connections at a fixed rate.
+/// Sends all requests over several connections at a fixed rate.
 pub async fn fire_paced(
     target: &Target,
     shots: Vec<Shot>,
@@ -196,7 +196,7 @@ pub async fn fire_paced(
     firing.join_all().await.into_iter().collect()
 }
 
-/// Creations of Services `NAME-FROM` to `NAME-(TO-1)` in a namespace.
+/// Returns the requests that create the Services `NAME-FROM` to `NAME-(TO-1)` in a namespace.
 pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<Shot> {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     numbers
@@ -204,7 +204,7 @@ pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -
         .collect()
 }
 
-/// Deletions of the same.
+/// Returns the requests that delete the Services from `creations`.
 pub fn deletions(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<Shot> {
     numbers
         .map(|number| Shot {
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_of_the_values_themselves() {
+    fn percentiles_are_not_interpolated() {
         let millis: Vec<Duration> = (1..=100).map(Duration::from_millis).collect();
         for (share, expected) in [(0.5, 50), (0.99, 99), (1.0, 100), (0.0, 1)] {
             assert_eq!(percentile(&millis, share), Duration::from_millis(expected));

@@ -1,5 +1,5 @@
-//! Compares an expected value with an answer: placeholders, bindings, references. Lists are in order; see [`crate::listing`]
-//! for lists without one. Never talks to a server.
+//! Compares a response with an expected value that may contain placeholders, bindings and references. Lists are compared in order; see
+//! [`crate::listing`] for unordered lists. This module sends no requests.
 
 use serde_json::{Map, Value};
 
@@ -8,27 +8,27 @@ use crate::{
     placeholder::{Placeholder, PortRange},
 };
 
-/// One place where the answer is not as expected.
+/// One place where the response differs from the expectation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Mismatch {
     /// JSON path, empty for the whole.
     pub path: String,
     /// What was expected; `None` for a key that must be absent.
     pub expected: Option<Value>,
-    /// What came; `None` for an absent key.
+    /// The actual value; `None` for an absent key.
     pub got: Option<Value>,
-    /// More about it, if the two do not say it all.
+    /// An explanation, if the two values are not enough.
     pub note: String,
 }
 
 /// A comparison in progress: the values bound so far and the places that differ.
 #[derive(Debug, Clone)]
 pub struct Matcher {
-    /// Values bound in earlier steps and in this answer.
+    /// The values bound in earlier steps and in this response.
     pub bindings: Bindings,
     ports: PortRange,
     mismatches: Vec<Mismatch>,
-    /// Expected strings with references that may be bound later in the same answer.
+    /// Expected strings with references that may be bound later in the same response.
     deferred: Vec<(String, String, Value)>,
 }
 
@@ -48,13 +48,13 @@ impl Matcher {
         self.mismatches.len()
     }
 
-    /// Ends the comparison: resolves the references and says what differs.
+    /// Finishes the comparison: resolves the references, and returns the bindings and the mismatches.
     pub fn finish(mut self) -> (Bindings, Vec<Mismatch>) {
         self.resolve();
         (self.bindings, self.mismatches)
     }
 
-    /// Compares the references kept for later with what is bound now.
+    /// Compares the deferred references with the current bindings.
     pub fn resolve(&mut self) {
         for (path, expected, got) in std::mem::take(&mut self.deferred) {
             match self.bindings.in_text(&expected) {
@@ -65,7 +65,7 @@ impl Matcher {
         }
     }
 
-    /// Notes a difference.
+    /// Records a difference.
     pub fn differs(
         &mut self,
         path: &str,
@@ -153,7 +153,7 @@ fn join(path: &str, key: &str) -> String {
     }
 }
 
-/// Checks that the values of all references differ; says which two do not.
+/// Checks that the values of all references differ. The error names two that are equal.
 pub fn distinct(references: &[String], bindings: &Bindings) -> Result<(), String> {
     let mut seen: Vec<(&String, Value)> = Vec::with_capacity(references.len());
     for reference in references {
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_may_stand_before_its_binding() {
+    fn a_reference_may_precede_its_binding() {
         let expected = json!({"a message": "port ${p} is taken", "port": "$port#p", "same": "${p}"});
         assert!(
             compare(&expected, &json!({"a message": "port 30001 is taken", "port": 30001, "same": 30001}))
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn distinct_names_the_equal_two() {
+    fn distinct_reports_the_two_equal_references() {
         let mut bindings = Bindings::default();
         for (name, value) in [("a", json!("x")), ("b", json!("y")), ("c", json!("x"))] {
             bindings.set(name, value);

@@ -1,5 +1,5 @@
-//! Random operations on Services over HTTP, held against a simple model: which addresses and ports are taken, and so what the
-//! next answer must be. The ranges are small, so that they run full.
+//! Runs random operations on Services over HTTP and checks them against a simple model. The model tracks which IP addresses and ports are
+//! allocated, and predicts each response from that. The ranges are small, so that they become full.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,19 +22,19 @@ use crate::{
 const CIDRS: [&str; 2] = ["10.20.0.32/27", "fd00:20::/124"];
 const PORTS: PortRange = PortRange { first: 30000, last: 30023 };
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-/// Names that are used over and over, more than there are addresses.
+/// The number of Service names that are reused. It exceeds the number of IP addresses.
 const NAMES: usize = 40;
 
-/// Something that must not happen.
+/// A failure of the model test.
 #[derive(Debug, thiserror::Error)]
 pub enum ModelError {
     /// The server does not start.
     #[error(transparent)]
     Launch(#[from] LaunchError),
-    /// No answer.
+    /// A request got no response.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// The answer is not what the model says.
+    /// The server's behaviour differs from the model's prediction.
     #[error("operation {number} (seed {seed}), {what}: {complaint}")]
     Differs {
         /// The operation, from 0.
@@ -48,29 +48,29 @@ pub enum ModelError {
     },
 }
 
-/// How often each outcome was seen: a run that never fills a range shows little.
+/// How often each outcome occurred. A run that never fills a range proves little.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Outcomes {
     /// Creates and updates that succeeded.
     pub written: usize,
     /// Deletes.
     pub deleted: usize,
-    /// Refused because a value was taken.
+    /// Writes that were rejected because an IP address or port was already allocated.
     pub taken: usize,
-    /// Refused because a range was full.
+    /// Writes that were rejected because a range was full.
     pub full: usize,
     /// Restarts.
     pub restarts: usize,
 }
 
-/// What a Service is to have.
+/// The desired spec of a Service.
 #[derive(Debug, Clone, PartialEq)]
 struct Wanted {
     kind: &'static str,
     dual: bool,
-    /// A cluster IP that is asked for.
+    /// The requested cluster IP, if any.
     ip: Option<String>,
-    /// Node ports that are asked for, `None` for any; one for each port.
+    /// The requested node port of each port, or `None` to let the server choose.
     ports: Vec<Option<u64>>,
     local: bool,
 }
@@ -89,23 +89,23 @@ impl Wanted {
     }
 }
 
-/// What is taken, seen from one Service: by all others.
+/// The IP addresses and ports that are allocated to all Services except the one being written.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Taken {
     ips: BTreeSet<String>,
     ports: BTreeSet<u64>,
 }
 
-/// Why a write must be refused; it succeeds if neither holds.
+/// The reasons why a write must be rejected. It must succeed if neither holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Prediction {
-    /// A value that is asked for is taken: the user's mistake.
+    /// A requested IP address or port is already allocated, which is a client error.
     taken: bool,
-    /// Nothing is left: not the user's mistake.
+    /// A range is exhausted, which is a server error.
     full: bool,
 }
 
-/// Runs random operations on a server with a data directory that is restarted in between.
+/// Runs random operations on a server that has a data directory, and restarts the server periodically.
 pub async fn run(
     launcher: &Launcher,
     data_dir: &Path,
@@ -148,7 +148,7 @@ pub async fn run(
 struct Run {
     server: Server,
     chance: StdRng,
-    /// The last answered state by name.
+    /// The last acknowledged state of each Service, by name.
     known: BTreeMap<String, Value>,
     outcomes: Outcomes,
 }
@@ -164,7 +164,7 @@ impl Run {
         Ok(())
     }
 
-    /// Services and addresses as they are listed, with the version of the list.
+    /// Returns the resource version of the Service list, all Services and all IPAddresses.
     async fn listing(&self) -> Result<(Value, Vec<Value>, Vec<Value>), HttpError> {
         let client = self.client();
         let (_, services) = client.get("/api/v1/services").await?;
@@ -174,7 +174,7 @@ impl Run {
         Ok((services["metadata"]["resourceVersion"].clone(), items(&services), items(&addresses)))
     }
 
-    /// What a restart must leave as it is: all but the server's own Service, which leads to its port.
+    /// Returns the objects that a restart must not change. That excludes the server's own Service, which targets the server's port.
     async fn settled(&self) -> Result<(Vec<Value>, Vec<Value>), HttpError> {
         let (_, mut services, addresses) = self.listing().await?;
         services.retain(|service| ledger::text(service, "metadata.name") != "kubernetes");
@@ -195,7 +195,8 @@ impl Run {
         (what, self.write(&name, &wanted, dry_run).await)
     }
 
-    /// Something to ask for. Only a new Service is headless or asks for values: what an update makes of those is not simple.
+    /// Generates a random spec. Only a new Service is headless or requests specific IP addresses or ports, because the rules for updating
+    /// those are too complex for the model.
     fn wanted(&mut self, fresh: bool) -> Wanted {
         let kinds = ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "None"];
         let kinds = if fresh { &kinds[..] } else { &kinds[..4] };
@@ -229,7 +230,7 @@ impl Run {
         let taken = self.taken_by_others(name);
         let old = self.known.get(name);
         let prediction = predict(wanted, old, &taken);
-        // A dry run says less about what is taken than a write.
+        // A dry run detects fewer allocation failures than a real write, so use it only if the write should succeed.
         let dry_run = dry_run && prediction == Prediction::default();
         let before = self.listing().await.map_err(failed)?;
         let method = if old.is_some() { "PUT" } else { "POST" };
@@ -254,7 +255,7 @@ impl Run {
         if before == after { Ok(()) } else { Err(format!("it changed {before:?} to {after:?}")) }
     }
 
-    /// Whether the server has exactly what the model knows, and nothing twice or leaked.
+    /// Checks that the server has exactly the model's Services, and that nothing is allocated twice or leaked.
     async fn check(&self) -> Result<(), String> {
         let (_, services, addresses) = self.listing().await.map_err(|error| error.to_string())?;
         let complaints = ledger::complaints(&services, &addresses);
@@ -278,7 +279,7 @@ impl Run {
     }
 }
 
-/// The request for what is wanted; an update starts from what is there.
+/// Builds the request body for a spec. An update carries the resource version of the existing Service.
 fn body(name: &str, wanted: &Wanted, old: Option<&Value>) -> Value {
     let headless = wanted.kind == "None";
     let ports: Vec<Value> = wanted
@@ -315,7 +316,7 @@ fn body(name: &str, wanted: &Wanted, old: Option<&Value>) -> Value {
     body
 }
 
-/// What must come of a write, given what others have taken.
+/// Predicts the outcome of a write, given the allocations of the other Services.
 fn predict(wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Prediction {
     let mut prediction = Prediction::default();
     let old_ips = old.map(ledger::cluster_ips).unwrap_or_default();
@@ -369,7 +370,8 @@ fn all_ports() -> impl Iterator<Item = u64> {
     (PORTS.first..=PORTS.last).map(u64::from)
 }
 
-/// Whether the values of an answer were free, and none is of the lower band while the upper one has room.
+/// Checks that the IP addresses and ports in a response were free, and that the server chose none from the lower band while the upper band
+/// had room.
 fn check_values(answer: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Result<(), String> {
     let ips = ledger::cluster_ips(answer);
     let ports: Vec<u64> = ledger::node_ports(answer).into_iter().map(|(_, port)| port).collect();
@@ -394,7 +396,7 @@ fn check_values(answer: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Ta
     let old_ports: Vec<u64> =
         old.map(ledger::node_ports).unwrap_or_default().into_iter().map(|(_, port)| port).collect();
     let upper = |port: u64| in_upper_band(&Value::from(port), "$port:upper");
-    // What the Service had is free only after the update.
+    // The Service's previous ports become free only after the update.
     let held = |port: &u64| taken.ports.contains(port) || ports.contains(port) || old_ports.contains(port);
     let room = all_ports().any(|port| upper(port) && !held(&port));
     let chosen = |port: &u64| !old_ports.contains(port) && !wanted.ports.contains(&Some(*port));
@@ -420,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn full_ranges_and_taken_values_are_foreseen() {
+    fn full_ranges_and_conflicts_are_predicted() {
         let everything = Taken { ips: usable(CIDRS[0]).collect(), ports: all_ports().skip(2).collect() };
         let foreseen = |wanted: &Wanted| predict(wanted, None, &everything);
         assert_eq!(foreseen(&wanted("ClusterIP", false, &[None])), Prediction { taken: false, full: true });
@@ -443,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_carries_values_over() {
+    fn an_update_keeps_its_cluster_ip_and_node_ports() {
         let old = json!({"spec": {"clusterIPs": ["10.20.0.40"], "healthCheckNodePort": 30001,
             "ports": [{"name": "p0", "nodePort": 30000}]}});
         let full = Taken { ips: usable(CIDRS[0]).collect(), ports: all_ports().skip(2).collect() };
@@ -452,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_value_is_refused_while_the_upper_band_has_room() {
+    fn a_lower_band_address_is_rejected_while_the_upper_band_has_room() {
         let answer = |ip: &str| json!({"spec": {"clusterIPs": [ip]}});
         let check =
             |ip, taken: &Taken| check_values(&answer(ip), &wanted("ClusterIP", false, &[]), None, taken);

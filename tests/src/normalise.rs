@@ -1,10 +1,10 @@
-//! Brings answers into the form in which cases record them. Compares nothing.
+//! Normalises responses to the form in which cases record them. Other modules do the comparison.
 
 use std::cmp::Ordering;
 
 use serde_json::{Map, Value};
 
-/// Drops `metadata.managedFields` everywhere in an answer.
+/// Removes `metadata.managedFields` at every depth of a response.
 pub fn answer(value: &mut Value) {
     match value {
         Value::Array(list) => list.iter_mut().for_each(answer),
@@ -18,7 +18,8 @@ pub fn answer(value: &mut Value) {
     }
 }
 
-/// The objects of a list, in the form of `expectObjects`: with kind and version, without what is left out, sorted inside.
+/// Returns the objects of a list in the form of `expectObjects`: with `kind` and `apiVersion`, without the ignored fields and the server's
+/// own Service and endpoints, and with their inner lists sorted.
 pub fn listed(list: &Value) -> Option<Vec<Value>> {
     let kind = list.get("kind")?.as_str()?.strip_suffix("List")?;
     let version = list.get("apiVersion")?;
@@ -43,7 +44,7 @@ fn listed_object(item: &Value, kind: &str, version: &Value) -> Option<Value> {
     Some(item)
 }
 
-/// Brings one object, listed or expected, into comparable form.
+/// Normalises one listed or expected object for comparison.
 pub fn object(value: &mut Value) {
     let Some(map) = value.as_object_mut() else { return };
     if let Some(Value::Object(metadata)) = map.get_mut("metadata") {
@@ -106,7 +107,7 @@ fn compare_by(a: &Value, b: &Value, pointers: &[&str]) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
-/// A total order of JSON values; numbers by value, all else of one kind by text or parts.
+/// A total order of JSON values. Numbers are compared by value, arrays by element, and other values by type and then by text.
 fn compare(a: &Value, b: &Value) -> Ordering {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => {
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn managed_fields_go_at_every_depth() {
+    fn managed_fields_are_removed_at_every_depth() {
         let mut value = json!({"metadata": {"name": "a", "managedFields": []},
             "items": [{"metadata": {"managedFields": [1]}}], "spec": {"managedFields": 1}});
         answer(&mut value);

@@ -1,6 +1,6 @@
-//! What requests ask for and what RBAC rules allow (rbac.authorization.k8s.io/v1 API reference).
+//! Determines the permission that a request needs, and whether RBAC rules allow it (rbac.authorization.k8s.io/v1 API reference).
 //!
-//! Owns the reading of rules and requests; knows nothing of who is bound to a rule.
+//! This module parses rules and requests. It ignores role bindings.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use http::{Method, Uri};
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule, Role};
 use serde_json::Value;
 
-/// What a request asks for.
+/// The authorization attributes of a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Asked {
     /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete` or `deletecollection`.
@@ -17,14 +17,14 @@ pub struct Asked {
     pub group: String,
     /// The resource with its subresource, as rules name it: `servicecidrs/status`.
     pub resource: String,
-    /// The namespace; none for what is in none, and for all of them.
+    /// The namespace, or `None` for a cluster-scoped resource or a request across all namespaces.
     pub namespace: Option<String>,
-    /// The object.
+    /// The name of the object.
     pub name: Option<String>,
 }
 
 impl Asked {
-    /// What a request asks for; none if it is about no resource (`/version`).
+    /// Returns the attributes of a request, or `None` for a non-resource URL such as `/version`.
     pub fn of(method: &Method, uri: &Uri) -> Option<Self> {
         let mut parts = uri.path().split('/').filter(|part| !part.is_empty());
         let group = match parts.next()? {
@@ -34,7 +34,7 @@ impl Asked {
         };
         let mut rest: Vec<&str> = parts.skip(1).collect();
         let mut namespace = None;
-        // A namespace itself is `namespaces/NAME`, something in it has more.
+        // The path of a Namespace is `namespaces/NAME`. The path of a namespaced resource has more segments.
         if rest.first() == Some(&"namespaces") && rest.len() > 2 && !matches!(rest[2], "status" | "finalize")
         {
             namespace = rest.drain(..2).next_back().map(ToOwned::to_owned);
@@ -72,7 +72,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Reads the objects of a manifest; those of other kinds say nothing here.
+    /// Reads the roles among a manifest's objects, and ignores other kinds.
     pub fn read(objects: Vec<Value>) -> Result<Self, serde_json::Error> {
         let mut rules = Self::default();
         for object in objects {
@@ -94,14 +94,14 @@ impl Rules {
         Ok(rules)
     }
 
-    /// Whether some rule allows it.
+    /// Whether any rule allows the request.
     pub fn allow(&self, asked: &Asked) -> bool {
         let here = |(namespace, _): &&(String, PolicyRule)| asked.namespace.as_ref() == Some(namespace);
         let here = self.in_namespace.iter().filter(here).map(|(_, rule)| rule);
         self.everywhere.iter().chain(here).any(|rule| allows(rule, asked))
     }
 
-    /// Each verb at each resource that some rule allows, as `verb group/resource`.
+    /// Returns every allowed combination of verb and resource, as `verb group/resource`.
     pub fn all(&self) -> BTreeSet<String> {
         let rules = self.everywhere.iter().chain(self.in_namespace.iter().map(|(_, rule)| rule));
         let mut all = BTreeSet::new();
@@ -116,12 +116,12 @@ impl Rules {
     }
 }
 
-/// A verb at a resource, as [`Rules::all`] writes it.
+/// Formats a verb and a resource as [`Rules::all`] does.
 pub fn written(verb: &str, group: &str, resource: &str) -> String {
     format!("{verb} {group}/{resource}")
 }
 
-/// Wildcards are not read: least privilege has none.
+/// Wildcards are not supported, because a least-privilege role has none.
 fn allows(rule: &PolicyRule, asked: &Asked) -> bool {
     let has = |list: &Option<Vec<String>>, text: &str| list.iter().flatten().any(|item| item == text);
     let named = rule.resource_names.as_ref().filter(|names| !names.is_empty());
@@ -162,13 +162,13 @@ mod tests {
     #[case("DELETE", "/api/v1/namespaces/n", "delete /namespaces")]
     #[case("PUT", "/api/v1/namespaces/n/finalize", "update /namespaces/finalize")]
     #[case("DELETE", "/api/v1/namespaces/n/pods", "deletecollection /pods")]
-    fn what_a_request_asks_for(#[case] method: &str, #[case] uri: &str, #[case] says: &str) {
+    fn a_request_maps_to_its_verb_and_resource(#[case] method: &str, #[case] uri: &str, #[case] says: &str) {
         let asked = asked(method, uri).unwrap();
         assert_eq!(written(asked.verb, &asked.group, &asked.resource), says);
     }
 
     #[test]
-    fn a_role_counts_in_its_namespace_and_names_count() {
+    fn a_role_applies_only_to_its_namespace_and_resource_names() {
         let rule = |resource: &str, names: &[&str]| json!([{"apiGroups": [""], "resources": [resource], "verbs": ["get"], "resourceNames": names}]);
         let rules = Rules::read(vec![
             json!({"kind": "ClusterRole", "metadata": {}, "rules": rule("pods", &[])}),

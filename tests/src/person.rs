@@ -1,4 +1,4 @@
-//! A person with a lab and a kubectl: types a line, sees what it prints.
+//! Simulates a user who runs kubectl commands against a lab and reads their output.
 
 #![allow(
     clippy::unwrap_used,
@@ -17,7 +17,7 @@ use crate::{
 };
 use tempfile::TempDir;
 
-/// A server and a kubectl that knows it.
+/// A lab, and a kubectl that is configured for it.
 pub struct Person {
     /// Configured for the server.
     pub kubectl: Kubectl,
@@ -32,7 +32,7 @@ impl Person {
         Self::start_in(binary, program, &["10.96.0.0/12", "fd00:10:96::/112"], more).await
     }
 
-    /// The same in a cluster of these Service ranges.
+    /// Like `start`, but with these Service CIDRs.
     pub async fn start_in(binary: &str, program: PathBuf, ranges: &[&str], more: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let kubeconfig = dir.path().join("kubeconfig");
@@ -54,19 +54,19 @@ impl Person {
         self.kubectl.run(&words, input).await.unwrap_or_else(|error| panic!("kubectl {line}: {error}"))
     }
 
-    /// Runs a line of arguments that must go well, and gives what it printed.
+    /// Runs a line of arguments that must succeed, and returns the standard output.
     pub async fn ok(&self, line: &str) -> String {
         self.ok_with(line, "").await
     }
 
-    /// The same with a text as standard input.
+    /// Like `ok`, but with a text as standard input.
     pub async fn ok_with(&self, line: &str, input: &str) -> String {
         let output = self.run(line, input).await;
         assert!(output.success, "kubectl {line}\n{}{}", output.out, output.err);
         output.out
     }
 
-    /// Runs a line of arguments that must be refused, and gives what it complained.
+    /// Runs a line of arguments that must fail, and returns the standard error.
     pub async fn refused(&self, line: &str, input: &str) -> String {
         let output = self.run(line, input).await;
         assert!(!output.success, "kubectl {line} went well\n{}", output.out);
@@ -74,7 +74,7 @@ impl Person {
     }
 }
 
-/// The words of a command line; blanks between apostrophes stay.
+/// Splits a command line into words. Spaces inside single quotes are kept.
 fn words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quoted = false;
@@ -89,7 +89,7 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// Checks that a text has all parts.
+/// Asserts that a text contains all of `parts`.
 pub fn has(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is not in:\n{text}");

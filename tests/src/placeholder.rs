@@ -1,4 +1,4 @@
-//! One placeholder of an expected body: what it means and which values it takes. Knows bands, not bindings.
+//! Parses the placeholders of an expected body, and decides which values each accepts. Bindings are handled elsewhere.
 
 use std::net::IpAddr;
 
@@ -52,7 +52,7 @@ pub struct Placeholder {
     pub binds: Option<String>,
 }
 
-/// A string that starts like a placeholder and is none.
+/// A string that starts like a placeholder but is not a valid one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no placeholder")]
 pub struct UnknownPlaceholder(pub String);
@@ -86,7 +86,7 @@ impl PortRange {
 }
 
 impl Placeholder {
-    /// Reads an expected string: `None` if it is none of them.
+    /// Parses an expected string. Returns `None` if it is a literal or a reference.
     pub fn parse(text: &str) -> Result<Option<Self>, UnknownPlaceholder> {
         if !text.starts_with('$') || text.starts_with("${") {
             return Ok(None);
@@ -132,7 +132,7 @@ impl Kind {
         })
     }
 
-    /// Whether it takes the value; `ports` is the server's range.
+    /// Whether the placeholder accepts the value. `ports` is the server's node port range.
     pub fn accepts(&self, value: &Value, ports: PortRange) -> bool {
         let text = value.as_str();
         match self {
@@ -158,7 +158,7 @@ fn within(of: Band, wanted: Band) -> bool {
     wanted == Band::Either || of == wanted
 }
 
-/// The band in which an address in canonical spelling lies; `None` outside the usable addresses of the CIDR.
+/// Returns the band of an IP address, or `None` if it is not in canonical form or is not a usable address of the CIDR.
 fn address_band(text: &str, cidr: IpNet) -> Option<Band> {
     let address: IpAddr = text.parse().ok()?;
     if address.to_string() != text || !cidr.contains(&address) {
@@ -166,7 +166,7 @@ fn address_band(text: &str, cidr: IpNet) -> Option<Band> {
     }
     let offset = bits(address) - bits(cidr.network());
     let host_bits = u32::from(cidr.max_prefix_len() - cidr.prefix_len());
-    // A whole IPv6 space does not fit; no bound below depends on it.
+    // The size of the whole IPv6 space overflows. Saturating is safe, because no bound below depends on the exact size.
     let size = 1_u128.checked_shl(host_bits).unwrap_or(u128::MAX);
     let broadcast = address.is_ipv4() && offset == size - 1;
     if offset == 0 || broadcast {
@@ -193,7 +193,7 @@ fn is_resource_version(text: &str) -> bool {
 }
 
 fn is_time(text: &str) -> bool {
-    // `jiff` also takes a blank between date and time and lower-case letters, RFC 3339 as Kubernetes writes it does not.
+    // `jiff` also accepts a space or a lower-case `t` between the date and the time, but Kubernetes writes neither.
     text.contains('T') && text.parse::<jiff::Timestamp>().is_ok()
 }
 

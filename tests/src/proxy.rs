@@ -1,5 +1,5 @@
-//! A plain-HTTP proxy in front of a server that counts the successful writes that pass and remembers what was asked for. It
-//! changes no request but for the token, which it adds, and answers nothing itself unless the server is gone.
+//! A plain-HTTP proxy in front of a server. It counts the successful writes and records the attributes of all requests. It forwards
+//! requests unchanged except for adding the token, and responds itself only if the server is unreachable.
 
 use std::{
     collections::BTreeSet,
@@ -22,11 +22,11 @@ use crate::{
     permissions::Asked,
 };
 
-/// Resources whose writes say nothing about a controller's work.
+/// Resources whose writes do not reflect a controller's work, and are not counted.
 const UNCOUNTED: [&str; 2] = ["events", "leases"];
 const UNCOUNTED_USER_AGENT: &str = "garbage-collector";
 
-/// Writes that passed, and when the last one did.
+/// The statistics of the forwarded requests, and the time of the last write.
 #[derive(Debug)]
 struct Counted {
     writes: Writes,
@@ -35,7 +35,7 @@ struct Counted {
     lists: usize,
 }
 
-/// A running proxy; dropping it ends it.
+/// A running proxy. Dropping it stops it.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
@@ -64,12 +64,12 @@ impl Proxy {
         format!("http://{}", self.address)
     }
 
-    /// The last successful write, or the start.
+    /// Returns the time of the last successful write, or of the proxy's start if there was none.
     pub fn last_write(&self) -> Instant {
         lock(&self.counted).last
     }
 
-    /// All that was asked for since the start.
+    /// Returns the attributes of all requests since the start.
     pub fn asked(&self) -> BTreeSet<Asked> {
         lock(&self.counted).asked.clone()
     }
@@ -96,7 +96,7 @@ fn lock(counted: &Mutex<Counted>) -> MutexGuard<'_, Counted> {
 }
 
 async fn serve(listener: TcpListener, target: Target, counted: Arc<Mutex<Counted>>) {
-    // Dropped with this task, and with it every connection.
+    // Aborting this task drops the set, which closes every connection.
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let relay = Arc::new(Relay {
@@ -109,7 +109,7 @@ async fn serve(listener: TcpListener, target: Target, counted: Arc<Mutex<Counted
                 let relay = Arc::clone(&relay);
                 async move { Ok::<_, Infallible>(relay.answer(request).await) }
             });
-            // A client that goes away is no error.
+            // A client that disconnects is not an error.
             let _ = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
                 .await;
@@ -120,7 +120,7 @@ async fn serve(listener: TcpListener, target: Target, counted: Arc<Mutex<Counted
 
 type Body = Either<Incoming, Full<Bytes>>;
 
-/// One connection of a client and the one to the server that belongs to it.
+/// Relays one client connection over its own connection to the server.
 struct Relay {
     target: Target,
     kept: AsyncMutex<Option<SendRequest<Full<Bytes>>>>,
@@ -171,7 +171,7 @@ impl Relay {
     }
 }
 
-/// Resource (with subresource) and verb of a request that counts.
+/// Returns the resource (with its subresource) and the verb of a request, if it is a write that is counted.
 fn counted_write(request: &Request<Incoming>) -> Option<(String, &'static str)> {
     let agent =
         request.headers().get(header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -180,7 +180,7 @@ fn counted_write(request: &Request<Incoming>) -> Option<(String, &'static str)> 
     }
     let asked = Asked::of(request.method(), request.uri())?;
     let verb = match *request.method() {
-        // However many objects it hits.
+        // A `deletecollection` also counts as one delete, however many objects it removes.
         Method::DELETE => "delete",
         Method::GET => return None,
         _ => asked.verb,

@@ -1,6 +1,6 @@
-//! Servers that are not ours: etcd and kube-apiserver as processes on this machine, or `kubectl proxy` before a cluster.
+//! Upstream API servers: etcd and kube-apiserver as processes on this machine, or `kubectl proxy` in front of a cluster.
 //!
-//! Owns how they are started and ended; knows nothing of what is tested.
+//! This module starts and stops them, independently of what is tested.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use crate::{
     tls,
 };
 
-/// What `kubectl proxy` says its port behind.
+/// The text that precedes the port in the output of `kubectl proxy`.
 const PROXIES: &str = "Starting to serve on 127.0.0.1:";
 /// A start keeps a core busy for seconds, so concurrent starts could miss their deadline.
 static STARTING: Mutex<()> = Mutex::const_new(());
@@ -26,9 +26,9 @@ static STARTING: Mutex<()> = Mutex::const_new(());
 /// The processes that a server consists of; killed when dropped.
 #[derive(Debug)]
 pub struct RealServer {
-    /// How to talk to it, as an administrator.
+    /// The server's address, with an administrator's credentials.
     pub target: Target,
-    /// In the order in which they are ended.
+    /// The processes, in the order in which they are stopped.
     processes: Vec<Process>,
     setup: Option<Setup>,
     _dir: TempDir,
@@ -70,7 +70,8 @@ impl Setup {
         server.arg("--service-account-signing-key-file").arg(at("ca.key"));
         server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
         server.arg("--allow-privileged");
-        // Nobody makes service accounts here. The other one asks whether a writer may block the deletion of an owner.
+        // No controller creates service accounts here, so their admission plugin is disabled. The other plugin checks whether a client has
+        // permission to block the deletion of an owner.
         server.args(["--disable-admission-plugins", "ServiceAccount"]);
         server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);
         Process::start(server, &at("kube-apiserver.log"))
@@ -88,7 +89,7 @@ impl Setup {
 }
 
 impl RealServer {
-    /// A kube-apiserver with RBAC and the token of an administrator, from a directory with `etcd` and `kube-apiserver`.
+    /// Starts a kube-apiserver with RBAC and an administrator's token, from a directory with `etcd` and `kube-apiserver`.
     pub async fn start(assets: &Path, options: &ServerOptions) -> Result<Self, LaunchError> {
         let _starting = STARTING.lock().await;
         let mut tries = 1;
@@ -111,7 +112,7 @@ impl RealServer {
             port: free_port()?,
         };
         let etcd = setup.etcd()?;
-        // Any key and certificate will do for the tokens of service accounts; an authority has both.
+        // Any key and certificate can sign and verify service account tokens, so the CA's are reused.
         Authority::load_or_generate(dir.path()).map_err(|error| std::io::Error::other(error.to_string()))?;
         std::fs::write(dir.path().join("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
         let mut server = setup.api_server()?;
@@ -175,7 +176,7 @@ impl RealServer {
         wait_ready(&mut self.processes[0], &self.target).await
     }
 
-    /// A way to a cluster: kubectl knows every kind of credentials.
+    /// Connects to a cluster through `kubectl proxy`, because kubectl supports every kind of credentials.
     pub async fn reach(kubeconfig: &Path) -> Result<Self, LaunchError> {
         let dir = tempfile::tempdir()?;
         let mut command = Command::new("kubectl");

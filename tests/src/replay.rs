@@ -1,4 +1,4 @@
-//! Replays a case against a server: sends its requests in order and compares every answer.
+//! Replays a case against a server: sends its requests in order and compares every response.
 
 use std::{
     path::PathBuf,
@@ -31,18 +31,18 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 /// How long the next event of a watch may take.
 const EVENT_WITHIN: Duration = Duration::from_secs(15);
 
-/// A step whose answer is not as expected.
+/// A step whose response is not as expected.
 #[derive(Debug, Clone)]
 pub struct Failure {
     /// The step, counted from 0.
     pub step: usize,
     /// The request or the kind of step.
     pub what: String,
-    /// What differs, for a person.
+    /// A human-readable description of the differences.
     pub difference: String,
 }
 
-/// How a case went.
+/// The result of a case.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The case.
@@ -54,7 +54,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether every answer matched.
+    /// Whether every response matched.
     pub fn passed(&self) -> bool {
         self.failures.is_empty()
     }
@@ -67,7 +67,7 @@ pub struct Options {
     pub servers: Servers,
     /// The binary that runs the controllers.
     pub controllers: PathBuf,
-    /// Whether to go on after a step that failed.
+    /// Whether to continue after a failed step.
     pub keep_going: bool,
 }
 
@@ -76,11 +76,11 @@ pub struct Options {
 pub enum Servers {
     /// A fresh one for each case.
     Fresh(Launcher),
-    /// One that runs already.
+    /// A server that is already running.
     Running(Target),
 }
 
-/// Runs a case from the start of its server to its end.
+/// Runs a case, including the start and the stop of its server if it gets a fresh one.
 pub async fn run(case: &Case, options: &Options) -> Report {
     let started = Instant::now();
     let failures = match &options.servers {
@@ -195,7 +195,7 @@ impl Replay {
         settled.await.err().unwrap_or_default()
     }
 
-    /// One request, or one for each number.
+    /// Sends a step's request once, or once for each number of its `for` range.
     async fn requests(&mut self, step: &RequestStep) -> Vec<Mismatch> {
         let Some((name, (from, to))) = step.repeat.iter().flatten().next() else {
             let found = self.request(step, self.bindings.clone()).await;
@@ -220,7 +220,7 @@ impl Replay {
         Vec::new()
     }
 
-    /// Sends one request, again and again if it says so, and compares the last answer.
+    /// Sends one request, repeats it if the step specifies `retry`, and compares the last response.
     async fn request(&mut self, step: &RequestStep, filled_from: Bindings) -> Vec<Mismatch> {
         let deadline = Instant::now() + RETRY_FOR;
         loop {
@@ -288,7 +288,7 @@ impl Replay {
         } else if let Some(body) = &expect.body {
             matcher.value("", body, &got.body);
         }
-        // A case that only says the code, as those with controllers do, says nothing about warnings.
+        // Warnings are not compared if a step specifies only the status code, as the cases with controllers do.
         if (expect.body.is_some() || expect.events.is_some()) && expect.code == got.code {
             let mut warnings = Matcher::new(Bindings::default(), self.ports);
             warnings.value("warnings", &json!(expect.warnings), &json!(got.warnings));
@@ -306,12 +306,12 @@ impl Replay {
     }
 }
 
-/// Whether a request need not be repeated: a GET when all is as expected, another when the code is.
+/// Whether retrying can stop: for a GET when the whole response matches, and for other methods when the status code does.
 fn as_awaited(step: &RequestStep, got: &Got, mismatches: &[Mismatch]) -> bool {
     if step.method == "GET" { mismatches.is_empty() } else { step.expect.code == got.code }
 }
 
-/// An answer in comparable form.
+/// A normalised response.
 struct Got {
     code: u16,
     warnings: Vec<String>,
@@ -319,7 +319,7 @@ struct Got {
     events: Option<Value>,
 }
 
-/// A request that could not be sent or was not answered.
+/// A request that could not be sent or got no complete response.
 #[derive(Debug, thiserror::Error)]
 enum ExchangeError {
     #[error(transparent)]
@@ -349,7 +349,7 @@ fn build(step: &RequestStep, bindings: &Bindings) -> Result<Request<Bytes>, Exch
     Ok(request)
 }
 
-/// A path and query in which what a request line cannot hold, such as a blank in a selector, is percent-encoded.
+/// Percent-encodes the characters of a path and query that are invalid in a request line, such as a space in a selector.
 fn escaped(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -410,7 +410,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_request_line_cannot_hold_is_encoded() {
+    fn characters_that_are_invalid_in_a_request_line_are_encoded() {
         assert_eq!(escaped("/a?l=tier in (web,db)&x=%2F+ü"), "/a?l=tier%20in%20(web,db)&x=%2F+%C3%BC");
     }
 }

@@ -1,20 +1,21 @@
-//! What a scrape says: the families of metrics by name, type, labels and buckets.
+//! Parses a Prometheus scrape into metric families, each with its name, type, labels and buckets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A family of a scrape.
+/// A metric family in a scrape.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Family {
     /// Its type.
     pub kind: String,
-    /// The names of its labels, but for that of buckets.
+    /// The names of its labels, except a histogram's `le`.
     pub labels: BTreeSet<String>,
-    /// Of a histogram: the upper bounds of its buckets, but for the last.
+    /// The upper bounds of a histogram's buckets, except `+Inf`.
     pub buckets: Vec<f64>,
 }
 
 impl Family {
-    /// Whether two say the same; one of which nothing was counted yet says nothing of its labels and buckets.
+    /// Whether both families have the same type, labels and buckets. If `self` has no labels or buckets, as before its first sample, only
+    /// the type is compared.
     pub fn agrees(&self, other: &Self) -> bool {
         let close = |(one, other): (&f64, &f64)| (one - other).abs() <= one.abs() * 1e-9;
         let buckets =

@@ -1,4 +1,4 @@
-//! The settle step: waits until the controllers write no more, compares the listed objects and the number of writes.
+//! The settle step: waits until the controllers stop writing, and then compares the listed objects and the number of writes.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ use crate::{
 const RESTLESS: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
 
-/// Runs a settle step; the bindings are those after it.
+/// Runs a settle step, and updates `bindings` with the values that it binds.
 pub async fn settle(
     step: &SettleStep,
     client: &Client,
@@ -117,7 +117,7 @@ async fn list(client: &Client, path: &str, bindings: &Bindings) -> Result<Vec<Va
     }
 }
 
-/// Writes beyond the expected ones.
+/// Returns a mismatch for each resource and verb with more writes than expected.
 fn too_many(expected: Option<&Writes>, got: &Writes) -> Vec<Mismatch> {
     let Some(expected) = expected else { return Vec::new() };
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Runs many cases at once, bounded, and says how they went.
+//! Runs many cases with bounded concurrency, and summarises the results.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,7 @@ use crate::{
 /// Starting another kube-apiserver pays off only for this many cases.
 const CASES_PER_SERVER: usize = 4;
 
-/// Runs all cases, at most `at_once` at the same time; the reports come in the order of the cases.
+/// Runs all cases, at most `at_once` concurrently. Returns the reports in the order of the cases.
 pub async fn run(cases: Vec<Case>, options: &Options, at_once: usize) -> Vec<Report> {
     let slots = Arc::new(Semaphore::new(at_once.max(1)));
     let mut running = JoinSet::new();
@@ -46,8 +46,8 @@ pub async fn run(cases: Vec<Case>, options: &Options, at_once: usize) -> Vec<Rep
     reports.into_iter().map(|(_, report)| report).collect()
 }
 
-/// Runs all cases on kube-apiservers from a directory with their binaries, at most `servers` of them at the same time. Cases with the
-/// same ranges have a server in turn; what one leaves is removed before the next. The reports come in the order of the names.
+/// Runs all cases on kube-apiservers from the binaries in `assets`, with at most `servers` running concurrently. Cases with the same ranges
+/// take turns on a server, which is cleaned before each case. Returns the reports sorted by name.
 pub async fn run_on_real(
     cases: Vec<Case>,
     options: &Options,

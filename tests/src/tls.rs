@@ -1,4 +1,4 @@
-//! Whom the test client trusts. The crypto provider is passed explicitly; no process-wide default is set.
+//! The TLS trust settings of the test client. The crypto provider is passed explicitly; no process-wide default is set.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use rustls::{
 /// A certificate authority that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// No PEM.
+    /// The text is not valid PEM.
     #[error("not a PEM certificate: {0}")]
     Pem(#[from] rustls::pki_types::pem::Error),
-    /// Refused by rustls.
+    /// rustls rejected the certificate or the configuration.
     #[error("the certificate cannot be used: {0}")]
     Tls(#[from] Error),
 }

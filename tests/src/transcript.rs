@@ -1,6 +1,6 @@
-//! Compares what a program printed with a transcript in which the parts that vary have names: `{ip}`, `{age}` and so on.
+//! Compares a program's output with a transcript that has placeholders for the parts that vary, such as `{ip}` and `{age}`.
 //!
-//! Indentation counts; the width of columns does not. It knows nothing of the program.
+//! Indentation is significant, but the width of columns is not. The comparison is independent of the program.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ enum Part {
     Ip,
     /// A time span as kubectl writes it: `5s`, `2m51s`, `4d10h`.
     Age,
-    /// Letters and digits that somebody generated.
+    /// A generated string of lower-case letters and digits.
     Id,
     /// Digits.
     Number,
@@ -21,7 +21,7 @@ enum Part {
     Uid,
     /// An RFC 3339 time.
     Time,
-    /// ` from demo namespace` as kubectl 1.34 and later add it to what they deleted, or nothing.
+    /// Either ` from demo namespace`, which kubectl 1.34 and later append when they report a deletion, or nothing.
     From,
 }
 
@@ -59,10 +59,10 @@ fn is_age(text: &str) -> bool {
         })
 }
 
-/// Where a text departs from its transcript.
+/// A difference between a text and its transcript.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
-    /// A line of the transcript that the text does not have, or not at its place.
+    /// A line of the transcript that is missing from the text, or is in another position.
     #[error("no {0:?}")]
     Missing(String),
     /// A line of the text that the transcript does not have.
@@ -70,7 +70,7 @@ pub enum Mismatch {
     Extra(String),
 }
 
-/// Compares line by line; empty lines at the start and the end of the transcript do not count.
+/// Compares line by line, ignoring empty lines at the start and the end of the transcript.
 pub fn compare(transcript: &str, text: &str) -> Result<(), Mismatch> {
     let mut found = text.lines();
     for expected in transcript.trim_matches('\n').lines() {
@@ -95,7 +95,7 @@ fn line_matches(expected: &str, line: &str) -> bool {
     matches(&one_blank(expected), &one_blank(line))
 }
 
-/// The line with every run of blanks after its indentation cut to one.
+/// Collapses each run of whitespace after a line's indentation into one space.
 fn one_blank(line: &str) -> String {
     let text = line.trim_start();
     let indentation = &line[..line.len() - text.len()];

@@ -1,8 +1,8 @@
-//! What a process costs, as the kernel says (`/proc`, Linux only).
+//! Reads the CPU and memory usage of a process from `/proc` (Linux only).
 
 use std::{fs, io, time::Duration};
 
-/// Clock ticks a second in `/proc/PID/stat`; the kernel reports 100 on every architecture.
+/// Clock ticks per second in `/proc/PID/stat`; the kernel reports 100 on every architecture.
 const TICKS: u64 = 100;
 
 /// CPU time a process has used, in user and kernel mode.
@@ -19,7 +19,7 @@ pub fn cpu(pid: u32) -> io::Result<Duration> {
 }
 
 fn cpu_of(stat: &str) -> Option<Duration> {
-    // The second field is a name in parentheses and may hold blanks.
+    // The second field is a name in parentheses, and may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks: u64 = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
     Some(Duration::from_millis(ticks * 1000 / TICKS))
@@ -28,9 +28,9 @@ fn cpu_of(stat: &str) -> Option<Duration> {
 /// Memory of a process in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
-    /// Resident now.
+    /// The current resident size.
     pub resident: u64,
-    /// The most that was resident.
+    /// The peak resident size.
     pub peak: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Watchers that note when each event came, for latency and loss under load.
+//! Watchers that record when each event arrived, to measure latency and lost events under load.
 
 use std::{
     collections::HashMap,
@@ -18,17 +18,17 @@ use crate::{
     load::{Gun, LoadError, Shot},
 };
 
-/// How long a watcher waits for the next event before it calls the rest lost.
+/// How long a watcher waits for the next event before it counts the remaining ones as lost.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the watchers saw.
 #[derive(Debug, Clone)]
 pub struct Seen {
-    /// From the answer to a create to its event, sorted; zero when the event came first.
+    /// The sorted delays from each create's response to its event. A delay is zero if the event arrived first.
     pub delays: Vec<Duration>,
-    /// Events that never came.
+    /// The number of events that never arrived.
     pub lost: usize,
-    /// Creates a second that were reached.
+    /// The achieved rate of creates per second.
     pub rate: f64,
 }
 
@@ -65,7 +65,7 @@ pub async fn watch_while_creating(
     Ok(Seen { delays, lost, rate: crate::load::count(answered.len()) / elapsed.as_secs_f64() })
 }
 
-/// Sends shots over eight connections, each at its time, and notes when each was answered.
+/// Sends requests at a fixed rate over eight connections, and records the time of each response.
 async fn paced(
     target: &Target,
     shots: Vec<Shot>,
@@ -100,7 +100,7 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// When the event of each number came.
+/// Reads a watch, and returns the arrival time of each Service's event, by the Service's number.
 async fn read(mut body: hyper::body::Incoming, wanted: usize, start: Instant) -> HashMap<usize, Duration> {
     let mut arrivals = HashMap::with_capacity(wanted);
     let mut pending: Vec<u8> = Vec::new();
@@ -120,7 +120,7 @@ async fn read(mut body: hyper::body::Incoming, wanted: usize, start: Instant) ->
     arrivals
 }
 
-/// The number in `"name":"PREFIX-NUMBER"` of the object's metadata: the first name in the event.
+/// Returns the number in the event's first `"name":"PREFIX-NUMBER"`, which is the name in the object's metadata.
 fn number_of(event: &[u8]) -> Option<usize> {
     const NAME: &[u8] = br#""name":""#;
     let text = event.windows(NAME.len()).enumerate().filter(|(_, window)| *window == NAME);
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_an_event() {
+    fn the_service_number_is_parsed_from_an_event() {
         let event =
             br#"{"type":"ADDED","object":{"spec":{"ports":[{"name":"http"}]},"metadata":{"name":"w-17"}}}"#;
         assert_eq!(number_of(event), Some(17));

@@ -1,5 +1,4 @@
-//! The arrows of the code, read from its source: no circle between the modules of a crate, and nothing impure in what
-//! decides.
+//! Checks the dependencies in the source code: the modules of a crate have no cycles, and the decision logic uses nothing impure.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -39,9 +38,9 @@ const CRATES: &[&str] = &[
     "tests",
     "tls",
 ];
-/// Crates that are pure as a whole; of the others, the modules named `plan`.
+/// The crates that must be entirely pure. In the other crates, only the modules named `plan` must be.
 const PURE: &[&str] = &["allocators", "api", "lab/machinery"];
-/// What has no place where something is decided: crates, modules and functions by how their paths begin or end.
+/// The crates and modules that pure code must not use, as path prefixes. `IMPURE_CALLS` lists such functions, as path suffixes.
 const IMPURE_ROOTS: &[&str] = &[
     "tokio",
     "kube",
@@ -63,17 +62,17 @@ const IMPURE_CALLS: &[&str] =
 static REFERENCES: LazyLock<BTreeMap<&str, Vec<Reference>>> =
     LazyLock::new(|| CRATES.iter().map(|name| (*name, Reader::read(&root(name)))).collect());
 
-/// A path of the source and the module it stands in, both from the root of the crate.
+/// A path in the source code and the module in which it appears, both relative to the crate root.
 #[derive(Clone)]
 struct Reference {
     from: Vec<String>,
     to: Vec<String>,
 }
 
-/// Collects the paths of one crate, tests left out.
+/// Collects the paths that one crate uses, excluding its tests.
 struct Reader {
     module: Vec<String>,
-    /// Where the files of child modules are.
+    /// The directory with the files of the child modules.
     folder: PathBuf,
     found: Vec<Reference>,
 }
@@ -96,7 +95,7 @@ impl Reader {
                 let Some(depth) = self.module.len().checked_sub(ups) else { return };
                 [&self.module[..depth], &path[ups..]].concat()
             }
-            // Another crate, the standard library, or a name that a `use` has brought in.
+            // Another crate, the standard library, or a name imported by `use`.
             _ => path.iter().map(|part| format!("::{part}")).collect(),
         };
         self.found.push(Reference { from: self.module.clone(), to });
@@ -131,7 +130,7 @@ impl<'ast> Visit<'ast> for Reader {
         }
     }
 
-    /// An attribute bears the name of a macro or of what a macro reads (`#[kube(..)]`), not of code that runs.
+    /// Skips attributes. They name a macro or its input (`#[kube(..)]`), not code that runs.
     fn visit_attribute(&mut self, _: &'ast Attribute) {}
 
     fn visit_item_mod(&mut self, item: &'ast ItemMod) {
@@ -160,7 +159,7 @@ impl<'ast> Visit<'ast> for Reader {
         visit::visit_path(self, path);
     }
 
-    // A macro's own syntax is not known; what stands in it is mostly read elsewhere too.
+    // Skips macro calls, because their syntax is unknown. Most paths in them also appear elsewhere in the module.
     fn visit_macro(&mut self, _: &'ast syn::Macro) {}
 }
 
@@ -179,7 +178,7 @@ fn root(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name)
 }
 
-/// Which of the modules that stand beside each other, by the module they stand in, uses which others.
+/// Returns the dependencies between sibling modules: for each parent module, the siblings that each of its children uses.
 fn arrows(references: &[Reference]) -> BTreeMap<&[String], BTreeMap<&str, BTreeSet<&str>>> {
     let modules: BTreeSet<&[String]> =
         references.iter().flat_map(|Reference { from, .. }| (1..=from.len()).map(|n| &from[..n])).collect();
@@ -194,7 +193,8 @@ fn arrows(references: &[Reference]) -> BTreeMap<&[String], BTreeMap<&str, BTreeS
     arrows
 }
 
-/// What is left when modules that use nothing any more are taken away again and again: the circles, and what uses them.
+/// Returns the modules that form cycles. It first repeatedly removes the modules that use no remaining module, which leaves the cycles and
+/// the modules that use them.
 fn circles<'a>(arrows: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
     let mut left = arrows.clone();
     loop {
@@ -208,7 +208,7 @@ fn circles<'a>(arrows: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a st
             break;
         }
     }
-    // From the other end: nobody in a circle uses what merely uses one.
+    // Then repeatedly remove the modules that no remaining module uses. Those only use a cycle, and are not part of one.
     loop {
         let used: BTreeSet<&str> = left.values().flatten().copied().collect();
         let before = left.len();
@@ -220,7 +220,7 @@ fn circles<'a>(arrows: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a st
 }
 
 #[test]
-fn the_modules_of_a_crate_do_not_go_in_circles() {
+fn the_modules_of_a_crate_have_no_dependency_cycles() {
     let mut found = Vec::new();
     for name in CRATES {
         let mut references = REFERENCES[name].clone();
@@ -237,7 +237,7 @@ fn the_modules_of_a_crate_do_not_go_in_circles() {
 }
 
 #[test]
-fn what_decides_is_pure() {
+fn decision_logic_is_pure() {
     let mut found = BTreeSet::new();
     for name in CRATES {
         for Reference { from, to } in &REFERENCES[name] {
@@ -261,7 +261,7 @@ fn what_decides_is_pure() {
 }
 
 #[test]
-fn every_crate_of_the_workspace_is_looked_at() {
+fn every_crate_of_the_workspace_is_checked() {
     let manifest = fs::read_to_string(root("Cargo.toml")).unwrap();
     let members = manifest.lines().find_map(|line| line.strip_prefix("members = ")).unwrap();
     let members: BTreeSet<&str> =
@@ -269,7 +269,7 @@ fn every_crate_of_the_workspace_is_looked_at() {
     assert_eq!(members, CRATES.iter().copied().collect());
 }
 
-/// The folders of a crate's modules that have a file of their name beside them.
+/// Collects the module folders that have a sibling `.rs` file of the same name.
 fn files_beside_folders(folder: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -292,7 +292,7 @@ fn a_module_with_children_is_the_mod_rs_of_their_folder() {
 }
 
 #[test]
-fn a_circle_is_seen() {
+fn a_dependency_cycle_is_detected() {
     let reference = |from: &str, to: &str| {
         let path = |text: &str| text.split("::").map(ToOwned::to_owned).collect();
         Reference { from: path(from), to: path(to) }

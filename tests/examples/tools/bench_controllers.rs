@@ -1,4 +1,4 @@
-//! What the controllers cost as a process of their own: `hack/bench/controllers.sh`. Prints tables; asserts nothing.
+//! Measures the controllers as a separate process, and prints tables without asserting anything. `hack/bench/controllers.sh` runs it.
 
 use std::{
     error::Error,
@@ -24,31 +24,31 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 
 const CONNECTIONS: usize = 8;
 const PATIENCE: Duration = Duration::from_mins(2);
-/// Pods are replaced in so many steps of so many; those behind them are there to the end.
+/// Pods are replaced in `STEPS` steps of `STEP` pods each. The pods with higher numbers are never replaced.
 const STEPS: usize = 80;
 const STEP: usize = 25;
-/// Without CPU use for so long, the controllers have nothing left to do.
+/// The controllers count as idle after this long without using CPU.
 const QUIET: Duration = Duration::from_millis(1500);
 
 const HELP: &str = "usage: tools bench_controllers BINARY [--controllers=NAMES] [medium] [medium1ns] [large] [huge] [limit]   (default: all)
 FLIP_SECONDS=60, FLIPS_A_SECOND=50 and IDLE_SECONDS=30 of the environment can be set; SERVER_BINARY is what serves, if not
 BINARY: two heads of the controllers are compared beside the same server.";
 
-/// The controllers, running.
+/// The running controllers.
 struct Running {
     process: Process,
 }
 
-/// What a roll-out waits for.
+/// The state that a rollout waits for after each status update.
 #[derive(Clone, Copy)]
 enum WaitsFor {
-    /// Nothing: the pods get their addresses.
+    /// The pods only get their IP addresses, and the rollout does not wait.
     Listed,
-    /// That slices say so.
+    /// The slices show this readiness.
     Ready(bool),
 }
 
-/// So many pods are rolled out.
+/// The number of pods in a rollout.
 const ROLL_OUT: usize = 350;
 
 struct Bench<'a> {
@@ -121,7 +121,7 @@ impl Bench<'_> {
         Ok(Running { process })
     }
 
-    /// The version the server is at: it counts writes.
+    /// Returns the server's current resource version, which increases by one with each write.
     async fn version(&self) -> Outcome<u64> {
         let list = Client::new(self.target().clone()).get("/api/v1/namespaces?limit=1").await?.1;
         let text = list["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
@@ -137,8 +137,8 @@ impl Bench<'_> {
         Ok(page["items"][0].to_string().len() as f64 / 1024.0)
     }
 
-    /// Readiness flips at a rate; gives CPU per flip, the sorted delays from the patch to the slice, and how many
-    /// never came.
+    /// Changes pods' readiness at a fixed rate. Returns the CPU time per change, the sorted delays from each patch to its slice update, and
+    /// the number of changes that were never published.
     async fn flips(
         &self,
         running: &Running,
@@ -156,7 +156,7 @@ impl Bench<'_> {
                 for number in (offset..flips).step_by(CONNECTIONS) {
                     let due = first + Duration::from_secs(number as u64) / rate;
                     tokio::time::sleep_until(due.into()).await;
-                    // Each pod once to not ready, and later back.
+                    // Each pod first becomes unready, and later ready again.
                     let half = crowd.all_pods().min(flips / 2).max(1);
                     let (pod, ready) = (number % half * 7919 % crowd.all_pods(), number / half % 2 == 1);
                     let sent = Instant::now();
@@ -184,7 +184,7 @@ impl Bench<'_> {
         Ok((millis(cpu) / flips as f64, delays, lost))
     }
 
-    /// Status updates that no endpoint depends on, for 15 s; gives CPU per update.
+    /// Sends status updates that affect no endpoint for 15 s, and returns the CPU time per update.
     async fn irrelevant(&self, running: &Running, per_second: u32) -> Outcome<f64> {
         let before = running.settle().await?;
         let (crowd, updates) = (self.crowd, usize::try_from(per_second)? * 15);
@@ -195,7 +195,7 @@ impl Bench<'_> {
         Ok(millis(cpu) / updates as f64)
     }
 
-    /// 2,000 pods replaced in 80 steps of 25; gives the writes of slices.
+    /// Replaces 2,000 pods in 80 steps of 25, and returns the number of slice writes.
     async fn replace(&self, running: &Running, seen: &EndpointsSeen) -> Outcome<usize> {
         let crowd = self.crowd;
         running.settle().await?;
@@ -214,7 +214,7 @@ impl Bench<'_> {
         Ok(seen.events() - before)
     }
 
-    /// Starts and stops controllers that find no slice yet.
+    /// Measures a cold start, when no slices exist yet, and then stops the controllers.
     async fn tell_cold_start(&self, seen: &EndpointsSeen) -> Outcome<()> {
         let started = Instant::now();
         let cold = self.run("cold").await?;
@@ -234,7 +234,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Starts controllers that find everything done.
+    /// Measures a restart, when everything is already up to date, and returns the running controllers.
     async fn tell_restart(&self) -> Outcome<Running> {
         let before = self.version().await?;
         let running = self.run("warm").await?;
@@ -248,8 +248,8 @@ impl Bench<'_> {
         Ok(running)
     }
 
-    /// 350 pods behind a Service of their own get an address and, a second later, are ready, over 8 s; tells the writes of
-    /// slices, and how long "ready" and then "not ready" took to reach a slice.
+    /// Rolls out 350 pods behind a new Service over 8 s. Each gets an IP address and becomes ready a second later. Prints the number of
+    /// slice writes, and how long "ready" and then "not ready" took to reach a slice.
     async fn tell_roll_out(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
         running.settle().await?;
         fire_all(self.target(), vec![crowd::roll_out_service()], 1).await?;
@@ -278,7 +278,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Patches the status of pods at a rate; gives the sorted delays until slices say so.
+    /// Patches the status of pods at a fixed rate, and returns the sorted delays until the slices show each change.
     async fn told_at(
         &self,
         pods: &[usize],

@@ -1,4 +1,4 @@
-//! What the embedded API server costs as a whole process: `hack/bench/lab.sh`. Prints tables; asserts nothing.
+//! Measures the embedded API server as a whole process, and prints tables without asserting anything. `hack/bench/lab.sh` runs it.
 
 use std::{
     error::Error,
@@ -48,7 +48,7 @@ fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Server CPU for one Service created and deleted, at several fills of a /16.
+/// Measures the server's CPU time to create and delete one Service, at several utilisation levels of a /16.
 async fn fill(bench: &Bench) -> Outcome<()> {
     const PAIRS: usize = 4_000;
     println!("## Server CPU per Service created and deleted, /16, {CONNECTIONS} connections\n");
@@ -77,7 +77,7 @@ async fn fill(bench: &Bench) -> Outcome<()> {
     Ok(())
 }
 
-/// Creates a second and their latency.
+/// Measures the rate and the latency of creates.
 async fn rate(bench: &Bench) -> Outcome<()> {
     const SERVICES: usize = 20_000;
     println!("## {SERVICES} Services created over {CONNECTIONS} connections, empty /16\n");
@@ -105,7 +105,7 @@ async fn rate(bench: &Bench) -> Outcome<()> {
     Ok(())
 }
 
-/// Time from the start of the process to `/readyz`, and memory.
+/// Measures the time from the start of the process until `/readyz` succeeds, and the memory usage.
 async fn start(bench: &Bench) -> Outcome<()> {
     const SERVICES: usize = 50_000;
     println!("## Start and memory\n");
@@ -138,7 +138,7 @@ async fn start(bench: &Bench) -> Outcome<()> {
     Ok(())
 }
 
-/// Events of a watch while Services are created.
+/// Measures the delay and the loss of watch events while Services are created.
 async fn watch(bench: &Bench) -> Outcome<()> {
     const WATCHERS: usize = 10;
     const RATE: u32 = 2_000;

@@ -1,4 +1,4 @@
-//! What the page costs as part of `run`: `hack/bench/page.sh`. Prints a table; asserts nothing.
+//! Measures the cost of the web UI as part of `run`, and prints a table without asserting anything. `hack/bench/page.sh` runs it.
 
 use std::{
     error::Error,
@@ -27,9 +27,9 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 
 const CONNECTIONS: usize = 4;
 const SERVICES: usize = 10_000;
-/// So long CPU is measured.
+/// The duration of each CPU measurement.
 const WINDOW: Duration = Duration::from_secs(30);
-/// So many changes a second somebody makes while somebody looks.
+/// The number of Service changes per second while a viewer is connected.
 const CHANGES: u64 = 10;
 const ASKED: usize = 50;
 
@@ -54,7 +54,7 @@ fn post(path: &str, body: &Value) -> Shot {
     Shot { method: http::Method::POST, path: path.to_owned(), body: Bytes::from(body.to_string()) }
 }
 
-/// A viewer: reads what is pushed, and says how long ago a change was made that it sees.
+/// A client of the web UI that reads its stream of server-sent events.
 struct Viewer {
     body: Incoming,
     text: String,
@@ -66,7 +66,7 @@ impl Viewer {
         Ok(Self { body: response.into_body(), text: String::new() })
     }
 
-    /// Reads until these words were pushed.
+    /// Reads events until they contain `words`.
     async fn until(&mut self, words: &str) -> Outcome<()> {
         while !self.text.contains(words) {
             let frame = self.body.frame().await.ok_or("the events end")??;
@@ -85,7 +85,7 @@ fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
-/// CPU of a process in per cent of a core, while `work` goes on.
+/// Returns the CPU usage of a process, in per cent of a core, while `work` runs and for at least `WINDOW`.
 async fn share(process: &Process, work: impl Future<Output = Outcome<()>>) -> Outcome<f64> {
     let (before, start) = (usage::cpu(pid(process))?, Instant::now());
     work.await?;
@@ -94,7 +94,7 @@ async fn share(process: &Process, work: impl Future<Output = Outcome<()>>) -> Ou
     Ok(100.0 * used.as_secs_f64() / start.elapsed().as_secs_f64())
 }
 
-/// Changes Services at a pace; gives how long each took to be pushed.
+/// Changes Services at a fixed rate, and records in `delays` how long the sampled changes took to reach the viewer.
 async fn changes(lab: &Client, count: usize, viewer: &mut Viewer, delays: &mut Vec<Duration>) -> Outcome<()> {
     let start = Instant::now();
     for n in 0..WINDOW.as_secs() * CHANGES {
@@ -108,7 +108,7 @@ async fn changes(lab: &Client, count: usize, viewer: &mut Viewer, delays: &mut V
             &patch,
         )
         .await?;
-        // One of ten is waited for: the others are pushed in between.
+        // Wait for every tenth change only. The others are pushed in the meantime.
         if n % 10 == 9 {
             viewer.until(&format!("\"port\":{}", 1000 + n)).await?;
             delays.push(sent.elapsed());
@@ -150,7 +150,7 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     println!("| first viewer: until all is there | {:.0} ms |", millis(start.elapsed()));
     let mut took = Vec::with_capacity(ASKED);
     for n in 0..ASKED {
-        // A change in between, so that the answer has to be put together anew.
+        // Change a Service before each request, so that the response has to be rebuilt.
         let patch = json!({"metadata": {"labels": {"n": n.to_string()}}, "spec": {"ports": [{"port": 500 + n, "protocol": "TCP"}]}});
         lab.call("PATCH", "/api/v1/namespaces/default/services/service-1", &patch).await?;
         viewer.until(&format!("\"port\":{}", 500 + n)).await?;

@@ -1,5 +1,5 @@
-//! The product's binary once more, as a target of this package: cargo builds it for this package's tests, so they never run
-//! against one that is older than the code.
+//! The product's binary, duplicated as a target of this package. Cargo builds it for this package's tests, so they never run against a
+//! binary that is older than the code.
 
 use std::process::ExitCode;
 

@@ -18,7 +18,7 @@ spec: {firstPort: 32000, lastPort: 32099}
 END";
 const ADD_COMPONENTS: &str = "helm upgrade service-controller-manager charts/service-controller-manager --namespace kube-system \
     --reuse-values --set 'loadBalancer.enabled=true,endpointHealth.enabled=true,endpointHealth.cidrs={198.51.100.1/32}'";
-/// The nodes' gateway, which answers no pod.
+/// A slice whose endpoint is the nodes' gateway, which does not respond to pods.
 const CREATE_DEAD_ENDPOINT: &str = r#"kubectl apply -f - <<END
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice

@@ -16,7 +16,7 @@ const ANNOUNCED: &str =
 const NEVER_CONNECTED: &str = "time_connect=0.000000";
 const ANNOUNCERS: &str = "kubectl -n kube-system rollout status daemonset/service-announcer";
 
-/// Creates the pool `lan` and the Service `public` for the Deployment `web`, and waits until it answers.
+/// Creates the pool `lan` and the Service `public` for the Deployment `web`, and waits until the Service responds.
 pub(crate) fn expose(cluster: &Cluster) {
     // The controller's init container installs the CRD.
     cluster.until(CREATE_POOL, "loadbalancerpool");

@@ -1,4 +1,4 @@
-//! A stock kubeadm cluster under traffic: the guide's move and its way back, and what users try before they move.
+//! A stock kubeadm cluster under traffic: the guide's migration and its rollback, and what users try before they migrate.
 
 use crate::{
     harness::{Cluster, commands},
@@ -45,7 +45,7 @@ fn traffic_survives_single_components_and_a_failed_installation() {
     let traffic = cluster.start_traffic();
     shadows_upstream(&cluster);
     fails_and_rolls_back_in_another_namespace(&cluster);
-    // The failed release has left its CRDs, and the guide promises that the move can be abandoned after any step.
+    // The failed release has left its CRDs, and the guide promises that the migration can be abandoned after any step.
     cluster.follow("1. Install the chart");
     cluster.follow("3. Uninstall the chart");
     traffic.assert_no_failures();

@@ -142,7 +142,7 @@ fn gives_way_to_a_new_kube_proxy(cluster: &Cluster) {
     let (succeeded, output) = cluster.try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values"));
     assert!(!succeeded && output.contains("start kube-proxy first"), "{output}");
 
-    // This runs kubeadm's phase, which the step asks for first.
+    // This runs kubeadm's kube-proxy phase, which the guide's step requires first.
     cluster.driver(&["kube-proxy", "iptables"]);
     cluster.follow("2. Start kube-proxy");
     cluster.sh(&upgrade("--set proxy.enabled=false"));

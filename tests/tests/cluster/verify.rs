@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::harness::Cluster;
 
-/// Makes the webhook choose every value in the scratch namespace.
+/// Makes the webhook choose every cluster IP and node port in the scratch namespace.
 const CREATE_POOL: &str = "kubectl apply -f - <<END
 apiVersion: service-control-plane.io/v1alpha1
 kind: ServicePool
@@ -110,7 +110,7 @@ impl Report {
         }
     }
 
-    /// Asserts who allocated the cluster IPs and the node ports, and who wrote the slices.
+    /// Asserts which component allocated the cluster IPs and the node ports, and which wrote the slices.
     fn assert_actors(&self, allocator: &str, writer: &str) {
         let lines = self.detail("ranges").lines();
         let allocators: Vec<&str> =

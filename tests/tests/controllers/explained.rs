@@ -1,4 +1,4 @@
-//! The log says why a Service's endpoints are what they are.
+//! The log explains why a Service has the endpoints that it has.
 
 use serde_json::{Value, json};
 use service_tests::{
@@ -17,9 +17,10 @@ fn container(name: &str, port: i32, port_name: &str) -> Value {
     json!({"name": name, "image": "i", "ports": [{"name": port_name, "containerPort": port}]})
 }
 
-/// Report P12: the missing port of one pod, and the second match of another that is not taken; and a pod that is no endpoint.
+/// Covers `tests/reports/P12-named-ports.yaml`. The log names a pod that lacks the target port, a pod whose second matching port is
+/// ignored, and a pod that is not an endpoint.
 #[tokio::test]
-async fn p12_ports_that_are_missing_or_there_twice_are_named() {
+async fn p12_missing_and_duplicate_target_ports_are_logged() {
     let objects = [
         ("/api/v1/nodes", json!({"metadata": {"name": "n"}})),
         (PODS, pod("twice", "n", &json!([container("a", 5001, "grpc"), container("b", 5002, "grpc")]))),
@@ -45,7 +46,7 @@ async fn p12_ports_that_are_missing_or_there_twice_are_named() {
     ] {
         beside.until_logged(&words).await.unwrap();
     }
-    // What keeps a pod out for good is told without being asked.
+    // A problem that permanently excludes a pod is also reported as an Event, regardless of the log level.
     let says = |event: &Value| {
         let message = event["message"].as_str().unwrap_or_default();
         message.contains("skipping Pod lost") && message.contains("Node gone Not Found")

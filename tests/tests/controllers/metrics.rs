@@ -1,4 +1,4 @@
-//! The series that upstream has too are upstream's by name, type, labels and buckets.
+//! The metrics that upstream also has match upstream's in name, type, labels and buckets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use service_tests::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const UPSTREAM: &str = include_str!("../../upstream-metrics.tsv");
-/// What upstream has and this program cannot have.
+/// The prefixes of upstream's metrics that this program cannot have, each with the reason.
 const NOT_HERE: [(&str, &str); 2] = [
     ("rest_client_exec_plugin_", "of the Go client's plugin for credentials"),
     ("rest_client_transport_", "of the Go client's connections"),
 ];
 
-/// What upstream has, by name.
+/// Returns upstream's metric families, by name.
 fn upstream() -> BTreeMap<String, Family> {
     let lines = UPSTREAM.lines().filter(|line| !line.starts_with('#'));
     let list = |text: &str| -> Vec<String> {
@@ -35,7 +35,7 @@ fn upstream() -> BTreeMap<String, Family> {
     lines.map(family).collect()
 }
 
-/// Controllers that have done a little of everything.
+/// Starts controllers and gives them some of every kind of work, so that their metrics have samples.
 async fn worked() -> Beside {
     let hello = json!({"selector": {"app": "hello"}, "type": "NodePort", "trafficDistribution": "PreferSameZone",
         "ports": [{"port": 80}]});
@@ -46,7 +46,7 @@ async fn worked() -> Beside {
         [(SERVICES, service("hello", &hello)), (SERVICES, service("bare", &bare)), (ENDPOINTS, endpoints)];
     let open = "--authorization-always-allow-paths=/metrics,/readyz";
     let beside = Beside::start(BINARY, Account::Controllers, &objects, &[open]).await.unwrap();
-    // What is taken already is asked for: an address and a node port.
+    // Cause allocation errors by requesting a cluster IP and a node port that are already allocated.
     let hello = beside.send("GET", &format!("{SERVICES}/hello"), &Value::Null).await.unwrap();
     let services = beside.server.path("", "services");
     for spec in [
@@ -67,7 +67,7 @@ async fn worked() -> Beside {
 }
 
 #[tokio::test]
-async fn what_upstream_has_too_is_the_same_here() {
+async fn metrics_match_upstream_in_type_labels_and_buckets() {
     let beside = worked().await;
     let (code, text) = beside.ask_controllers("/metrics", None).await.unwrap();
     assert_eq!(code, 200, "{text}");
@@ -81,7 +81,7 @@ async fn what_upstream_has_too_is_the_same_here() {
             assert!(!controllers.contains_key(&name), "{name} is there after all");
             continue;
         }
-        // A counter of what did not happen has no series, and so no labels that could be seen.
+        // A counter for something that has not happened has no series, so its labels cannot be compared.
         match all.get(&name) {
             Some(own) if own.agrees(&theirs) => {}
             own => wrong.push(format!("{name}: {own:?} instead of {theirs:?}")),

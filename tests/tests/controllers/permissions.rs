@@ -1,4 +1,4 @@
-//! `manifests/rbac.yaml` allows what the controllers ask for, and nothing that they do not.
+//! `manifests/rbac.yaml` allows every request that the controllers send, and nothing else.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use service_tests::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const OF_WEB: &str = "labelSelector=kubernetes.io%2Fservice-name%3Dweb";
-/// Asked by an admission plugin of the API server in the name of who writes.
+/// Permissions that no request uses, but that an admission plugin of the API server checks for the client that writes an object.
 const ASKED_BY_ADMISSION: [&str; 2] = ["update /endpoints/finalizers", "update /services/finalizers"];
 
-/// A Service whose pod comes, changes and goes, and then loses its endpoints in each possible way.
+/// Creates a Service and a pod, changes the pod's readiness, removes and restores the selector, and deletes the Service.
 async fn live(beside: &Beside) {
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
     beside.send("POST", SERVICES, &web).await.unwrap();
@@ -40,11 +40,11 @@ async fn live(beside: &Beside) {
             .await
             .unwrap();
     }
-    // Without zones, hints cannot be given, and an Event says so.
+    // Without zones, hints cannot be assigned, which causes an Event.
     let hints = json!({"metadata": {"annotations": {"service.kubernetes.io/topology-mode": "Auto"}}});
     beside.send("PATCH", &format!("{SERVICES}/web"), &hints).await.unwrap();
     beside.until_asked("create", "events").await.unwrap();
-    // Without a selector, the Endpoints are mirrored, and read for that.
+    // Without a selector, the Endpoints are mirrored, which makes the controller read them.
     beside.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"selector": null}})).await.unwrap();
     beside.until_asked("get", "endpoints").await.unwrap();
     beside
@@ -56,7 +56,7 @@ async fn live(beside: &Beside) {
     beside.until_asked("delete", "endpointslices").await.unwrap();
 }
 
-/// A ServiceCIDR that comes and goes.
+/// Creates and deletes a ServiceCIDR.
 async fn range(beside: &Beside) {
     let cidr = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
             "metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/24"]}});
@@ -71,8 +71,8 @@ async fn range(beside: &Beside) {
 }
 
 #[tokio::test]
-async fn the_role_is_what_the_controllers_ask_for() {
-    // What is left of a Service that went while nobody looked; an API server deletes it with the Service.
+async fn the_role_allows_exactly_the_requests_of_the_controllers() {
+    // The Endpoints of a Service that was deleted while no controller ran. Normally the API server deletes them with the Service.
     let leftover = json!({"metadata": {"name": "left", "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}});
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (ENDPOINTS, leftover)];
     let beside = Beside::start(BINARY, Account::Controllers, &objects, &[]).await.unwrap();

@@ -1,4 +1,4 @@
-//! What the log says of a reconcile, in each of its forms, and what the command `logs` makes of it.
+//! The log line of a reconcile in each log format, and how the `logs` command displays it.
 
 use std::process::{Command, Stdio};
 
@@ -37,14 +37,14 @@ async fn start(more: &[&str]) -> Beside {
     beside
 }
 
-/// Sets the pod's readiness, and waits until the slice says it; gives the slice.
+/// Sets the pod's readiness, waits until the slice shows it, and returns the slice.
 async fn set_ready(beside: &Beside, ready: bool) -> Value {
     beside.send("PATCH", &format!("{PODS}/web-1/status"), &status("10.1.0.5", ready)).await.unwrap();
     let says = |list: &Value| list["items"][0]["endpoints"][0]["conditions"]["ready"] == ready;
     beside.until("the slice", SLICES, says).await.unwrap()["items"][0].clone()
 }
 
-/// The last line about a reconcile that wrote.
+/// Returns the last log line of a reconcile that wrote slices.
 async fn last_write(beside: &Beside) -> Line {
     beside.until_logged(&["no longer ready"]).await.unwrap();
     let output = beside.output();
@@ -53,11 +53,11 @@ async fn last_write(beside: &Beside) -> Line {
 }
 
 #[tokio::test]
-async fn a_reconcile_is_one_line_that_says_why_what_and_how_long() {
+async fn a_reconcile_logs_one_line_with_its_trigger_decision_and_timings() {
     for form in ["text", "json", "logfmt"] {
         let beside = start(&[SLICES_ALONE, "--log-format", form]).await;
         let before = set_ready(&beside, true).await;
-        // Nothing that an endpoint depends on: no line.
+        // A change that affects no endpoint logs no line.
         let note = json!({"metadata": {"annotations": {"a": "b"}}});
         beside.send("PATCH", &format!("{PODS}/web-1"), &note).await.unwrap();
         let after = set_ready(&beside, false).await;
@@ -80,7 +80,7 @@ async fn a_reconcile_is_one_line_that_says_why_what_and_how_long() {
 }
 
 #[tokio::test]
-async fn the_number_of_a_reconcile_stands_in_its_events_too() {
+async fn an_event_carries_the_id_of_its_reconcile() {
     let beside = start(&[SLICES_ALONE]).await;
     beside.send("POST", PODS, &pod("lost", "gone")).await.unwrap();
     beside.send("PATCH", &format!("{PODS}/lost/status"), &status("10.1.0.6", true)).await.unwrap();
@@ -113,7 +113,7 @@ pub(crate) fn logs(log: &str, arguments: &[&str]) -> (String, String) {
 }
 
 #[tokio::test]
-async fn the_log_says_why_a_pod_left() {
+async fn the_log_explains_why_an_endpoint_was_removed() {
     let beside = start(&[SLICES_ALONE, "--v=4"]).await;
     let changes = [
         (json!({"ports": [{"port": 80, "targetPort": 8080}]}), "ports 80/TCP -> 8080/TCP"),
@@ -250,7 +250,7 @@ async fn logs_shows_what_happened_to_an_object() {
     assert!(all.contains(r#"{"unreadable":"thread 'main' panicked: no line"}"#), "{all}");
     let (shown, _) = logs(&log, &["-n", "elsewhere", "--object", "hello"]);
     assert_eq!(shown, "");
-    // By labels: the server is asked whose they are.
+    // With a label selector, the command queries the API server for the matching objects.
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     std::fs::write(&file, beside.server.kubeconfig()).unwrap();
@@ -266,9 +266,9 @@ async fn logs_shows_what_happened_to_an_object() {
     beside.stop().await.unwrap();
 }
 
-/// The controllers of addresses and node ports, beside a server that gives none.
+/// Runs the controllers for IP addresses and node ports against a server that does not allocate them itself.
 #[tokio::test]
-async fn what_is_done_about_addresses_and_ports_is_told_in_the_same_way() {
+async fn allocation_reconciles_are_logged_in_the_same_format() {
     let server = ["--controllers=none", "--allocation=reconcile"];
     let controllers = "--controllers=service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,\
         node-port-range-controller,service-pool-controller";
@@ -332,9 +332,9 @@ async fn what_is_done_about_addresses_and_ports_is_told_in_the_same_way() {
     beside.stop().await.unwrap();
 }
 
-/// A Service that cannot have its values: the Event has the number of the look.
+/// When allocation for a Service fails, the Event carries the ID of the reconcile.
 #[tokio::test]
-async fn an_event_about_values_has_the_number_of_its_look() {
+async fn an_allocation_event_carries_the_id_of_its_reconcile() {
     let server = ["--controllers=none", "--allocation=reconcile"];
     let more =
         ["--leader-elect=false", "--controllers=service-allocation-controller,node-port-range-controller"];
@@ -344,7 +344,7 @@ async fn an_event_about_values_has_the_number_of_its_look() {
         "spec": {"firstPort": 30000, "lastPort": 32767, "role": "Excluded"}});
     let ranges = "/apis/service-control-plane.io/v1alpha1/nodeportranges";
     beside.send("POST", ranges, &excluded).await.unwrap();
-    // Ranges and Services come by two watches.
+    // Ranges and Services arrive through separate watches, so wait until the controller has seen the range.
     let is_known = |range: &Value| range["status"]["conditions"].is_array();
     beside.until("the range to be known", &format!("{ranges}/none"), is_known).await.unwrap();
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));

@@ -1,4 +1,4 @@
-//! Several replicas of the controllers as whole processes: who may write when one of them was stopped for a while.
+//! Several replicas of the controllers as separate processes: which one may write after the leader was paused.
 
 use std::{path::Path, time::Duration};
 
@@ -50,7 +50,7 @@ async fn pods(server: &ApiServer) {
     }
 }
 
-/// Names and versions of the slices, once there are so many.
+/// Waits until there are at least `at_least` slices, and returns their names and resource versions.
 async fn slices(server: &ApiServer, at_least: usize) -> Vec<(String, String)> {
     loop {
         let (_, list) = server.client.get(&server.path("discovery.k8s.io/v1", SLICES)).await.unwrap();
@@ -64,13 +64,13 @@ async fn slices(server: &ApiServer, at_least: usize) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn a_leader_that_was_stopped_does_not_write_when_it_wakes() {
+async fn a_paused_leader_does_not_write_after_it_resumes() {
     let server = ApiServer::start(BINARY).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("kubeconfig"), server.kubeconfig()).unwrap();
     server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": NODE}})).await.unwrap();
     pods(&server).await;
-    // It has much to write, and is in the middle of it when it is stopped.
+    // The low rate limit ensures that this leader still has pending writes when it is paused.
     let stale = replica(&server, dir.path(), "stale", &["--kube-api-qps=20", "--kube-api-burst=20"]).await;
     while holder(&server).await.is_empty() {
         sleep(POLL).await;

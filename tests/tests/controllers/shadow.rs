@@ -1,4 +1,4 @@
-//! `run --shadow` and `diff` write nothing and say what they would.
+//! `run --shadow` and `diff` write nothing, and report what they would write.
 
 use serde_json::{Value, json};
 use service_tests::{
@@ -12,21 +12,21 @@ use tokio::process::Command;
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CONTROLLERS: &str = "--controllers=endpointslice-controller";
 
-/// What `diff` says of a server, and its exit code.
+/// Runs `diff` against a server, and returns its exit status and standard output.
 async fn diff(server: &ApiServer, more: &[&str]) -> (Option<i32>, String) {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
     let url = server.target.url();
     std::fs::write(&kubeconfig, server.kubeconfig_of(Account::Shadow, &url).await.unwrap()).unwrap();
     let mut command = Command::new(BINARY);
-    // As kubectl finds it.
+    // Pass the kubeconfig through `KUBECONFIG`, as for kubectl.
     command.args(["diff", CONTROLLERS, "--shadow-grace=1s"]).args(more).env("KUBECONFIG", &kubeconfig);
     let output = command.output().await.unwrap();
     (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[tokio::test]
-async fn a_difference_that_lasts_is_told_and_nothing_is_written() {
+async fn a_lasting_difference_is_reported_and_nothing_is_written() {
     let beside = Beside::start(BINARY, Account::Shadow, &[], &[CONTROLLERS, "--shadow", "--shadow-grace=1s"])
         .await
         .unwrap();

@@ -1,4 +1,4 @@
-//! Traces of reconciles reach a collector, which stands in this test, by OTLP over gRPC.
+//! Traces of reconciles reach a mock collector by OTLP over gRPC.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt::Write as _, future};
 
@@ -20,7 +20,7 @@ use tokio::{net::TcpListener, sync::mpsc};
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
-/// Takes requests as a collector does; gives its address and what it is sent.
+/// Starts a mock collector. Returns its address and a channel of the requests that it receives.
 async fn collector() -> (String, mpsc::UnboundedReceiver<ExportTraceServiceRequest>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -33,9 +33,9 @@ async fn collector() -> (String, mpsc::UnboundedReceiver<ExportTraceServiceReque
                 async move {
                     assert_eq!(request.uri().path(), EXPORT);
                     let body = request.into_body().collect().await.unwrap().to_bytes();
-                    // A message of gRPC: a byte about compression, four of length.
+                    // A gRPC message starts with a one-byte compression flag and a four-byte length.
                     sender.send(ExportTraceServiceRequest::decode(&body[5..]).unwrap()).unwrap();
-                    // An empty one, and the trailer that says all is well.
+                    // Respond with an empty message, and a trailer that reports success.
                     let trailers =
                         HeaderMap::from_iter([("grpc-status".parse().unwrap(), "0".parse().unwrap())]);
                     let empty = Full::new(Bytes::from_static(&[0; 5]));
@@ -70,7 +70,7 @@ fn number(bytes: &[u8]) -> String {
     })
 }
 
-/// Controllers that write one slice, told to send that share of a million traces; gives their log and what was sent.
+/// Runs controllers that write one slice, and that sample `rate` traces per million. Returns their log and the exported spans.
 async fn trace(rate: u32) -> (String, Vec<Span>) {
     let (endpoint, mut received) = collector().await;
     let dir = tempfile::tempdir().unwrap();
@@ -85,13 +85,13 @@ async fn trace(rate: u32) -> (String, Vec<Span>) {
     beside.until("the slice", SLICES, there).await.unwrap();
     beside.until_logged(&["wrote slices"]).await.unwrap();
     let log = beside.output();
-    // What waits is sent at the end.
+    // Pending spans are flushed at shutdown.
     beside.stop().await.unwrap();
     (log, spans(&mut received))
 }
 
 #[tokio::test]
-async fn a_reconcile_is_a_trace_with_the_number_of_its_line() {
+async fn a_reconcile_is_traced_with_the_id_of_its_log_line() {
     let (log, spans) = trace(1_000_000).await;
     let by_name: BTreeMap<&str, &Span> = spans.iter().map(|span| (span.name.as_str(), span)).collect();
     let whole = by_name["reconcile"];
@@ -155,12 +155,12 @@ async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
 }
 
 #[tokio::test]
-async fn nothing_is_traced_at_a_rate_of_none() {
+async fn nothing_is_traced_at_a_sampling_rate_of_zero() {
     assert_eq!(trace(0).await.1.len(), 0);
 }
 
 #[tokio::test]
-async fn a_file_that_says_what_cannot_be_done_is_refused_in_one_line() {
+async fn an_invalid_or_missing_tracing_file_is_rejected_in_one_line() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tracing.yaml");
     std::fs::write(&file, "apiVersion: v1\nkind: Pod\n").unwrap();

@@ -1,4 +1,4 @@
-//! New Services carry traffic, whether the lab or the allocation controller gives them their values.
+//! New Services carry traffic, whether the lab or the allocation controller allocates their cluster IPs and node ports.
 
 use std::fmt::Write as _;
 
@@ -48,7 +48,7 @@ fn manifests() -> String {
 #[rstest]
 #[tokio::test]
 #[ignore = "needs KUBE_PROXY_BINARY, root, kubectl, nft and curl"]
-async fn new_services_over_a_ready_pod_answer(
+async fn new_services_that_select_a_ready_pod_respond(
     #[values("transaction", "reconcile")] allocation: &str,
     #[values("ours", "kube-proxy")] proxy: &str,
 ) {

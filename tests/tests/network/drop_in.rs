@@ -159,7 +159,7 @@ async fn a_rule_that_iptables_rejects_affects_only_its_service() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn what_cannot_be_removed_is_reported() {
+async fn rules_that_cannot_be_removed_are_reported() {
     let node = Node::start().await;
     node.ours("--backend=iptables").await.terminate().await.unwrap();
     sh("iptables -P FORWARD DROP; iptables-legacy -t nat -N KUBE-SERVICES");
@@ -173,7 +173,7 @@ async fn what_cannot_be_removed_is_reported() {
 /// The test kernel may have no IPVS, so the interface and the chains of that mode are made by hand. `guest` has real IPVS.
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn mode_ipvs_replaces_what_that_mode_left() {
+async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
     let node = Node::start().await;
     sh("echo 0 >/proc/sys/net/ipv4/ip_forward
         ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.77/32 dev kube-ipvs0; ip addr add fd00:96::77/128 dev kube-ipvs0
@@ -234,7 +234,7 @@ async fn a_scheduler_that_cannot_be_used_gets_one_event() {
     until("the Service is hashed", || sh("nft list table ip kube-proxy").contains("jhash")).await;
     assert_eq!(first.output().matches("invalid value \"fastest\"").count(), 1);
     first.terminate().await.unwrap();
-    // The second proxy stands for another node that finds the same problem.
+    // The second proxy simulates another node that finds the same problem.
     annotate("fastest").await;
     let second = node.ours("--backend=iptables").await;
     has(&second.output(), &["invalid value \"fastest\""]);

@@ -69,11 +69,12 @@ fn warnings(log: &str) -> Vec<&str> {
     log.lines().filter(|line| line.contains("WARN")).collect()
 }
 
-/// The parts are those that the proxy is seen to send, so a new expression needs a trial before this test passes.
+/// The test covers every part that the proxy is observed to send. If the proxy starts to use a new expression, it needs a trial transaction
+/// for it in `nodeproxy/src/nft/features.rs` before this test passes.
 #[rstest]
 #[tokio::test]
 #[ignore = "needs root, kubectl, Python and network tools"]
-async fn a_missing_part_costs_only_itself_or_leaves_the_previous_rules(
+async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_rules(
     #[values("kube-proxy", "shared")] layout: &str,
 ) {
     let node = node_with_everything().await;

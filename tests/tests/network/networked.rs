@@ -1,4 +1,4 @@
-//! `lab --network`: packets to Services arrive, logs say from where, commands run in pods, and nothing is left behind.
+//! `lab --network`: packets reach Services, pod logs show their source, commands run in pods, and nothing is left behind.
 
 use std::{
     process::Stdio,
@@ -11,7 +11,7 @@ use service_tests::person::{Person as Lab, has};
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// How long what follows from a command may take.
+/// How long a command may take to have its effect.
 const PATIENCE: Duration = Duration::from_mins(2);
 const PODS: &str = "
 apiVersion: v1
@@ -53,7 +53,7 @@ spec:
   ports: [{port: 80, targetPort: http}]
 "#;
 
-/// A program of the machine; what it prints, and its exit code.
+/// Runs a program on the host, and returns its standard output and exit status.
 async fn run(program: &str, arguments: &[&str]) -> (String, Option<i32>) {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
@@ -104,15 +104,15 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     let lab = Lab::start(BINARY, program.clone(), &["--nodes", "2", "--network", "--demo"]).await;
     let id = lab.server.process.id().unwrap();
     lab.ok_with("apply -f -", PODS).await;
-    // The machine is no pod: cluster IPs lead to both pods, and pods see a node's address.
+    // The host is not a pod: its requests to the cluster IP reach both pods, which see a node's address as the source.
     until_answers("http://10.96.0.77/", &["hello from one", "hello from two"]).await;
-    // A pod keeps its address, and knows Services by name.
+    // A pod's requests keep their source address, and it can resolve Services by name.
     let own = lab.ok("get pod client -o jsonpath={.status.podIP}").await;
     let asked = lab.ok("exec client -- curl -s -m 5 http://web/").await;
     has(&asked, &["hello from"]);
     let logs = lab.ok("logs one").await + &lab.ok("logs two").await;
     has(&logs, &["GET /", &own, "192.168.10.2"]);
-    // Only the node with a pod answers, and the pod sees the machine itself.
+    // With the policy Local, a node that has a pod responds, and the pod sees the host's own address.
     lab.ok(r#"patch service web -p '{"spec":{"externalTrafficPolicy":"Local"}}'"#).await;
     until_answers("http://192.168.10.21:30077/", &["hello from two"]).await;
     let deadline = Instant::now() + PATIENCE;
@@ -129,7 +129,7 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     lab.ok_with("apply -f -", LOAD_BALANCER).await;
     until_answers("http://192.168.10.100/", &["hello from two"]).await;
     until_answers("http://[fd00:192:168:10::100]/", &["hello from two"]).await;
-    // Exit codes and input of a command.
+    // `exec` passes on a command's exit status and standard input.
     has(&lab.refused("exec client -- sh -c 'exit 7'", "").await, &["exit code 7"]);
     assert_eq!(lab.ok_with("exec -i client -- cat", "as it came").await, "as it came");
     assert_eq!(lab.ok("exec client -- hostname").await.trim(), "client");
@@ -137,7 +137,7 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     lab.server.stop().await.unwrap();
     assert_eq!(made(id).await, Vec::<String>::new());
 
-    // After a kill, the next one removes what is left.
+    // After a lab is killed, the next one removes its leftovers.
     let killed = Lab::start(BINARY, program.clone(), &["--nodes", "1", "--network"]).await;
     let id = killed.server.process.id().unwrap();
     killed.server.process.kill().await.unwrap();
@@ -147,7 +147,7 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     next.server.stop().await.unwrap();
 }
 
-/// How a lab ends that cannot have its network, and what it says.
+/// Runs a lab that cannot create its network, asserts that it fails, and returns its standard error.
 async fn refused(before: &[&str]) -> String {
     let lab = ["lab", "--nodes", "1", "--network", "--secure-port", "0"];
     let words = [before, &[BINARY], &lab].concat();
@@ -161,11 +161,11 @@ async fn refused(before: &[&str]) -> String {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
-async fn a_lab_that_cannot_have_its_network_says_so_and_ends() {
+async fn a_lab_that_cannot_create_its_network_exits_with_an_error() {
     prepare().await;
     let nobody = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"];
     has(&refused(&nobody).await, &["error: --network requires root"]);
-    // A machine whose network has the lab's addresses.
+    // Simulate a host whose network already uses the lab's addresses.
     let name = format!("scm-taken-{}", std::process::id());
     let ip = async |line: &str| run("ip", &line.split(' ').collect::<Vec<_>>()).await.1 == Some(0);
     assert!(ip(&format!("netns add {name}")).await);
@@ -224,7 +224,7 @@ spec:
      resources: {limits: {ephemeral-storage: 5Mi}}}
 "#;
 
-/// Asks kubectl until it prints this.
+/// Repeats a kubectl command until it prints `wanted`.
 pub(crate) async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -238,12 +238,12 @@ pub(crate) async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
-async fn pods_run_what_they_say() {
+async fn pods_run_the_commands_in_their_spec() {
     let program = prepare().await;
     let lab = Lab::start(BINARY, program, &["--nodes", "1", "--network"]).await;
     lab.ok_with("apply -f -", PROGRAMS).await;
     let phase = |pod: &str| format!("get pod {pod} -o jsonpath={{.status.phase}}");
-    // Commands run to their end, and cannot change the machine.
+    // Commands run to completion, and cannot change the host.
     until_prints(&lab, &phase("done"), "Succeeded").await;
     let log = lab.ok("logs done").await;
     has(&log, &["it ran", "kept"]);
@@ -256,7 +256,7 @@ async fn pods_run_what_they_say() {
     let left = run("pgrep", &["-f", "sleep 10077"]).await.0;
     assert_eq!(left, "", "what the evicted pod had started is gone");
 
-    // TLS, for whoever does not ask for a name, and by way of the API server.
+    // A pod serves TLS to clients that do not verify its name, both directly and through the API server's proxy.
     let ready = "get pod probed -o jsonpath={.status.containerStatuses[0].ready}";
     until_prints(&lab, ready, "true").await;
     until_prints(&lab, &phase("server"), "Running").await;
@@ -275,7 +275,7 @@ async fn pods_run_what_they_say() {
     let dial = format!("{url}/dial?host={ip}&port=8081&request=echo%20it&protocol=udp&tries=2");
     assert_eq!(run("curl", &["-sk", "-m", "5", &dial]).await.0, r#"{"responses":["it","it"]}"#);
 
-    // kubectl before 1.31 speaks SPDY.
+    // kubectl before 1.31 uses SPDY.
     let old = [("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false")];
     let exec = lab.kubectl.run_with(&["exec", "-i", "server", "--", "cat"], "over SPDY", &old).await.unwrap();
     assert_eq!((exec.out.as_str(), exec.success), ("over SPDY", true), "{}", exec.err);
@@ -286,14 +286,14 @@ async fn pods_run_what_they_say() {
         attached(&lab, env, &url).await;
     }
 
-    // One that ends itself is begun anew.
+    // A container that exits is restarted.
     run("curl", &["-sk", "-m", "5", &format!("{url}/exit?code=5&timeout=1s")]).await;
     let code = "get pod server -o jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}";
     until_prints(&lab, code, "5").await;
     lab.server.stop().await.unwrap();
 }
 
-/// `kubectl attach` shows what comes.
+/// Checks that `kubectl attach` shows a container's new output.
 async fn attached(lab: &Lab, env: &[(&str, &str)], url: &str) {
     let mut command = Command::new(&lab.kubectl.program);
     command
@@ -304,7 +304,7 @@ async fn attached(lab: &Lab, env: &[(&str, &str)], url: &str) {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let mut lines =
         tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(child.stdout.take().unwrap()));
-    // It is asked until it is seen, for nothing says when kubectl is attached.
+    // Nothing signals when kubectl has attached, so repeat the request until its log line appears.
     let asking = async {
         loop {
             run("curl", &["-sk", "-m", "5", &format!("{url}/clientip")]).await;

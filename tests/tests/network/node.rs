@@ -52,7 +52,7 @@ pub(super) fn sh(script: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The body, followed by the status.
+/// Sends a GET request, and returns the body followed by the status code.
 pub(super) fn get(url: &str) -> String {
     let (address, path) = url.split_once('/').unwrap_or((url, ""));
     let response = exchange(address, &format!("GET /{path} HTTP/1.0\r\n\r\n"), 2).unwrap_or_default();
@@ -79,7 +79,7 @@ pub(super) fn inside<T: Send + 'static>(
     })
 }
 
-/// The source address that the pod sees.
+/// Connects to an address, and returns the source address that the pod sees.
 pub(super) fn connect(address: &str) -> io::Result<String> {
     exchange(address, "", 2)
 }

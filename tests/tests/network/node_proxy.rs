@@ -1,5 +1,5 @@
-//! `proxy` as a process of its own, in a network namespace, on a lab that it reaches by a passage which the test opens and closes: what it
-//! does while the API server is away, beside another proxy, on a Node without an address, and at its end.
+//! `proxy` as a separate process in a network namespace. It reaches the lab through a relay that the test opens and closes. The tests cover
+//! an unreachable API server, a second proxy on the same node, a Node without an address, and shutdown.
 
 use std::{
     fs::File,
@@ -20,7 +20,7 @@ use tokio::{
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// How long what follows from something may take.
+/// How long a change may take to have its effect.
 const PATIENCE: Duration = Duration::from_mins(1);
 const OBJECTS: &str = r#"
 apiVersion: v1
@@ -40,7 +40,7 @@ kind: Node
 metadata: {name: bare}
 "#;
 
-/// A network namespace; dropped with all that is in it.
+/// A network namespace. Dropping it deletes the namespace and everything in it.
 struct Namespace(String);
 
 impl Namespace {
@@ -51,12 +51,12 @@ impl Namespace {
         namespace
     }
 
-    /// What `nft` prints in it.
+    /// Runs `nft` in the namespace, and returns its output.
     async fn nft(&self, words: &[&str]) -> String {
         run("ip", &[&["netns", "exec", &self.0, "nft"], words].concat()).await.0
     }
 
-    /// Asks `nft` until its answer has all of these, and none of those.
+    /// Repeats an `nft` command until its output contains all of `has` and none of `lacks`.
     async fn until(&self, words: &[&str], has: &[&str], lacks: &[&str]) -> String {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -94,7 +94,7 @@ async fn run(program: &str, arguments: &[&str]) -> (String, bool) {
     }
 }
 
-/// The way from the namespace to the API server, until it is dropped.
+/// Relays connections from the namespace to the API server, until the result is dropped.
 fn passage(namespace: &Namespace, port: u16) -> JoinSet<()> {
     let listener = namespace.listen(port);
     listener.set_nonblocking(true).unwrap();
@@ -147,7 +147,7 @@ async fn prepare() -> PathBuf {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, nft and setpriv"]
-async fn rules_stay_while_the_api_server_is_away() {
+async fn rules_stay_while_the_api_server_is_unreachable() {
     let program = prepare().await;
     let lab = Person::start(BINARY, program, &["--nodes", "1"]).await;
     lab.ok_with("apply -f -", OBJECTS).await;
@@ -156,7 +156,7 @@ async fn rules_stay_while_the_api_server_is_away() {
     let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let open = passage(&namespace, port);
-    // A hundredth of the usual time between two looks at the table, so that many go by while nobody answers.
+    // A hundredth of the default sync period, so that many resyncs happen while the API server is unreachable.
     let flags = ["--cluster-cidr", "10.244.0.0/16", "--sync-period", "300ms"];
     let mut ours = proxy(&namespace, &kubeconfig, "k8s-node-1", &flags, &dir.path().join("ours"));
     let table = ["list", "table", "ip", "kube-proxy"];
@@ -164,7 +164,7 @@ async fn rules_stay_while_the_api_server_is_away() {
         ["10.244.1.2 . 8080", "10.244.2.2 . 8080", "10.96.0.77 . tcp . 80", "tcp . 30077", "192.168.10.20"];
     namespace.until(&table, &both, &[]).await;
 
-    // The API server is gone, and stays away for many looks: each puts right what somebody changes, and leaves all else.
+    // The API server stays unreachable for many resyncs. Each repairs what another program has changed, and keeps the other rules.
     drop(open);
     until_says(&mut ours, "cannot be reached").await;
     for _ in 0..3 {
@@ -173,7 +173,7 @@ async fn rules_stay_while_the_api_server_is_away() {
     }
     until_says(&mut ours, "repaired rules that another program changed").await;
 
-    // It is back, and what has changed meanwhile is done.
+    // When the API server is reachable again, the proxy applies the changes that it missed.
     lab.ok(r#"patch endpointslice web-1 --type=json -p='[{"op":"remove","path":"/endpoints/1"}]'"#).await;
     let _open = passage(&namespace, port);
     namespace.until(&table, &["10.244.1.2 . 8080"], &["10.244.2.2 . 8080"]).await;
@@ -185,7 +185,7 @@ async fn rules_stay_while_the_api_server_is_away() {
     until_says(&mut other, crate::node::WAITING).await;
     other.terminate().await.unwrap();
 
-    // At the end the rules stay, until they are removed.
+    // The rules stay after the proxy exits, until `--cleanup` removes them.
     namespace.until(&table, &["ip saddr != 10.244.0.0/16"], &["10.245.0.0/16"]).await;
     ours.terminate().await.unwrap();
     assert!(namespace.nft(&table).await.contains("10.244.1.2 . 8080"));
@@ -198,10 +198,10 @@ async fn rules_stay_while_the_api_server_is_away() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, nft and setpriv"]
-async fn without_root_it_says_so_and_ends() {
+async fn the_proxy_exits_with_an_error_without_root() {
     let nobody = ["--reuid", "65534", "--regid", "65534", "--clear-groups", BINARY];
     prepare().await;
-    // Of the API server nothing is known yet.
+    // The proxy must fail before it needs the API server, so the kubeconfig points to a closed port.
     let config = serde_json::json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
         "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}], "users": [{"name": "u", "user": {}}]});

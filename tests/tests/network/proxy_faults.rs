@@ -1,4 +1,4 @@
-//! What the proxy does and reports when its settings or its node are not as they should be.
+//! What the proxy does and reports when its settings are wrong or its node has a fault.
 
 use std::net::{TcpListener, UdpSocket};
 
@@ -119,7 +119,7 @@ async fn node_ports_that_a_takeover_closes_are_reported(
 #[case::saved_with_kube_proxy("", "iptables-restore saved", "save its rules again")]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
-async fn a_firewall_reload_is_not_taken_for_kube_proxy(
+async fn a_firewall_reload_is_not_mistaken_for_kube_proxy(
     #[case] flags: &str,
     #[case] reload: &str,
     #[case] remedy: &str,

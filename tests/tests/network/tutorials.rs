@@ -1,4 +1,4 @@
-//! What Kubernetes' tutorials on Services ask of a cluster works in `lab --network`, or fails with an alternative.
+//! The steps of Kubernetes' tutorials on Services either work in `lab --network`, or fail with a message that suggests an alternative.
 
 use serde_json::json;
 use service_tests::{

@@ -29,10 +29,10 @@ const CONNECTIONS: usize = 16;
 const AUDITS: &str = "ip-address-audit-controller,node-port-audit-controller";
 const ALL: &str = "service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 
-/// When each Service was seen to have its address.
+/// The time at which each Service was first seen with a cluster IP.
 type Seen = HashMap<String, Instant>;
 
-/// Watches Services until `count` of them have their address.
+/// Watches Services until `count` of them have a cluster IP.
 async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outcome<Seen> {
     let client = Client::new(target);
     let path = format!(
@@ -58,7 +58,7 @@ async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outco
     Ok(seen)
 }
 
-/// Sends shots at a rate, or as fast as they are answered; gives when each was sent.
+/// Sends requests at a fixed rate, or without `rate` as fast as the server responds. Returns the time at which each was sent.
 async fn send(target: &Target, shots: Vec<Shot>, rate: Option<u32>) -> Outcome<Vec<Instant>> {
     let begun = Instant::now();
     let share = shots.len().div_ceil(CONNECTIONS);
@@ -87,7 +87,7 @@ async fn send(target: &Target, shots: Vec<Shot>, rate: Option<u32>) -> Outcome<V
     Ok(parts.into_iter().flat_map(|(_, sent)| sent).collect())
 }
 
-/// Services created until each has its address.
+/// Creates Services, and measures the time until each has a cluster IP.
 async fn create(binary: &str, mode: &str, count: usize, rate: Option<u32>) -> Outcome<()> {
     let controllers = if mode.ends_with("reconcile") { "service-allocation-controller" } else { "none" };
     let more = [&format!("--controllers={controllers}"), mode];
@@ -134,7 +134,7 @@ async fn start(binary: &str, lab: &Lab, dir: &Path, controllers: &str) -> Outcom
     Ok(start_controllers(command, &dir.join("log")).await?)
 }
 
-/// Waits until a process rests: a second without CPU time.
+/// Waits until a process is idle, which means that it uses almost no CPU time for a second. Returns its total CPU time.
 async fn rest(pid: u32) -> Outcome<Duration> {
     let mut used = usage::cpu(pid)?;
     loop {

@@ -1,6 +1,6 @@
 //! Compares two whole stacks: kube-apiserver with etcd, and a lab that does not allocate with the allocation controller.
 //!
-//! One client creates a NodePort Service, waits until a watch shows all its values, and deletes it. The stacks take turns.
+//! One client creates a NodePort Service, waits until a watch shows its cluster IP and node port, and deletes it. The stacks take turns.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -53,7 +53,7 @@ struct Stack {
     name: String,
     target: Target,
     processes: Processes,
-    /// The name of each Service that has all its values, and when the watch showed that.
+    /// The name of each Service that has its cluster IP and node port, and when the watch showed that.
     allocated: mpsc::UnboundedReceiver<(String, Instant)>,
 }
 

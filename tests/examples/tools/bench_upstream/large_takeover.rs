@@ -1,6 +1,6 @@
 //! A planned change of leader with one large Service, next to a cold start of the same program.
 //!
-//! In both, a pod has become unready while no replica led, and the time runs until its EndpointSlice says so.
+//! In both, a pod has become unready while no replica was the leader, and the time is measured until its EndpointSlice shows that.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

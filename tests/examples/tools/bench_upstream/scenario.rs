@@ -50,7 +50,7 @@ pub(crate) fn spawn(command: &str, dir: &Path) -> Outcome<Process> {
     spawn_with(command, "--leader-elect=false", dir)
 }
 
-/// The same with the given flags for the election.
+/// Like `spawn`, but with the given leader election flags.
 pub(crate) fn spawn_with(command: &str, election: &str, dir: &Path) -> Outcome<Process> {
     let flags = "--controllers=endpointslice-controller,endpoints-controller --bind-address=127.0.0.1 --secure-port=0";
     let mut shell = Command::new("sh");

@@ -135,7 +135,7 @@ async fn a_failed_write_and_a_deleted_slice_are_repaired_under_a_backlog() {
         if repaired == [true; 2] {
             break;
         }
-        // Ten times as many writes as there are Services.
+        // The limit is ten times as many writes as there are Services.
         assert!(
             writes < 100 && round < 1000,
             "repaired after {writes} writes: {repaired:?}\n{}",
@@ -267,7 +267,7 @@ async fn unready_pods_and_other_namespaces_overtake_a_backlog() {
         let writes = slices.writes().split_off(before);
         let position = writes.iter().position(|(service, _)| service == name).unwrap();
         let ahead = writes[..position].iter().filter(|(_, revision)| *revision > changed).count();
-        // In the order of arrival, it would be the last.
+        // If the queue were processed in order of arrival, this Service would be written last.
         assert!(ahead <= QUEUED / 3 && position < QUEUED, "{name} waited for {ahead} writes: {writes:?}");
     }
 }

@@ -26,7 +26,7 @@ pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ALL_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 const ALL_ENDPOINTS: &str = "/api/v1/endpoints";
 
-/// A new kube-apiserver with one Node. The tests drop it, because an orderly stop would wait for their watches.
+/// A new kube-apiserver with one Node. The tests drop it, because a graceful shutdown would wait for their watches.
 pub(crate) async fn server() -> ApiServer {
     let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
     server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "node"}})).await.unwrap();

@@ -101,7 +101,7 @@ pub(super) async fn stopped_pods(cluster: &Cluster) {
     }
 }
 
-/// `kubectl drain` evicts a pod, of which a client's error gives only the address.
+/// `kubectl drain` evicts a pod. A client's error message would identify that pod only by its IP address.
 pub(super) async fn drained_node(cluster: &Cluster) {
     cluster.deploy("rowan", &[(71, "node-3"), (72, NODE)]).await;
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "rowan-71"}});

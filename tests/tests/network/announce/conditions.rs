@@ -55,7 +55,7 @@ async fn case_08_idle_announcers_with_a_thousand_services_write_nothing() {
 #[case::kube_apiserver(Server::KubeApiserver)]
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver and network tools"]
-async fn case_14_the_condition_says_why_an_address_is_not_announced(#[case] server: Server) {
+async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] server: Server) {
     let mut site = Site::without_announcers(server, 2).await;
     site.start_announcers("").await;
     site.send("POST", "/api/v1/namespaces", json!({"metadata": {"name": "metallb-system"}})).await;
@@ -77,7 +77,7 @@ async fn case_14_the_condition_says_why_an_address_is_not_announced(#[case] serv
     site.start_announcers("--ignore-exclude-lb").await;
     assert_eq!(site.holder("web", V4).await, "n2");
 
-    // A Service keeps its address without the pool, and loses the condition with its type.
+    // A Service keeps its address when the pool is deleted, and loses the condition when its type changes.
     site.send("DELETE", &format!("{METALLB}/ipaddresspools/lan"), json!({})).await;
     until_idle(&site).await;
     only_answering(V4, "n2").await;
@@ -133,7 +133,7 @@ async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_ke
 
     other_host("del");
     let first = site.holder("web", address).await;
-    // The same host would get the address back. The probe of a failover finds the new one.
+    // Use a new MAC address, because the same host would get the IP address back. The probe during a failover finds the new host.
     let mac = "02:00:00:00:00:01";
     sh(&format!("ip -n router link set eth0 address {mac}"));
     other_host("add");

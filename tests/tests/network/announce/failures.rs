@@ -161,7 +161,7 @@ async fn case_09_a_restart_of_the_switch_moves_nothing() {
 async fn case_13_only_the_matching_interface_answers_and_losing_its_carrier_moves_the_address() {
     const ADDRESS: &str = "203.0.113.100";
     let mut site = Site::without_announcers(Server::Lab, 2).await;
-    // Both interfaces of a node are on one switch, so both get the client's question.
+    // Both interfaces of a node are on one switch, so both receive the client's ARP request.
     build(
         "for n in 1 2; do plug n$n eth1 lan n$n-eth1 203.0.113.1$n/24 fd00:3::1$n/64; done
         ip -n client addr add 203.0.113.2/24 dev eth0",

@@ -18,7 +18,7 @@ fn remove_addresses(host: &str) {
 /// Restarts a host's network, and returns its dhcpcd once both addresses have passed their checks.
 async fn restart(host: &str, ipv4: &str, ipv6: &str) -> Process {
     remove_addresses(host);
-    // dhcpcd runs no hooks, writes only to private mounts, and ends with its PID namespace.
+    // dhcpcd runs no hooks, writes only to private mounts, and is killed with its PID namespace.
     let script = format!(
         "mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /var/lib
         echo 1 >/proc/sys/net/ipv6/conf/eth0/accept_dad; echo 3 >/proc/sys/net/ipv6/conf/eth0/dad_transmits
@@ -85,7 +85,7 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
     router.kill().await.unwrap();
     server.kill().await.unwrap();
 
-    // The server stays away until its addresses are announced, and returns to a process that has never seen it.
+    // The server stays offline until its addresses are announced. When it returns, the announcer is a new process that has never seen it.
     remove_addresses("server");
     let holder = site.holder("web", V4).await;
     site.holder("web", V6).await;

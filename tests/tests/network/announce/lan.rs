@@ -98,7 +98,7 @@ pub(super) async fn reached_on_port(
     .await
 }
 
-/// The switch ports from which the client gets an answer when it asks for an address.
+/// Returns the switch ports from which the client gets an ARP or NDP reply when it resolves an address.
 pub(super) async fn answering(address: &str) -> Vec<String> {
     let client = sh("ip netns exec client sh -c 'cat /sys/class/net/eth*/address' | paste -sd,");
     let answer = match address.parse().unwrap() {

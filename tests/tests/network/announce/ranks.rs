@@ -1,4 +1,4 @@
-//! An address is on a node that can serve it, also if a worse node is alive and heard.
+//! An address is announced by a node that can serve it, even if a lower-ranked node is alive and its heartbeats arrive.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -45,7 +45,7 @@ async fn a_node_in_the_subnet_beats_one_that_falls_back_to_its_default_route() {
     until_metric("n2", "addresses{state=\"standby\"} 1").await;
     reached("client", SIDE, |node| node == "n1").await;
 
-    // The holder loses its address, as when a DHCP lease ends.
+    // The holder loses its own address, as when a DHCP lease expires.
     site.patch_node("n1", json!({"spec": {"unschedulable": false}})).await;
     build("plug n2 eth1 side n2-eth1 203.0.113.12/24 fd00:3::12/64; ip -n n1 -4 addr flush dev eth1");
     reached("client", SIDE, |node| node == "n2").await;

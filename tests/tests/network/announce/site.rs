@@ -26,7 +26,7 @@ pub(super) const SERVICES: &str = "/api/v1/namespaces/default/services";
 pub(super) const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 pub(super) const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
 pub(super) const METALLB: &str = "/apis/metallb.io/v1beta1/namespaces/metallb-system";
-/// Slower than the default, so that a stall of a loaded machine is not taken for a failure.
+/// Slower than the default, so that a stall of a loaded machine is not mistaken for a failure.
 pub(super) const TIMERS: &str = "--heartbeat-interval=200ms --failover-timeout=2s";
 
 #[derive(Clone, Copy)]
@@ -231,8 +231,8 @@ impl Site {
         self.send("POST", SERVICES, service).await;
     }
 
-    /// Sets the endpoints of a Service in both IP families, each as a host and "ready", "terminating" or "stopping", which
-    /// no longer serves. They use its port 8080.
+    /// Sets the endpoints of a Service in both IP families. Each is a host and a state: "ready", "terminating", or "stopping", which means
+    /// terminating and no longer serving. The endpoints use the host's port 8080.
     pub(super) async fn set_endpoints(&self, service: &str, endpoints: &[(&str, &str)]) {
         for (family, prefix) in [("IPv4", "192.0.2.1"), ("IPv6", "fd00:1::1")] {
             let endpoint = |(host, state): &(&str, &str)| {
@@ -258,7 +258,7 @@ impl Site {
         self.send("PATCH", &format!("/api/v1/nodes/{node}"), patch).await;
     }
 
-    /// The `Announced` condition as "STATUS REASON: MESSAGE", or nothing.
+    /// Returns the `Announced` condition as "STATUS REASON: MESSAGE", or an empty string if there is none.
     pub(super) async fn condition(&self, service: &str) -> String {
         condition_of(&self.get(&format!("{SERVICES}/{service}")).await)
     }
@@ -281,7 +281,7 @@ impl Site {
         .await;
     }
 
-    /// The node that the condition of a Service names, once no other answers for the address.
+    /// Waits until exactly one node answers for the address and the Service's condition names it. Returns that node.
     pub(super) async fn holder(&self, service: &str, address: &str) -> String {
         eventually(&format!("one holder of {address}, which the condition names"), async || {
             let node = lan::sole_answer(address).await?;
@@ -314,7 +314,7 @@ pub(super) fn condition_of(service: &Value) -> String {
     )
 }
 
-/// What a node's announcer serves at a path, or nothing if the request fails.
+/// Returns what a node's announcer serves at a path, or an empty string if the request fails.
 pub(super) async fn fetch(node: &str, path: &str) -> String {
     let script =
         format!("ip netns exec {node} curl --noproxy '*' -fsk -m 10 https://127.0.0.1:10267{path} || true");

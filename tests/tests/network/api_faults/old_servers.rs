@@ -52,7 +52,7 @@ async fn everything_supported_runs_and_the_rest_is_named_once(
     let served =
         format!(r#"service_controller_kind_served{{kind="servicecidrs"}} {}"#, u8::from(serves_cidrs));
     until(&admin(&consumers.run), "/metrics", |text| text.as_str().unwrap().contains(&served)).await;
-    // kube-apiserver's own repair loop warns of a new Service if it sees that before the IPAddress.
+    // kube-apiserver's own repair loop emits a warning if it sees a new Service before its IPAddress.
     let is_ours =
         |event: &&serde_json::Value| event["metadata"]["managedFields"][0]["manager"] != "kube-apiserver";
     let (_, warnings) = client.get("/api/v1/events?fieldSelector=type=Warning").await.unwrap();

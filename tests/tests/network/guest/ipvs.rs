@@ -46,7 +46,7 @@ const PATHS: [(&str, &str); 10] = [
     ("outside", "[2001:db8:1::77]:80"),
 ];
 
-/// A Service and its slices. `number` ends its addresses and its node port.
+/// A Service and its slices. `number` is the last part of its IP addresses and of its node port.
 fn service(name: &str, number: u16) -> Vec<Value> {
     let protocols = [("t", "TCP"), ("u", "UDP")];
     let ports = protocols.map(|(name, protocol)| json!({"name": name, "protocol": protocol, "port": 80, "nodePort": 30000 + number}));
@@ -159,7 +159,8 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
     assert_node_is_closed_on_service_addresses();
     assert!(!sh("ip addr; ipvsadm -Sn").contains("10.96.0.79"), "an idle Service leaves IPVS immediately");
 
-    // These are another program's: on the node's address, on a Service's address, and with the number of a node port.
+    // These virtual servers belong to another program. They are on the node's address, on a Service's address, and on the number of a node
+    // port.
     sh("for server in 192.0.2.1:6443 198.51.100.77:6443 192.0.2.50:30077; do
         ipvsadm -A -t $server -s rr; ipvsadm -a -t $server -r 10.244.1.2:8080 -m; done");
     let foreign = sh("ipvsadm -Sn | grep -e :6443 -e 192.0.2.50 | sort");
@@ -345,7 +346,7 @@ async fn starting_kube_proxy_reverses_the_drain(#[case] flags: &str, #[case] var
 
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
-async fn what_only_ipvs_provides_is_named_before_the_takeover() {
+async fn behaviour_that_only_ipvs_provides_is_reported_before_the_takeover() {
     let node = start_node().await;
     sh("iptables -P FORWARD DROP
         nft 'add table inet own; add chain inet own through { type filter hook forward priority 0; policy drop; }

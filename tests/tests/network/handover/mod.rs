@@ -1,4 +1,4 @@
-//! One writer a node: our proxy beside kube-proxy, or beside another of its kind.
+//! Each node has only one proxy that writes rules, even when ours runs alongside kube-proxy or another instance of itself.
 
 mod faults;
 mod matrix;

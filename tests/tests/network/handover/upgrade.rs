@@ -57,7 +57,7 @@ async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &st
         let mut proxy = node.spawn(binary, &format!("proxy --proxy-mode={mode} --rule-layout={layout}"));
         until_logged(&mut proxy, SERVING).await;
         until("the chains have changed", || has_early_chains() == is_new).await;
-        // After another program's transaction, the proxy would take a recreated chain for kube-proxy's, and warn.
+        // After another program's transaction, the proxy would mistake a recreated chain for kube-proxy's, and warn.
         sh("nft 'add table ip other; delete table ip other'");
         proxy.signal("TERM").await.unwrap();
         let (status, log) = proxy.ended().await.unwrap();

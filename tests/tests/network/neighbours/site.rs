@@ -180,7 +180,7 @@ impl Site {
         daemons
     }
 
-    /// Runs a command in a PID namespace, which ends its daemons when the result is dropped.
+    /// Runs a command in a PID namespace, so that its daemons are killed when the result is dropped.
     async fn run(&self, command: &str) -> Process {
         require::programs(&["unshare", "bash"]);
         let mut shell = Command::new("unshare");

@@ -31,7 +31,7 @@ async fn changes_after_the_start_are_reported() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
-async fn what_the_proxy_does_not_provide_is_named_while_kube_proxy_serves() {
+async fn unsupported_setups_are_reported_while_kube_proxy_serves() {
     let node = Node::start().await;
     node.configure(PODS, "");
     let _upstream = node.kube_proxy().await;

@@ -1,5 +1,5 @@
-//! The session of a course about Services and kube-proxy, typed on a laptop and on nodes of `lab --network`: every command of it, with
-//! kubectl, nft, conntrack and curl, and what it shows. Addresses, ages and generated names vary.
+//! Replays the session of a course about Services and kube-proxy, on the host (the "laptop") and on the nodes of `lab --network`. It runs
+//! every kubectl, nft, conntrack and curl command of the course and checks the output. Addresses, ages and generated names may vary.
 
 #[path = "../../lab/walkthrough/manifests.rs"]
 mod manifests;
@@ -10,7 +10,7 @@ mod terminal;
 use service_tests::kubectl::programs;
 use terminal::Terminal;
 
-/// Names a kube-proxy, for the session to be typed on its rules as well.
+/// The environment variable with the path of kube-proxy, so that the session also runs against its rules.
 const KUBE_PROXY: &str = "KUBE_PROXY_BINARY";
 const TOOLS: [&str; 6] = ["ip", "nft", "conntrack", "curl", "xxd", "base32"];
 

@@ -1,4 +1,4 @@
-//! What arrives where, and what does not.
+//! The steps of the session that check which packets reach which pods, and which are rejected or dropped.
 
 use service_tests::transcript::Mismatch;
 
@@ -17,7 +17,7 @@ async fn cluster_ip(terminal: &Terminal, name: &str) -> String {
     terminal.value(&format!("kubectl -n demo get svc {name} -o jsonpath='{{.spec.clusterIP}}'")).await
 }
 
-/// Types a line until each of its lines of output is of one and the same pod, or not, as is wanted.
+/// Repeats a command until it prints `asked` responses that all come from the same pod, and returns that pod's name.
 async fn same_pod(terminal: &Terminal, line: &str, asked: usize) -> String {
     let printed = terminal
         .until(Laptop, line, |text| {
@@ -55,7 +55,7 @@ client   1/1     Running   0          {age}   {ip}   k8s-node-1   <none>        
     let eight =
         "kubectl -n demo exec client -- sh -c 'for i in 1 2 3 4 5 6 7 8; do wget -qO- http://hello/; done'";
     terminal.comes_to_show(Laptop, eight, &HELLO.repeat(8)).await;
-    // By chance each of the three answers some time.
+    // The choice of pod is random, so each of the three responds eventually.
     let mut seen = std::collections::BTreeSet::new();
     while seen.len() < 3 {
         seen.extend(terminal.value(eight).await.lines().map(str::to_owned));
@@ -78,7 +78,8 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
     terminal.shows(Node(1), &format!("curl -s http://{hello}/"), HELLO).await;
     terminal.shows(Laptop, "kubectl -n demo exec client -- wget -qO- http://hello/", HELLO).await;
     let entries = format!("kubectl -n demo exec {debugger} -- conntrack -L -d {hello}");
-    // The pod keeps its address, also towards the pod that answers; the node's port is another on the way there.
+    // The client pod's source address is preserved all the way to the backend. The node's connection is masqueraded, so its source port
+    // changes.
     terminal
         .comes_to_have(
             Laptop,
@@ -125,7 +126,7 @@ pub(crate) async fn rejections(terminal: &Terminal) {
 pub(crate) async fn node_ports_and_their_policies(terminal: &Terminal) {
     let six = "for i in 1 2 3 4 5 6; do curl -s -m 5 http://192.168.10.21:30080/; done";
     terminal.comes_to_show(Laptop, six, &HELLO.repeat(6)).await;
-    // Also by way of a node without pods, but not at the loopback address.
+    // The node port also works on a node without pods, but not on the loopback address.
     terminal.shows(Laptop, "curl -s -m 5 http://192.168.10.22:30080/", HELLO).await;
     terminal.shows(Node(1), "curl -s -m 3 http://127.0.0.1:30080/; echo \"rc=$?\"", "rc=7").await;
     let logs = "kubectl -n demo logs -l app.kubernetes.io/name=hello --since=1m";
@@ -250,7 +251,7 @@ registry         ExternalName   <none>       ghcr.io       <none>    {age}
     assert!(!table.contains("hello-headless"), "{table}");
 }
 
-/// What the course leaves to other parts: ports of pods on the laptop, and requests by way of the API server.
+/// Covers two features outside the course: port forwarding to the laptop, and requests through the API server's proxy.
 pub(crate) async fn forwarded_and_proxied(terminal: &Terminal) {
     let pod =
         "kubectl -n demo get pods -l app.kubernetes.io/name=hello -o jsonpath='{.items[0].metadata.name}'";

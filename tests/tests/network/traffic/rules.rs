@@ -1,4 +1,4 @@
-//! What the proxies write into the kernels of the nodes.
+//! The steps of the session that check the rules that the proxies program on the nodes.
 
 use super::{
     manifests::{DEPLOYMENT, service, with_node_port},
@@ -7,14 +7,14 @@ use super::{
 
 use At::{Laptop, Node};
 
-/// The endpoints of the Service by their conditions.
+/// A command that lists the Service's endpoints with their conditions.
 const CONDITIONS: &str = "kubectl -n demo get endpointslice -l kubernetes.io/service-name=hello -o \
     jsonpath='{range .items[*].endpoints[*]}{.addresses[0]} ready={.conditions.ready} serving={.conditions.serving} \
     terminating={.conditions.terminating}{\"\\n\"}{end}'";
 const READY: &str = "{ip} ready=true serving=true terminating=false\n";
 const CHAIN: &str = "service-VSI2YVQZ-demo/hello/tcp/http";
 
-/// The one rule of a chain that has so many endpoints.
+/// The expected listing of a chain whose only rule balances over this many endpoints.
 fn balanced(chain: &str, endpoints: usize) -> String {
     let map: Vec<String> = (0..endpoints).map(|number| format!("{number} : {{ip}} . 8080")).collect();
     format!(
@@ -47,7 +47,7 @@ pub(crate) async fn pods_on(terminal: &Terminal, node: u8) -> usize {
 }
 
 pub(crate) async fn a_service_and_the_proxys_configuration(terminal: &Terminal) {
-    // The node that is the master of the course: no pod of the Deployment is on it.
+    // This node is the control plane node in the course, so no pod of the Deployment may run on it.
     terminal.shows(Laptop, "kubectl cordon k8s-node-3", "node/k8s-node-3 cordoned").await;
     let made = "namespace/demo created\ndeployment.apps/hello created";
     terminal.shows_with(Laptop, "kubectl apply -f -", DEPLOYMENT, made).await;
@@ -108,7 +108,7 @@ pub(crate) async fn the_table_of_a_node(terminal: &Terminal) {
             ],
         )
         .await;
-    // Column widths aside, the chains are as they are written in the course.
+    // Except for whitespace, the chains match their listings in the course.
     let table: Vec<&str> = table.lines().map(str::trim).collect();
     for chain in [
         "
@@ -147,7 +147,7 @@ goto service-BJ5L76QF-demo/hello-np/tcp/http
         let lines: Vec<&str> = chain.trim().lines().collect();
         assert!(table.windows(lines.len()).any(|part| part == lines), "{chain}\nis not in\n{}", table.join("\n"));
     }
-    // No rules of iptables.
+    // There are no iptables rules for Services.
     let saved = terminal.types(Node(1), "iptables-save | grep -- '-A KUBE-S'", "").await;
     assert_eq!(saved.out, "");
     terminal
@@ -198,7 +198,7 @@ pub(crate) async fn a_pod_that_is_not_ready_and_one_that_ends(terminal: &Termina
     terminal.comes_to_show(Laptop, CONDITIONS, &READY.repeat(3)).await;
 }
 
-/// The first node has at least one of the pods, as in the course.
+/// Ensures that the first node has at least one of the pods, as in the course.
 pub(crate) async fn a_pod_on_the_first_node(terminal: &Terminal) {
     if pods_on(terminal, 1).await > 0 {
         return;
@@ -251,7 +251,7 @@ pub(crate) async fn nearby_pods(terminal: &Terminal) {
             &"{ip} k8s-node-{number} hints={\"forNodes\":[{\"name\":\"k8s-node-{number}\"}]}\n".repeat(3),
         )
         .await;
-    // A node with pods takes its own; one without takes all.
+    // A node with pods uses only its own, and a node without pods uses all of them.
     let (own, chain) = (pods_on(terminal, 1).await, "service-AKGLRN4Y-demo/hello-near/tcp/http");
     for (node, endpoints) in [(1, own), (3, 3)] {
         until_balanced(terminal, node, chain, endpoints).await;
@@ -275,7 +275,7 @@ kubernetes   10.96.0.0/12   {age}
     let mut owners: Vec<&str> =
         addresses.lines().skip(1).filter_map(|line| line.split_whitespace().nth(1)).collect();
     owners.sort_unstable();
-    // A headless Service and an ExternalName have none.
+    // Headless and ExternalName Services have no IPAddress.
     let demo = ["hello", "hello-lb", "hello-local", "hello-np", "hello-sticky", "legacy-api"];
     let mut expected: Vec<String> = demo.iter().map(|name| format!("services/demo/{name}")).collect();
     expected.extend(["services/default/kubernetes", "services/kube-system/kube-dns"].map(str::to_owned));

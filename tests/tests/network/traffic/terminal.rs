@@ -1,4 +1,4 @@
-//! A person with a laptop and shells on the nodes, who compares what they see with a transcript.
+//! Runs shell commands on the laptop and on the nodes, and compares their output with a transcript.
 
 use std::{
     path::PathBuf,
@@ -13,10 +13,10 @@ use tokio::{io::AsyncWriteExt as _, process::Command};
 use service_tests::person::Person;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// How long pods, controllers and proxies may take to do what follows from a command.
+/// How long pods, controllers and proxies may take to react to a command.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// What a line printed, and how it ended.
+/// The output and the exit status of a command.
 #[derive(Debug)]
 pub(crate) struct Printed {
     pub(crate) out: String,
@@ -30,7 +30,7 @@ impl Printed {
     }
 }
 
-/// Types a line in a shell.
+/// Runs a command line in a shell.
 pub(crate) async fn sh(line: &str, environment: &[(&str, String)]) -> Printed {
     sh_with(line, environment, "").await
 }
@@ -48,7 +48,7 @@ async fn sh_with(line: &str, environment: &[(&str, String)], input: &str) -> Pri
     Printed { out: text(output.stdout), err: text(output.stderr), code: output.status.code() }
 }
 
-/// Where lines are typed.
+/// Where a command runs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum At {
     Laptop,
@@ -61,7 +61,7 @@ pub(crate) struct Laptop {
     _dir: TempDir,
 }
 
-/// The laptop, and the nodes behind it.
+/// The laptop, and the lab's nodes.
 pub(crate) struct Terminal {
     pub(crate) laptop: Laptop,
     /// Whether our proxy writes the rules. Their exact text is that of kube-proxy 1.36; other versions differ.
@@ -102,19 +102,19 @@ impl Terminal {
         sh_with(&line, &self.laptop.environment, input).await
     }
 
-    /// A line on the laptop that must go well, and what it prints without the end of the line.
+    /// Runs a command on the laptop that must succeed, and returns its standard output without trailing whitespace.
     pub(crate) async fn value(&self, line: &str) -> String {
         let printed = self.types(At::Laptop, line, "").await;
         assert_eq!(printed.code, Some(0), "$ {line}\n{}", printed.all());
         printed.out.trim_end().to_owned()
     }
 
-    /// A line that ends with 0 and shows this, warnings first.
+    /// Asserts that a command exits with status 0 and prints the transcript, with standard error before standard output.
     pub(crate) async fn shows(&self, at: At, line: &str, transcript: &str) {
         self.shows_with(at, line, "", transcript).await;
     }
 
-    /// The same with a text as standard input.
+    /// Like `shows`, but with a text as standard input.
     pub(crate) async fn shows_with(&self, at: At, line: &str, input: &str, transcript: &str) {
         let printed = self.types(at, line, input).await;
         let text = printed.all();
@@ -122,7 +122,7 @@ impl Terminal {
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
     }
 
-    /// A line that fails, and shows this.
+    /// Asserts that a command fails and prints the transcript.
     pub(crate) async fn fails(&self, at: At, line: &str, transcript: &str) {
         let printed = self.types(at, line, "").await;
         let text = printed.all();
@@ -130,17 +130,17 @@ impl Terminal {
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
     }
 
-    /// Types a line until it shows this.
+    /// Repeats a command until it prints the transcript.
     pub(crate) async fn comes_to_show(&self, at: At, line: &str, transcript: &str) {
         self.until(at, line, |text| compare(transcript, text)).await;
     }
 
-    /// Types a line until it shows these lines in whatever order.
+    /// Repeats a command until it prints the lines of the transcript in any order.
     pub(crate) async fn comes_to_show_unordered(&self, at: At, line: &str, transcript: &str) {
         self.until(at, line, |text| compare_unordered(transcript, text)).await;
     }
 
-    /// Types a line until what it prints has all of these in it; what it printed.
+    /// Repeats a command until its output contains all of `parts`, and returns that output.
     pub(crate) async fn comes_to_have(&self, at: At, line: &str, parts: &[&str]) -> String {
         let missing = |text: &str| match parts.iter().find(|part| !text.contains(**part)) {
             Some(part) => Err(Mismatch::Missing((*part).to_owned())),
@@ -149,7 +149,7 @@ impl Terminal {
         self.until(at, line, missing).await
     }
 
-    /// Types a line until what it prints pleases.
+    /// Repeats a command until `pleases` accepts its output, and returns that output.
     pub(crate) async fn until(
         &self,
         at: At,

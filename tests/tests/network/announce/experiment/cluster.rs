@@ -111,7 +111,7 @@ impl Cluster {
         self.proxies.insert(node, self.site.spawn_program(&name(node), &program, &flags));
     }
 
-    /// Returns the node's previous announcer. The priority stands for the CPU request in the manifest.
+    /// Starts a node's announcer, and returns the previous one. The raised priority simulates the CPU request in the manifest.
     fn start_announcer(&mut self, node: Node) -> Option<Process> {
         let capabilities = if self.site.has_net_admin { "+net_raw,+net_admin" } else { "+net_raw" };
         let prefix = format!("nice -n -10 setpriv --bounding-set=-all,{capabilities} --inh-caps=-all");

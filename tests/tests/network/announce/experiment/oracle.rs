@@ -6,7 +6,7 @@ use rstest::rstest;
 
 use super::script::{Event, Node, Phase};
 
-/// Why a connection may be reset. Decision 0032 describes the limits of forwarding.
+/// Why a connection may be reset. `docs/load-balancer.md` describes the limits of forwarding under "Planned moves".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
     PodExited,

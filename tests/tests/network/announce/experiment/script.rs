@@ -28,7 +28,7 @@ pub(super) enum ServiceProxy {
 pub(super) enum Timers {
     /// A stall causes a failover, and so may the load on the test machine.
     Default,
-    /// Those of the other tests, with which only an event moves an address.
+    /// The slower timers of the other tests, with which only an event moves an address.
     Slow,
 }
 
