@@ -1,4 +1,5 @@
-//! What one write costs before it reaches the store: decoding, ownership of fields, patches. Sizes are in the names.
+//! Benchmarks the work on a write before it reaches the store: decoding, field ownership and patches. Each benchmark's name includes the
+//! object size.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::hint::black_box;

@@ -1,10 +1,10 @@
-//! A cursor over valid JSON: names, items, texts and numbers, one after another.
+//! A cursor that reads the keys, items, strings and numbers of valid JSON in order.
 //!
-//! It checks nothing: the text has passed [`super::scan::check`].
+//! It validates nothing, because the input has already passed [`super::scan::check`].
 
 use std::borrow::Cow;
 
-/// Where reading stands in a text.
+/// A read position in a JSON document.
 #[derive(Clone, Debug)]
 pub(super) struct Cursor<'a> {
     text: &'a [u8],
@@ -12,17 +12,17 @@ pub(super) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// The start of a text, which must be valid JSON.
+    /// Creates a cursor at the start of `text`, which must be valid JSON.
     pub(super) fn new(text: &'a [u8]) -> Self {
         Cursor { text, at: 0 }
     }
 
-    /// Goes over the byte that stands here.
+    /// Advances by one byte.
     pub(super) fn step(&mut self) {
         self.at += 1;
     }
 
-    /// The next byte that is not white space. The text is valid, so there is one wherever this is called.
+    /// Skips white space and returns the next byte. The JSON is valid, so such a byte exists wherever this is called.
     pub(super) fn peek(&mut self) -> u8 {
         loop {
             match self.text.get(self.at) {
@@ -33,7 +33,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The name of the next member of an object whose opening brace has been read; `None` after the last.
+    /// Returns the next key of an object whose opening brace has been read, or `None` after the last key.
     pub(super) fn next_member(&mut self, ended: &mut bool) -> Option<Cow<'a, str>> {
         if *ended {
             return None;
@@ -52,7 +52,7 @@ impl<'a> Cursor<'a> {
         Some(name)
     }
 
-    /// Is there another item in an array whose opening bracket has been read?
+    /// Returns whether there is another item in an array whose opening bracket has been read.
     pub(super) fn next_item(&mut self) -> bool {
         if self.peek() == b',' {
             self.at += 1;
@@ -84,7 +84,7 @@ impl<'a> Cursor<'a> {
         }
         let quoted = self.text.get(start..=end).unwrap_or_default();
         let quoted = String::from_utf8_lossy(quoted);
-        // A lone surrogate is the one escape that serde refuses and Go replaces.
+        // A lone surrogate is the only escape that serde rejects and Go replaces.
         Cow::Owned(serde_json::from_str(&quoted).unwrap_or_else(|_| unescape(&quoted)))
     }
 
@@ -131,7 +131,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Unescapes a quoted JSON string, lone surrogates becoming U+FFFD as in Go.
+/// Unescapes a quoted JSON string. As in Go, lone surrogates become U+FFFD.
 fn unescape(quoted: &str) -> String {
     let mut out = String::new();
     let mut rest = quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default();

@@ -1,34 +1,35 @@
-//! Bodies that say they are something else than the resource they are sent to.
+//! Detects request bodies whose `apiVersion` or `kind` does not match the requested resource.
 
 use crate::schema::{self, KindSchema};
 
-/// What a body is, with the gaps filled in from the resource.
+/// The group, version and kind of a body. Missing parts default to those of the resource.
 #[derive(Debug)]
 pub(super) struct Named {
     group: String,
-    /// Version inside the group.
+    /// The version within the group.
     pub(super) version: String,
     /// Kind.
     pub(super) kind: String,
 }
 
 impl Named {
-    /// The schema of what the body says it is.
+    /// Returns the schema of the kind that the body declares.
     pub(super) fn schema(&self) -> Option<&'static KindSchema> {
         schema::find(&self.group, &self.version, &self.kind)
     }
 }
 
-/// Why a body is not for this resource.
+/// The way in which a body does not match the resource.
 #[derive(Debug)]
 pub(super) enum Foreign {
-    /// Another kind.
+    /// The body has a different kind.
     Kind(String),
-    /// The kind in another version.
+    /// The body has the right kind in a different version.
     Version(String),
 }
 
-/// Kinds that the API server knows and the lab does not serve: a body of one is foreign, not unknown.
+/// Kinds that upstream has registered. A body of such a kind gets a conversion error, not an unknown-kind error, even if the lab has no
+/// schema for it.
 const OTHER_KINDS: &[(&str, &str, &str)] = &[
     (
         "",
@@ -59,10 +60,10 @@ const OLDER: &[(&str, &str, &str)] = &[
     ("", "v1", "Event"),
 ];
 
-/// Older versions of bodies that have the same fields and are taken for the served one.
+/// Older versions that have the same fields as the served version and are accepted in its place.
 const ALIKE: &[(&str, &str, &str)] = &[("policy", "v1beta1", "Eviction")];
 
-/// Completes what the body says of itself.
+/// Fills in a missing `apiVersion` or `kind` from the expected schema.
 pub(super) fn named(expected: &KindSchema, api_version: &str, kind: &str) -> Named {
     let (group, version) = match api_version.split_once('/') {
         Some((group, version)) => (group, version),
@@ -73,7 +74,7 @@ pub(super) fn named(expected: &KindSchema, api_version: &str, kind: &str) -> Nam
     Named { group: group.to_owned(), version: version.to_owned(), kind: kind.to_owned() }
 }
 
-/// Is the body of the expected kind and version?
+/// Checks that the body has the expected kind and version.
 pub(super) fn check(expected: &'static KindSchema, named: &Named) -> Result<(), Foreign> {
     let Named { group, version, kind } = named;
     let alike = || ALIKE.contains(&(group.as_str(), version.as_str(), kind.as_str()));
@@ -84,7 +85,7 @@ pub(super) fn check(expected: &'static KindSchema, named: &Named) -> Result<(), 
     let lists = |list: &[(&str, &str, &str)], kind: &str| {
         list.iter().any(|(g, v, kinds)| g == group && v == version && kinds.split(' ').any(|k| k == kind))
     };
-    // Every group knows the options; every listable kind has a list.
+    // A list kind is known if the kind of its items is known.
     let item = kind.strip_suffix("List").unwrap_or(kind);
     let known =
         schema::find(group, version, item).is_some() || lists(OTHER_KINDS, item) || lists(OLDER, item);
@@ -106,7 +107,7 @@ pub(super) fn check(expected: &'static KindSchema, named: &Named) -> Result<(), 
     )))
 }
 
-/// Can objects of that kind be written in that version? Upstream forgets the managers of those that can not.
+/// Returns whether objects of `kind` can be written in `api_version`. Upstream drops the field managers of any other version.
 pub(crate) fn is_version_of(kind: &KindSchema, api_version: &str) -> bool {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let older = |(g, v, name): &(&str, &str, &str)| *g == group && *v == version && *name == kind.kind;

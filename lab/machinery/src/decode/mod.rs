@@ -1,6 +1,7 @@
-//! Request bodies to typed objects: JSON, YAML and protobuf, unknown and duplicate fields, type errors, Go's round trip.
+//! Decodes JSON, YAML and protobuf request bodies into typed objects. It detects unknown fields, duplicate fields and type errors, and
+//! normalizes the object as a round trip through Go's types would.
 //!
-//! Pure. It knows the schema of a kind, never its validation or defaulting rules.
+//! The module is pure. It uses the schema of a kind, but never its validation or defaulting rules.
 
 use std::borrow::Cow;
 
@@ -39,30 +40,30 @@ pub enum Media {
 /// The query parameter `fieldValidation`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FieldValidation {
-    /// Unknown and duplicate fields are dropped in silence.
+    /// Unknown and duplicate fields are dropped silently.
     Ignore,
-    /// They are dropped and named in `Warning` headers.
+    /// Unknown and duplicate fields are dropped and reported in `Warning` headers.
     #[default]
     Warn,
-    /// They are an error.
+    /// Unknown and duplicate fields are an error.
     Strict,
 }
 
-/// A decoded object and what its author should hear.
+/// A decoded object and the warnings for the client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decoded {
-    /// The object as a Go typed round trip prints it, `apiVersion` and `kind` filled in.
+    /// The object as Go would serialize it after decoding, with `apiVersion` and `kind` filled in.
     pub value: Value,
-    /// Texts for `Warning` headers.
+    /// The messages for `Warning` headers.
     pub warnings: Vec<String>,
 }
 
 /// Decodes a body into an object of `kind`.
 ///
-/// `apiVersion` and `kind` may be left out of the body; they are those of `kind` in the result.
+/// The body may omit `apiVersion` and `kind`. The result always has those of `kind`.
 ///
 /// # Errors
-/// The `Status` (400) that the API server answers to a body that is not of this kind.
+/// Returns the API server's 400 `Status` if the body is not an object of this kind.
 pub fn decode(
     kind: &'static KindSchema,
     body: &[u8],
@@ -83,7 +84,7 @@ pub fn decode(
     let named = foreign::named(kind, &api_version, &sent_kind);
     let cannot = |error: &dyn std::fmt::Display| cannot(&named, kind, error);
     foreign::check(kind, &named).map_err(|e| match e {
-        // A body of another kind is first read as what it says it is.
+        // A body of another kind is first decoded as the kind that it declares.
         foreign::Foreign::Kind(message) => {
             match named.schema().map(|other| typed::read(other.root(), text)) {
                 Some(Err(fault)) => cannot(&fault),
@@ -104,7 +105,7 @@ pub fn decode(
     Ok(Decoded { value: with_type_meta(kind, map), warnings })
 }
 
-/// A body that does not say what it is.
+/// Returns the error for a body whose kind cannot be determined.
 fn unrecognized(kind: &KindSchema, body: &[u8], error: &dyn std::fmt::Display) -> Box<Status> {
     bad_request(format!(
         "the object provided is unrecognized (must be of type {}): {error} ({})",
@@ -113,7 +114,7 @@ fn unrecognized(kind: &KindSchema, body: &[u8], error: &dyn std::fmt::Display) -
     ))
 }
 
-/// A body that says what it is, and is not, or not for this resource.
+/// Returns the error for a body that does not match its declared kind, or whose kind does not match the resource.
 fn cannot(named: &foreign::Named, kind: &KindSchema, error: &dyn std::fmt::Display) -> Box<Status> {
     bad_request(format!(
         "{} in version {:?} cannot be handled as a {}: {error}",
@@ -121,10 +122,10 @@ fn cannot(named: &foreign::Named, kind: &KindSchema, error: &dyn std::fmt::Displ
     ))
 }
 
-/// JSON text, and the strict findings of what it was made from.
+/// JSON text, and the strict decoding errors found while converting the body to JSON.
 type Text<'a> = (Cow<'a, [u8]>, Vec<String>);
 
-/// A body as JSON text, and what strict validation has to say about how it was written before.
+/// Converts a body to JSON. Also returns the strict decoding errors of the original format.
 fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<Text<'a>, Box<Status>> {
     match media {
         Media::Json => Ok((Cow::Borrowed(body), Vec::new())),
@@ -150,23 +151,23 @@ fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<Text<'
     }
 }
 
-/// Brings an object that something else than a request body made into the printed form of its kind.
+/// Converts an object that did not come from a request body to the serialized form of its kind.
 ///
 /// # Errors
-/// Go's words for the first value that does not fit its type.
+/// Returns Go's error message for the first value that does not match its type.
 pub fn normalise(kind: &'static KindSchema, object: &Value) -> Result<Value, String> {
     let text = serde_json::to_vec(object).map_err(|e| e.to_string())?;
     let (map, _) = typed::read(kind.root(), &text).map_err(|e| e.to_string())?;
     Ok(with_type_meta(kind, map))
 }
 
-/// How deep a patch may be nested, so that reading it needs no more than a part of a thread's stack.
+/// The maximum nesting depth of a patch. It ensures that parsing uses only a part of a thread's stack.
 const MAX_VALUE_DEPTH: usize = 127;
 
-/// Reads a JSON value of any form; what is no UTF-8 in it is replaced, as Go does.
+/// Parses any JSON value. As in Go, invalid UTF-8 is replaced.
 ///
 /// # Errors
-/// What is wrong with it, in Go's words where Go would refuse it as well.
+/// Returns the parse error, with Go's message if Go would also reject the input.
 pub(crate) fn value(text: &[u8]) -> Result<Value, String> {
     scan::check(text).map_err(|e| e.to_string())?;
     serde_json::from_str(&String::from_utf8_lossy(text)).map_err(|error| {
@@ -178,14 +179,14 @@ pub(crate) fn value(text: &[u8]) -> Result<Value, String> {
     })
 }
 
-/// Makes integers of numbers that are written with a fraction of zero, as Go does when it fills a struct from a map.
+/// Converts floats without a fractional part to integers, as Go does when it fills a struct from a map.
 pub(crate) fn integral(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(integral),
         Value::Object(map) => map.values_mut().for_each(integral),
         Value::Number(number) => {
             if let Some(whole) = number.as_f64().filter(|f| number.is_f64() && f.fract() == 0.0) {
-                // Beyond this, a float does not hold every integer.
+                // A number outside the range of `i64` stays a float.
                 if let Ok(integer) = format!("{whole:.0}").parse::<i64>() {
                     *value = integer.into();
                 }
@@ -202,14 +203,14 @@ pub fn with_type_meta(kind: &'static KindSchema, mut map: serde_json::Map<String
     Value::Object(map)
 }
 
-/// The `Status` of a 400.
+/// Returns a 400 `Status`.
 pub(crate) fn bad_request(message: impl Into<String>) -> Box<Status> {
     failure(400, "BadRequest", message)
 }
 
-/// A failure with a code, a reason (may be empty) and a message.
+/// Returns a failure `Status` with a code, a reason (which may be empty) and a message.
 ///
-/// A message that repeats too much of what was sent is cut.
+/// The message is truncated, because it may quote a large part of the request.
 pub(crate) fn failure(code: i32, reason: &str, message: impl Into<String>) -> Box<Status> {
     let message = message.into();
     Box::new(Status {
@@ -221,7 +222,7 @@ pub(crate) fn failure(code: i32, reason: &str, message: impl Into<String>) -> Bo
     })
 }
 
-/// How upstream quotes a body that it cannot read: the first 30 bytes, as text if they are an object, else in hex.
+/// Quotes an unreadable body as upstream does: the first 30 bytes, as text if the body starts with `{` and in hex otherwise.
 fn summary(body: &[u8]) -> String {
     const MAX: usize = 30;
     let head = body.get(..MAX).unwrap_or(body);

@@ -1,6 +1,6 @@
 //! Resource quantities in their canonical form (`1000m` is `1`), as the API server prints them.
 
-/// What Go says to a text that is no quantity.
+/// Go's error message for an invalid quantity.
 const FORMAT: &str =
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
 
@@ -19,9 +19,9 @@ const DECIMAL: [(&str, i32); 11] = [
 ];
 const BINARY: [(&str, u32); 6] = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40), ("Pi", 50), ("Ei", 60)];
 
-/// The canonical form of `text`, or Go's error.
+/// Returns the canonical form of `text`, or Go's error.
 ///
-/// Values beyond what a 128-bit integer of nano units holds are kept as they were written.
+/// A value whose nano units overflow a 128-bit integer is returned as it was written.
 pub(super) fn canonical(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let (sign, body) = match text.as_bytes().first() {
@@ -54,7 +54,7 @@ fn exponent(suffix: &str) -> Option<(i32, bool)> {
     digits.parse().ok().map(|e| (e, true))
 }
 
-/// Nano units of `whole.fraction * 10^exponent`, rounded up as Go does.
+/// Returns `whole.fraction * 10^exponent` in nano units, rounded up as in Go.
 fn nanos(whole: &str, fraction: &str, exponent: i32) -> Option<i128> {
     let digits: i128 = format!("{whole}{fraction}").parse().ok()?;
     let shift = exponent.checked_add(9)?.checked_sub(i32::try_from(fraction.len()).ok()?)?;
@@ -133,7 +133,7 @@ mod tests {
     #[case("x")]
     #[case("1x")]
     #[case("1.2.3")]
-    fn refuses_what_is_no_quantity(#[case] text: &str) {
+    fn invalid_quantities_are_rejected(#[case] text: &str) {
         assert_eq!(canonical(text), Err(FORMAT));
     }
 }

@@ -1,26 +1,26 @@
-//! Is a text JSON, and if not, what would Go's `encoding/json` say.
+//! Checks JSON syntax and reports errors with the messages of Go's `encoding/json`.
 //!
-//! One pass without recursion, so that a body of a million brackets costs a few bytes each and no stack.
+//! The check is a single pass without recursion, so a body of a million brackets costs a few bytes for each and no stack.
 
-/// How deep Go lets JSON nest.
+/// Go's maximum nesting depth for JSON.
 const MAX_DEPTH: usize = 10_000;
-/// Of how many objects and lists a text may consist: each costs some 2 KiB while a request is worked on, and three bytes of
-/// the text. The largest object that upstream stores (1.5 MiB) has fewer.
+/// The maximum number of objects and arrays in a document. Each takes only three bytes of input, but about 2 KiB of memory while the
+/// request is processed. The largest object that upstream stores (1.5 MiB) has fewer.
 pub const MAX_CONTAINERS: usize = 1 << 17;
 
-/// What is wrong with a text, in Go's words.
+/// A JSON syntax error, with Go's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SyntaxError {
-    /// The text ends too early.
+    /// The input ends too early.
     #[error("unexpected end of JSON input")]
     End,
-    /// A byte that cannot stand there.
+    /// A byte that is not allowed at its position.
     #[error("invalid character {} {}", quote(*.0), .1)]
     Character(u8, &'static str),
-    /// More than ten thousand levels.
+    /// The input is nested more than 10,000 levels deep.
     #[error("exceeded max depth")]
     Depth,
-    /// More than [`MAX_CONTAINERS`].
+    /// The input has more than [`MAX_CONTAINERS`] objects and arrays.
     #[error("more than {MAX_CONTAINERS} objects and lists")]
     Containers,
 }
@@ -49,7 +49,7 @@ const VALUE: &str = "looking for beginning of value";
 /// Checks that `text` is one JSON value.
 pub fn check(text: &[u8]) -> Result<(), SyntaxError> {
     let mut scan = Scan { text, at: 0 };
-    // One entry for each open container: is it an object?
+    // One entry for each open container: `true` for an object, `false` for an array.
     let mut open: Vec<bool> = Vec::new();
     let mut containers = 0;
     loop {
@@ -82,7 +82,7 @@ pub fn check(text: &[u8]) -> Result<(), SyntaxError> {
             b'n' => scan.literal(b"null", "literal null")?,
             c => return Err(SyntaxError::Character(c, VALUE)),
         }
-        // A value has ended: close what can be closed.
+        // A value has ended, so close every container that ends here.
         loop {
             let Some(object) = open.last().copied() else {
                 return match scan.peek_token() {
@@ -211,7 +211,7 @@ impl Scan<'_> {
     }
 }
 
-/// The place inside a literal, as Go names it.
+/// Returns Go's description of a position inside a literal.
 fn expecting(name: &'static str, at: usize) -> &'static str {
     match (name, at) {
         ("literal true", 1) => "in literal true (expecting 'r')",
@@ -250,19 +250,19 @@ mod tests {
     #[case("-x", "invalid character 'x' in numeric literal")]
     #[case("1.x", "invalid character 'x' after decimal point in numeric literal")]
     #[case("nul1", "invalid character '1' in literal null (expecting 'l')")]
-    fn names_faults_as_go_does(#[case] text: &str, #[case] message: &str) {
+    fn syntax_errors_have_go_messages(#[case] text: &str, #[case] message: &str) {
         assert_eq!(check(text.as_bytes()).unwrap_err().to_string(), message);
     }
 
     #[test]
-    fn a_million_brackets_are_refused_without_a_stack() {
+    fn a_million_brackets_are_rejected_without_a_stack_overflow() {
         assert_eq!(check(&vec![b'['; 1_000_000]), Err(SyntaxError::Depth));
         let deep = [vec![b'['; 10_000], vec![b']'; 10_000]].concat();
         assert_eq!(check(&deep), Ok(()));
     }
 
     #[test]
-    fn objects_and_lists_are_counted_and_what_stands_in_strings_is_not() {
+    fn the_container_limit_ignores_brackets_in_strings() {
         let of = |count: usize| format!("[{}]", vec!["{}"; count - 1].join(","));
         assert_eq!(check(of(MAX_CONTAINERS).as_bytes()), Ok(()));
         assert_eq!(check(of(MAX_CONTAINERS + 1).as_bytes()), Err(SyntaxError::Containers));
@@ -273,7 +273,7 @@ mod tests {
         #[test]
         fn agrees_with_serde(text in r#"[\[\]{}",:0-9a-e.\\truefalsn -]{0,12}"#) {
             let theirs = serde_json::from_str::<serde::de::IgnoredAny>(&text);
-            // serde refuses numbers too large for a float and lone surrogates; neither is reachable here.
+            // serde rejects numbers too large for a float and lone surrogates. This pattern can generate neither.
             prop_assert_eq!(check(text.as_bytes()).is_ok(), theirs.is_ok(), "{}", text);
         }
     }

@@ -1,4 +1,4 @@
-// Test tables hand their JSON over by value.
+// The test cases pass their JSON by value.
 #![allow(clippy::needless_pass_by_value)]
 
 use rstest::rstest;
@@ -77,7 +77,7 @@ const PREFIX: &str = "Service in version \"v1\" cannot be handled as a Service: 
     r#"{"kind":"Service","apiVersion":"v1","metadata":{"creationTimestamp":"x"}}"#,
     r#"parsing time "x" as "2006-01-02T15:04:05Z07:00": cannot parse "x" as "2006""#
 )]
-fn type_errors_are_go_s(#[case] body: &str, #[case] text: &str) {
+fn type_errors_have_go_messages(#[case] body: &str, #[case] text: &str) {
     assert_eq!(message(service(body, FieldValidation::Ignore)), format!("{PREFIX}{text}"));
 }
 
@@ -97,13 +97,17 @@ fn unrecognized_bodies(#[case] body: &str, #[case] text: &str) {
 #[case("apps/v1", "Deployment", r#"Deployment in version "v1" cannot be handled as a Service: converting (v1.Deployment) to (core.Service): unknown conversion"#)]
 #[case("v1", "Widget", r#"Widget in version "v1" cannot be handled as a Service: no kind "Widget" is registered for version "v1" in scheme "pkg/api/legacyscheme/scheme.go:30""#)]
 #[case("v2", "Service", r#"Service in version "v2" cannot be handled as a Service: no kind "Service" is registered for version "v2" in scheme "pkg/api/legacyscheme/scheme.go:30""#)]
-fn foreign_bodies(#[case] api_version: &str, #[case] kind: &str, #[case] text: &str) {
+fn bodies_of_another_kind_or_version_are_rejected(
+    #[case] api_version: &str,
+    #[case] kind: &str,
+    #[case] text: &str,
+) {
     let body = json!({"apiVersion": api_version, "kind": kind}).to_string();
     assert_eq!(message(service(&body, FieldValidation::Warn)), text);
 }
 
 #[test]
-fn a_body_of_another_kind_is_first_read_as_that() {
+fn a_body_of_another_kind_is_first_decoded_as_that_kind() {
     let body = r#"{"apiVersion":"v1","kind":"Pod","spec":{"containers":"x"}}"#;
     assert_eq!(
         message(service(body, FieldValidation::Warn)),
@@ -115,7 +119,7 @@ fn a_body_of_another_kind_is_first_read_as_that() {
 const TWICE: &str = r#"{"spec":{"colour":"red","ports":[{"port":80,"speed":9}],"type":"A","type":"ClusterIP"},"extra":{"x":[1,"]"]}}"#;
 
 #[test]
-fn strictness_decides_what_becomes_of_unknown_and_duplicate_fields() {
+fn field_validation_controls_unknown_and_duplicate_fields() {
     let strict = message(service(TWICE, FieldValidation::Strict));
     assert_eq!(
         strict,
@@ -133,7 +137,7 @@ fn strictness_decides_what_becomes_of_unknown_and_duplicate_fields() {
 }
 
 #[test]
-fn empty_values_are_left_out_as_go_prints_them() {
+fn empty_values_are_omitted_as_in_go() {
     let body = json!({
         "metadata": {"name": "a", "labels": {}, "annotations": null, "finalizers": []},
         "spec": {"clusterIP": "", "ipFamilyPolicy": "", "publishNotReadyAddresses": false, "ports": [],
@@ -164,7 +168,7 @@ fn endpoint_slices_print_their_lists_and_conditions() {
 }
 
 #[test]
-fn yaml_means_the_same_as_json() {
+fn yaml_decodes_like_json() {
     let kind = schema::find("", "v1", "Service").unwrap();
     let yaml = "apiVersion: v1\nkind: Service\nmetadata: {name: from-yaml}\nspec:\n  zebra: 1\n  ports:\n  - port: 80\n    targetPort: http\n  apple: 2\n";
     let decoded = decode(kind, yaml.as_bytes(), Media::Yaml, FieldValidation::Warn).unwrap();
@@ -173,7 +177,7 @@ fn yaml_means_the_same_as_json() {
 }
 
 #[test]
-fn duplicate_keys_of_yaml_are_found() {
+fn duplicate_yaml_keys_cause_a_warning() {
     let kind = schema::find("", "v1", "Service").unwrap();
     let yaml = "kind: Service\nspec:\n  type: A\n  type: ClusterIP\n";
     let decoded = decode(kind, yaml.as_bytes(), Media::Yaml, FieldValidation::Warn).unwrap();
@@ -182,7 +186,7 @@ fn duplicate_keys_of_yaml_are_found() {
 }
 
 #[test]
-fn text_that_is_no_utf8_and_lone_surrogates_become_replacement_characters() {
+fn invalid_utf8_and_lone_surrogates_become_replacement_characters() {
     let kind = schema::find("", "v1", "Service").unwrap();
     let body = b"{\"metadata\":{\"name\":\"a\xff\",\"generateName\":\"\\ud800x\\ud83d\\ude00\"}}";
     let value = decode(kind, body, Media::Json, FieldValidation::Strict).unwrap().value;
@@ -198,7 +202,7 @@ fn integers_keep_64_bits() {
 }
 
 #[test]
-fn a_normalised_object_stays_as_it_is() {
+fn normalising_a_decoded_object_changes_nothing() {
     let decoded = service(TWICE, FieldValidation::Ignore).unwrap().value;
     let kind = schema::find("", "v1", "Service").unwrap();
     assert_eq!(normalise(kind, &decoded).unwrap(), decoded);

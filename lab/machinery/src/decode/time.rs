@@ -1,48 +1,48 @@
-//! Times as Go reads and prints them.
+//! Parses and formats times as Go does.
 
 use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// The layout that Go names when a `metav1.Time` cannot be read.
+/// The layout in Go's error message for an invalid `metav1.Time`.
 const LAYOUT: &str = "2006-01-02T15:04:05Z07:00";
-/// The same of a `metav1.MicroTime`, which has six digits behind the point, no more and no fewer.
+/// The layout of a `metav1.MicroTime`, which has exactly six fractional digits.
 const MICRO_LAYOUT: &str = "2006-01-02T15:04:05.000000Z07:00";
 
-/// A time in whole seconds, UTC (`metav1.Time`).
+/// Formats a time in UTC with whole seconds (`metav1.Time`).
 pub(crate) fn seconds(time: Timestamp) -> String {
     time.to_zoned(TimeZone::UTC).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// A time in microseconds, UTC (`metav1.MicroTime`).
+/// Formats a time in UTC with microseconds (`metav1.MicroTime`).
 pub(crate) fn micros(time: Timestamp) -> String {
     time.to_zoned(TimeZone::UTC).strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
 
-/// The numbers of a time as they are written: digits, their part of Go's layout, what follows them, and if the number
-/// has a range of its own, that range and its name.
+/// One numeric component of a time: its number of digits, its part of Go's layout, and the separator that follows it. A component with a
+/// fixed range also has that range and its name.
 type Part = (usize, &'static str, &'static str, Option<(RangeInclusive<u32>, &'static str)>);
 
 const PARTS: [Part; 6] = [
     (4, "2006", "-", None),
     (2, "01", "-", Some((1..=12, "month"))),
-    // Whether there is such a day is looked at last.
+    // Whether the day exists is checked last.
     (2, "02", "T", None),
     (2, "15", ":", Some((0..=23, "hour"))),
     (2, "04", ":", Some((0..=59, "minute"))),
     (2, "05", "", Some((0..=59, "second"))),
 ];
 
-/// Digits behind the point of a `metav1.MicroTime`.
+/// The number of fractional digits in a `metav1.MicroTime`.
 const MICRO_DIGITS: usize = 6;
 
-/// Reads an RFC 3339 time (`metav1.Time`); the error is Go's.
+/// Parses an RFC 3339 time (`metav1.Time`). An error has Go's message.
 pub(super) fn parse(text: &str) -> Result<Timestamp, String> {
     parse_as(text, LAYOUT)
 }
 
-/// Reads an RFC 3339 time with microseconds (`metav1.MicroTime`); the error is Go's.
+/// Parses an RFC 3339 time with microseconds (`metav1.MicroTime`). An error has Go's message.
 pub(super) fn parse_micros(text: &str) -> Result<Timestamp, String> {
     parse_as(text, MICRO_LAYOUT)
 }
@@ -88,7 +88,7 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
     text.parse().map_err(|_| refused("day out of range"))
 }
 
-/// How long the offset is that a text begins with.
+/// Returns the length of the zone offset at the start of `text`.
 fn zone_length(text: &str) -> Option<usize> {
     match text.as_bytes() {
         [b'Z', ..] => Some(1),
@@ -130,7 +130,7 @@ mod tests {
         "2026-01-01T00:00:00+0100",
         r#"parsing time "2026-01-01T00:00:00+0100" as "2006-01-02T15:04:05Z07:00": cannot parse "+0100" as "Z07:00""#
     )]
-    fn names_what_it_cannot_read(#[case] text: &str, #[case] message: &str) {
+    fn parse_errors_have_go_messages(#[case] text: &str, #[case] message: &str) {
         assert_eq!(parse(text).unwrap_err(), message);
     }
 
@@ -139,7 +139,10 @@ mod tests {
     #[case("2026-01-02T03:04:05.123Z", Err((".123Z", ".000000")))]
     #[case("2026-01-02T03:04:05.123456789Z", Err(("789Z", "Z07:00")))]
     #[case("2026-01-02T03:04:05.123456+01:00", Ok("2026-01-02T02:04:05.123456Z"))]
-    fn microseconds(#[case] text: &str, #[case] expected: Result<&str, (&str, &str)>) {
+    fn micro_times_need_exactly_six_fractional_digits(
+        #[case] text: &str,
+        #[case] expected: Result<&str, (&str, &str)>,
+    ) {
         let expected = expected.map(str::to_owned).map_err(|(rest, part)| {
             format!("parsing time {text:?} as \"2006-01-02T15:04:05.000000Z07:00\": cannot parse {rest:?} as {part:?}")
         });

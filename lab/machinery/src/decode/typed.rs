@@ -1,4 +1,4 @@
-//! Valid JSON to the object that a Go typed round trip prints: fields by schema, zero values left out, types checked.
+//! Decodes valid JSON as a round trip through Go's types would: it keeps the schema's fields, checks their types and omits zero values.
 
 use std::borrow::Cow;
 
@@ -12,9 +12,9 @@ use crate::schema::{Field, ListType, MapType, Omit, Scalar, StructType, Type};
 
 /// Go keeps at most this many strict errors.
 const MAX_STRICT_ERRORS: usize = 100;
-/// Of a longer path a finding has the beginning: there may be as many findings as the body has members.
+/// A longer path is truncated in errors, because a body can cause one error for each of its keys.
 const MAX_PATH: usize = 512;
-/// How deep untyped values (`fieldsV1`) may nest; the typed part is as deep as the schema.
+/// The maximum nesting depth of untyped values (`fieldsV1`). The schema limits the depth of typed values.
 const MAX_UNTYPED_DEPTH: usize = 200;
 
 /// A value that does not fit its Go type.
@@ -23,24 +23,24 @@ pub(crate) enum TypeError {
     /// A JSON value of another type.
     #[error("json: cannot unmarshal {value} into Go {} of type {go}", place(.strukt, .path))]
     Mismatch {
-        /// What was sent, in Go's words: `string`, `number 80.5`.
+        /// Go's description of the value that was sent, such as `string` or `number 80.5`.
         value: String,
-        /// The innermost Go struct, empty at the top.
+        /// The innermost Go struct. It is empty at the top level.
         strukt: &'static str,
         /// JSON names of the fields down to the value, joined by dots.
         path: String,
         /// The Go type that was expected.
         go: String,
-        /// Its kind in Go's reflection, such as `struct`, `slice` or `int32`; `json` for types that read themselves.
+        /// The `reflect.Kind` of that type, such as `struct`, `slice` or `int32`. It is `json` for types with their own unmarshaler.
         kind: &'static str,
     },
-    /// Text that its Go type cannot read.
+    /// A string that its Go type cannot parse.
     #[error("{0}")]
     Custom(String),
 }
 
 impl TypeError {
-    /// The JSON names of the fields down to the value, joined by dots; empty when they are not known.
+    /// Returns the JSON names of the fields down to the value, joined by dots, or an empty string if they are unknown.
     pub(crate) fn path(&self) -> &str {
         match self {
             TypeError::Mismatch { path, .. } => path,
@@ -48,7 +48,7 @@ impl TypeError {
         }
     }
 
-    /// What Go says when the value comes from a map (a strategic merge patch) and not from a text.
+    /// Returns Go's message for a value that is converted from a map (as in a strategic merge patch) instead of parsed from JSON.
     pub(crate) fn of_map(&self) -> String {
         let TypeError::Mismatch { value, go, kind, .. } = self else { return self.to_string() };
         let (sent, number) =
@@ -76,10 +76,10 @@ fn place(strukt: &str, path: &str) -> String {
     if path.is_empty() { "value".to_owned() } else { format!("struct field {strukt}.{path}") }
 }
 
-/// What the walk found besides the object.
+/// The non-fatal problems found during decoding.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// Unknown and duplicate fields, in the order of the text.
+    /// Unknown and duplicate fields, in input order.
     pub(crate) strict: Vec<String>,
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn read(
     Ok((map, reader.findings))
 }
 
-/// The top-level members `apiVersion` and `kind` of `text`, which must be valid JSON.
+/// Returns the top-level `apiVersion` and `kind` of `text`, which must be valid JSON.
 pub(crate) fn type_meta(text: &[u8]) -> Result<(String, String), TypeError> {
     let mut reader =
         Reader { cursor: Cursor::new(text), path: Vec::new(), strukt: "", findings: Findings::default() };
@@ -121,7 +121,7 @@ pub(crate) fn type_meta(text: &[u8]) -> Result<(String, String), TypeError> {
     reader.cursor.step();
     let mut ended = false;
     while let Some(name) = reader.cursor.next_member(&mut ended) {
-        // Go's reader, which looks at these two alone, takes them in any case.
+        // Go reads these two fields in a separate pass, which is case-insensitive.
         let slot = if name.eq_ignore_ascii_case("apiVersion") {
             Some((&mut api_version, "apiVersion"))
         } else if name.eq_ignore_ascii_case("kind") {
@@ -141,11 +141,11 @@ pub(crate) fn type_meta(text: &[u8]) -> Result<(String, String), TypeError> {
     Ok((api_version, kind))
 }
 
-/// Duplicate keys of `text`, which must be valid JSON, wherever they are: what Go says when it reads a patch strictly.
+/// Returns Go's strict decoding errors for the duplicate keys at any depth of a patch. `text` must be valid JSON.
 pub(crate) fn duplicates(text: &[u8]) -> Vec<String> {
     let mut reader =
         Reader { cursor: Cursor::new(text), path: Vec::new(), strukt: "", findings: Findings::default() };
-    // Too deep for us is too deep to look for duplicates in.
+    // The search for duplicates stops at the depth limit, so that error is ignored.
     let _ = reader.any(0);
     reader.findings.strict
 }
@@ -198,7 +198,7 @@ impl<'a> Reader<'a> {
         Ok(map)
     }
 
-    /// `None` is null.
+    /// Reads a value of type `ty`. Returns `None` for null.
     fn value(&mut self, ty: &Type) -> Result<Option<Value>, TypeError> {
         let first = self.cursor.peek();
         if first == b'n' {
@@ -294,7 +294,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A value without a schema, numbers kept as integers where they are.
+    /// Reads a value without a schema. Integers stay integers.
     fn any(&mut self, depth: usize) -> Result<Value, TypeError> {
         if depth > MAX_UNTYPED_DEPTH {
             return Err(TypeError::Custom("exceeded max depth".to_owned()));
@@ -375,7 +375,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The error for the value that stands here.
+    /// Returns the type error for the value at the cursor.
     fn mismatch(&mut self, ty: &Type) -> TypeError {
         let numeric = matches!(
             ty,
@@ -420,10 +420,10 @@ fn dotted(path: &mut String, name: &str) {
     path.push_str(name);
 }
 
-/// Puts a decoded field into the map of its struct, or leaves it out as Go would when printing.
+/// Inserts a decoded field into the map of its struct, or omits it if Go would omit it when serializing.
 fn put(map: &mut Map<String, Value>, field: &Field, value: Option<Value>, again: bool) {
     let Some(mut value) = value else {
-        // Null leaves a plain value as it was and clears what has a nil.
+        // Null leaves a scalar or a struct unchanged, and clears a pointer, slice or map.
         if again && (field.pointer || !matches!(field.ty, Type::Scalar(..) | Type::Struct(_))) {
             map.remove(field.name);
         }
@@ -466,7 +466,7 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// What a null item of a list or map becomes.
+/// Returns the value that replaces a null item of a list or map.
 fn zero(ty: &Type) -> Value {
     match ty {
         Type::Struct(_) => Value::Object(ty.as_struct().map(|s| s.always.clone()).unwrap_or_default()),
@@ -475,11 +475,11 @@ fn zero(ty: &Type) -> Value {
     }
 }
 
-/// What Go says of a text of that length that is no base64.
+/// Returns Go's error message for invalid base64 in `text`.
 pub fn base64_fault(error: &base64::DecodeError, text: &str) -> String {
     let at = match error {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => *at,
-        // A text that ends too early is at fault where its last group of four begins.
+        // For truncated input, Go reports the start of the last group of four, or the end if the input ends with padding.
         base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding
             if text.ends_with('=') =>
         {
@@ -492,7 +492,7 @@ pub fn base64_fault(error: &base64::DecodeError, text: &str) -> String {
 
 fn bytes(text: &str) -> Result<String, TypeError> {
     use base64::engine::general_purpose::STANDARD;
-    // Go's decoder overlooks line breaks.
+    // Go's decoder ignores line breaks.
     let clean: String = text.chars().filter(|c| !matches!(c, '\n' | '\r')).collect();
     match STANDARD.decode(&clean) {
         Ok(data) => Ok(STANDARD.encode(data)),

@@ -1,23 +1,23 @@
-//! YAML bodies to JSON, keys sorted as Go's converter does.
+//! Converts YAML bodies to JSON. Keys are sorted, as in Go's converter.
 
 use serde_json::Value;
 use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
-/// How many bytes of text aliases may add to a document of no length.
+/// The number of bytes that aliases may add, in addition to an allowance that grows with the document's length.
 const SPARE: usize = 64 << 10;
-/// How many values aliases may add to a document of no length.
+/// The number of values that aliases may add, in addition to an allowance that grows with the document's length.
 const SPARE_EVENTS: usize = 10_000;
 
-/// How deep a document may be nested: the parser calls itself for each level, and a thread has 2 MiB for all of them.
+/// The maximum nesting depth of a document. The parser recurses for each level, and a thread has a stack of 2 MiB.
 const MAX_DEPTH: usize = 64;
 
-/// The JSON text of a YAML document and what is to be said about keys that it sets twice, in Go's words.
+/// Converts a YAML document to JSON. Also returns Go's message for the first duplicate key, if there is one.
 ///
-/// The last of several equal keys counts.
+/// If a key appears several times, the last value wins.
 ///
 /// # Errors
-/// What the parser says to a text that is no YAML.
+/// Returns the parser's message if the body is not valid YAML.
 pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
     let text = std::str::from_utf8(body).map_err(|_| "yaml: invalid leading UTF-8 octet".to_owned())?;
     let text = first_document(text);
@@ -40,10 +40,10 @@ pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
     Ok((json, findings))
 }
 
-/// How a finding about a document begins where it is an error.
+/// The prefix of a duplicate-key message when it is reported as an error.
 const FINDING: &str = "yaml: unmarshal errors:\n  ";
 
-/// The text of the `Warning` header for a finding.
+/// Converts a strict decoding error to the text of a `Warning` header.
 pub(crate) fn warning(finding: String) -> String {
     match finding.strip_prefix(FINDING) {
         Some(text) => text.to_owned(),
@@ -51,7 +51,7 @@ pub(crate) fn warning(finding: String) -> String {
     }
 }
 
-/// What is wrong with a document; bounds and aliases in Go's words, the rest in the parser's, with line and column.
+/// Describes a parse error. Errors about limits and aliases use Go's messages. The others use the parser's, with line and column.
 fn words(error: &Error) -> String {
     match error.without_snippet() {
         Error::AliasError { error, .. } => words(error),
@@ -81,7 +81,7 @@ fn words(error: &Error) -> String {
     }
 }
 
-/// The text up to the line that begins a second document, or ends the first.
+/// Returns the text up to the line that starts a second document or ends the first.
 fn first_document(text: &str) -> &str {
     let is_marker = |line: &str, marker: &str| {
         line.strip_prefix(marker).is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t']))
@@ -109,7 +109,7 @@ fn first_document(text: &str) -> &str {
 
 fn parse(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, Error> {
     let length = text.len();
-    // An alias stands for as much as its anchor; what all of them stand for together is bounded by the body's length.
+    // Each alias expands to the size of its anchor, so the total expansion is limited in proportion to the body's length.
     let options = serde_saphyr::options! {
         duplicate_keys: duplicate_keys,
         with_snippet: false,
@@ -141,14 +141,14 @@ mod tests {
     #[case("# note\n---\na: 1\n--- # next\nb: [\n", r#"{"a":1}"#)]
     #[case("---\n# none\n---\na: 1\n", "null")]
     #[case("a: |\n  x\n  ---\n  y\n...\nb: 2\n", r#"{"a":"x\n---\ny\n"}"#)]
-    fn documents(#[case] yaml: &str, #[case] json: &str) {
+    fn the_first_document_is_converted_to_json(#[case] yaml: &str, #[case] json: &str) {
         let (text, findings) = to_json(yaml.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(text).unwrap(), json);
         assert!(findings.is_empty());
     }
 
     #[test]
-    fn the_last_of_two_equal_keys_counts() {
+    fn the_last_duplicate_key_wins() {
         let (text, findings) = to_json(b"a: 1\nb: 2\na: 3\n").unwrap();
         assert_eq!(text, br#"{"a":3,"b":2}"#);
         assert_eq!(findings, ["yaml: unmarshal errors:\n  line 3: key \"a\" already set in map"]);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_that_stand_for_more_than_the_body_are_refused() {
+    fn excessive_alias_expansion_is_rejected() {
         let mut doubling = vec!["a0: &a0 x".to_owned()];
         for at in 1..8 {
             let uses = vec![format!("*a{}", at - 1); 10].join(",");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_of_too_much_is_said_to_be() {
+    fn a_document_with_too_many_anchors_is_rejected() {
         let many: Vec<String> = (0..80_000).map(|at| format!("k{at}: &a{at} x")).collect();
         let refused = to_json(many.join("\n").as_bytes()).unwrap_err();
         assert!(refused.starts_with("yaml: document has too many nodes, anchors"), "{refused}");
@@ -179,10 +179,10 @@ mod tests {
     #[case::lists("[", "]")]
     #[case::maps("{a: ", "}")]
     #[case::both("[{b: ", "}]")]
-    fn depth(#[case] open: &'static str, #[case] close: &'static str) {
+    fn nesting_depth_is_limited(#[case] open: &'static str, #[case] close: &'static str) {
         let nested = |depth: usize| format!("a: {}1{}", open.repeat(depth), close.repeat(depth));
         let levels = open.matches(['[', '{']).count();
-        // Three quarters of what a thread has are enough, also without optimisation.
+        // Three quarters of a thread's default stack are enough, even in an unoptimized build.
         let deep = std::thread::Builder::new().stack_size(3 << 19);
         let read = deep.spawn(move || to_json(nested((MAX_DEPTH - 1) / levels).as_bytes())).unwrap();
         assert!(read.join().unwrap().is_ok());
@@ -198,7 +198,7 @@ mod tests {
     #[case("a: *b", "yaml: ")]
     #[case("b: 1\na: &a [*a]", "yaml: line 2: an anchor's value contains itself")]
     #[case("a: .nan", "yaml: line 1: json: unsupported value: .nan")]
-    fn what_is_no_yaml_is_refused(#[case] yaml: &str, #[case] words: &str) {
+    fn invalid_yaml_is_rejected(#[case] yaml: &str, #[case] words: &str) {
         let found = to_json(yaml.as_bytes()).unwrap_err();
         assert!(found.starts_with(words), "{found}");
     }

@@ -1,4 +1,4 @@
-//! What a write changes: the fields of an old and a new object that differ, as sets of paths.
+//! Computes the fields that differ between an old and a new object, as sets of paths.
 
 use std::collections::HashMap;
 
@@ -8,23 +8,23 @@ use smallvec::{SmallVec, smallvec};
 use super::set::{FieldSet, Node};
 use crate::schema::{Field, KindSchema, ListKind, ListType, Omit, StructType, Type};
 
-/// The difference of two objects.
+/// The difference between two objects.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Fields that are new or have another value.
+    /// Fields that were added or modified.
     pub(crate) changed: FieldSet,
-    /// Fields that are gone.
+    /// Fields that were removed.
     pub(crate) removed: FieldSet,
 }
 
 impl Changes {
-    /// Nothing differs.
+    /// Returns whether the objects are equal.
     pub(crate) fn is_empty(&self) -> bool {
         self.changed.is_empty() && self.removed.is_empty()
     }
 }
 
-/// Fields that the server decides and nobody owns.
+/// The metadata fields that the server controls. They have no field manager.
 const UNOWNED: [&str; 9] = [
     "name",
     "namespace",
@@ -37,12 +37,12 @@ const UNOWNED: [&str; 9] = [
     "clusterName",
 ];
 
-/// Is this field of `metadata` one that nobody owns?
+/// Returns whether this field of `metadata` never has a field manager.
 pub(crate) fn is_unowned(name: &str) -> bool {
     UNOWNED.contains(&name)
 }
 
-/// Paths that a write through `subresource` resets before it is stored, and that its manager hence does not own.
+/// Returns the paths that a write through `subresource` resets before the object is stored. The write's manager does not own them.
 pub(crate) fn reset_paths(
     kind: &KindSchema,
     subresource: Option<&str>,
@@ -58,7 +58,7 @@ pub(crate) fn reset_paths(
     }
 }
 
-/// Compares two objects of a kind; `kind`, `apiVersion`, what nobody owns and what is reset are left out.
+/// Compares two objects of a kind. It ignores `kind`, `apiVersion`, unowned metadata and the fields that the write resets.
 pub(crate) fn compare(
     kind: &'static KindSchema,
     old: &Value,
@@ -72,7 +72,7 @@ pub(crate) fn compare(
         if matches!(field.name, "apiVersion" | "kind") {
             continue;
         }
-        // Resets of whole top-level fields need no look at them.
+        // A top-level field that is reset as a whole does not need to be compared.
         if resets.iter().any(|path| matches!(path, [one] if one.strip_prefix("f:") == Some(field.name))) {
             continue;
         }
@@ -101,10 +101,10 @@ fn metadata(field: &Field, old: Option<&Value>, new: Option<&Value>, changes: &m
     Node { member: false, children: inner.removed }.put(&mut changes.removed, "f:metadata");
 }
 
-/// A path element that is only written out when something below it differs.
+/// A path element. It is converted to a string only if something below it differs.
 #[derive(Clone, Copy)]
 enum Element<'a> {
-    /// A field's or a map key's name.
+    /// The name of a field, or a map key.
     Field(&'a str),
     /// The element of a list item.
     Item(&'a str),
@@ -121,7 +121,7 @@ impl Element<'_> {
 
 type Pair<'a> = (Option<&'a Value>, Option<&'a Value>);
 
-/// Compares one member of a struct, map or list and files the difference under its path element.
+/// Compares one member of a struct, map or list, and records the difference under its path element.
 fn member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Changes) {
     if let (None, None) = pair {
         return;
@@ -143,7 +143,7 @@ fn member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Changes) {
 fn leaf(pair: Pair<'_>) -> (Node, Node) {
     match pair {
         (Some(_), None) => (Node::default(), Node::leaf()),
-        // Equal pairs never come here.
+        // This is never called with equal values.
         _ => (Node::leaf(), Node::default()),
     }
 }
@@ -223,7 +223,7 @@ fn lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Changes) {
         match (old.get(key), theirs.as_slice()) {
             ([], [one]) => member(&list.item, (None, Some(one)), Element::Item(key), out),
             ([old], [new]) => member(&list.item, (Some(old), Some(new)), Element::Item(key), out),
-            // Items that cannot be told apart are compared together.
+            // Items with the same key are compared as a group.
             (ours, theirs) if ours != theirs => Node::leaf().put(&mut out.changed, key.as_str()),
             _ => {}
         }
@@ -236,19 +236,19 @@ fn lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Changes) {
     }
 }
 
-/// The items of a list by their path elements, in the order of first sight.
+/// The items of a list grouped by path element, in order of first appearance.
 #[derive(Debug)]
 pub(crate) struct Keyed<'a> {
-    /// Path element and the items that have it.
+    /// Each path element with the items that have it.
     pub(crate) items: Vec<(String, SmallVec<[&'a Value; 1]>)>,
-    /// Where an element stands; only kept for lists that are too long to look through.
+    /// The position of each element in `items`. It is only built for lists that are too long for a linear search.
     index: HashMap<String, usize>,
 }
 
 impl<'a> Keyed<'a> {
     const SHORT: usize = 16;
 
-    /// Files the items of a list.
+    /// Groups the items of a list.
     pub(crate) fn of(list: &ListType, items: &'a [Value]) -> Self {
         let mut keyed = Keyed { items: Vec::with_capacity(items.len()), index: HashMap::new() };
         for item in items {
@@ -274,13 +274,13 @@ impl<'a> Keyed<'a> {
         }
     }
 
-    /// The items with that path element.
+    /// Returns the items with this path element.
     pub(crate) fn get(&self, key: &str) -> &[&'a Value] {
         self.position(key).and_then(|at| self.items.get(at)).map_or(&[], |(_, items)| items.as_slice())
     }
 }
 
-/// The path element of a list item. A key that the item lacks counts as its default.
+/// Returns the path element of a list item. A missing key field takes its default value.
 pub(crate) fn item_element(list: &ListType, item: &Value) -> String {
     use std::fmt::Write as _;
     let ListKind::Map(keys) = &list.kind else { return format!("v:{item}") };
@@ -305,7 +305,7 @@ pub(crate) fn item_element(list: &ListType, item: &Value) -> String {
     element
 }
 
-/// What stands for a key that a list item lacks; `None` if nothing does.
+/// Returns the default for a key field that a list item omits, or `None` if the field has no default.
 pub(crate) fn key_default(strukt: &StructType, key: &str) -> Option<Value> {
     let (_, field) = strukt.field(key)?;
     match (field.key_default, &field.ty) {
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_write_owns_the_status_alone() {
+    fn a_status_write_owns_only_the_status() {
         let kind = schema::find("", "v1", "Service").unwrap();
         let new = json!({"spec": {"type": "NodePort"}, "status": {"loadBalancer": {"ingress": [{"ip": "1.2.3.4"}]}}});
         let status = compare(kind, kind.zero(), &new, Some("status")).changed;

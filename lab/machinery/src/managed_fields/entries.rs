@@ -1,4 +1,4 @@
-//! The entries of `metadata.managedFields`: reading, ordering, capping and writing them.
+//! Parses, sorts, caps and serializes the entries of `metadata.managedFields`.
 
 use std::collections::HashMap;
 
@@ -6,17 +6,17 @@ use serde_json::{Map, Value};
 
 use super::set::{self, FieldSet};
 
-/// How many managers that update (rather than apply) an object keeps apart.
+/// The maximum number of entries with the `Update` operation that an object keeps.
 const MAX_UPDATERS: usize = 10;
-/// Who owns what the oldest of more updaters owned.
+/// The manager into which the oldest `Update` entries are merged when there are too many.
 const ANCIENT: &str = "ancient-changes";
 
-/// What a manager did.
+/// The type of write that created an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Operation {
     /// Server-side apply.
     Apply,
-    /// Anything else that writes.
+    /// Any other write.
     Update,
 }
 
@@ -27,12 +27,12 @@ pub(crate) struct ManagedFieldsEntry {
     pub(crate) operation: Operation,
     pub(crate) api_version: String,
     pub(crate) subresource: String,
-    /// RFC 3339, whole seconds, UTC; so text sorts as time does.
+    /// RFC 3339 in UTC with whole seconds, so the strings sort chronologically.
     pub(crate) time: Option<String>,
     pub(crate) fields: FieldSet,
 }
 
-/// What tells one manager from another: name, operation, subresource and, of updaters, API version.
+/// The identity of a manager: its name, operation, subresource and, for `Update` entries, API version.
 type Manager = (String, Operation, String, String);
 
 impl ManagedFieldsEntry {
@@ -42,7 +42,7 @@ impl ManagedFieldsEntry {
         (self.manager.clone(), self.operation, self.subresource.clone(), version)
     }
 
-    /// Do the two stand for the same manager? Appliers are one across API versions.
+    /// Returns whether both entries belong to the same manager. The API version is ignored for `Apply` entries.
     pub(crate) fn same_manager(&self, other: &ManagedFieldsEntry) -> bool {
         self.manager == other.manager
             && self.operation == other.operation
@@ -50,7 +50,7 @@ impl ManagedFieldsEntry {
             && (self.operation == Operation::Apply || self.api_version == other.api_version)
     }
 
-    /// The manager as a conflict names it.
+    /// Formats the manager for a conflict message.
     pub(crate) fn title(&self) -> String {
         let through = match self.subresource.as_str() {
             "" => String::new(),
@@ -64,7 +64,7 @@ impl ManagedFieldsEntry {
     }
 }
 
-/// Is this the request to forget all managers, `[{}]`?
+/// Returns whether the value is `[{}]`, which is the request to remove all managers.
 pub(crate) fn is_reset(managed: &Value) -> bool {
     let [one] = managed.as_array().map_or(&[][..], Vec::as_slice) else { return false };
     one.as_object().is_some_and(Map::is_empty)
@@ -79,7 +79,7 @@ pub(crate) fn trusted(managed: Value) -> Vec<ManagedFieldsEntry> {
 /// Reads entries that a client sent.
 ///
 /// # Errors
-/// What is wrong with the first bad entry.
+/// Returns a description of the first invalid entry.
 pub(crate) fn untrusted(managed: Value) -> Result<Vec<ManagedFieldsEntry>, String> {
     let Value::Array(values) = managed else { return Ok(Vec::new()) };
     let mut entries: Vec<ManagedFieldsEntry> = Vec::with_capacity(values.len());
@@ -125,7 +125,7 @@ fn read(entry: Value) -> Result<ManagedFieldsEntry, String> {
     Ok(ManagedFieldsEntry { manager, operation, api_version, subresource, time, fields })
 }
 
-/// The entries as the API shows them, sorted: appliers first, then by time and name.
+/// Serializes the entries in the API's order: `Apply` entries first, then by time and name.
 pub(crate) fn write(mut entries: Vec<ManagedFieldsEntry>) -> Value {
     entries.sort_by(|a, b| {
         (a.operation, &a.time, &a.manager, &a.api_version, &a.subresource).cmp(&(
@@ -156,7 +156,7 @@ fn write_one(entry: ManagedFieldsEntry) -> Value {
     Value::Object(map)
 }
 
-/// Adds `entry` to the manager's own, the older fields kept.
+/// Adds `entry`. If its manager already has an entry, the fields of both are merged.
 pub(crate) fn add(entries: &mut Vec<ManagedFieldsEntry>, entry: ManagedFieldsEntry) {
     match entries.iter_mut().find(|e| e.same_manager(&entry)) {
         Some(same) => {
@@ -167,7 +167,7 @@ pub(crate) fn add(entries: &mut Vec<ManagedFieldsEntry>, entry: ManagedFieldsEnt
     }
 }
 
-/// Merges the oldest updaters of one API version into `ancient-changes` until there are few enough.
+/// Merges the oldest `Update` entries of each API version into `ancient-changes` until their number is within the limit.
 pub(crate) fn cap(entries: &mut Vec<ManagedFieldsEntry>) {
     let mut updaters = entries.iter().filter(|e| e.operation == Operation::Update).count();
     if updaters <= MAX_UPDATERS {
@@ -192,7 +192,7 @@ pub(crate) fn cap(entries: &mut Vec<ManagedFieldsEntry>) {
             first_of.insert(entry.api_version, at);
             continue;
         };
-        // The first of its version becomes the bucket as soon as a second joins it.
+        // The oldest entry of a version becomes the bucket when a second entry is merged into it.
         if let Some(bucket) = entries.get_mut(*bucket) {
             ANCIENT.clone_into(&mut bucket.manager);
             bucket.subresource.clear();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_eleventh_updater_makes_the_oldest_two_ancient() {
+    fn an_eleventh_updater_merges_the_oldest_two_into_ancient_changes() {
         let mut entries: Vec<ManagedFieldsEntry> = (0..11).map(|n| entry(&format!("m{n:02}"), n)).collect();
         cap(&mut entries);
         assert_eq!(entries.len(), 10);
@@ -236,7 +236,7 @@ mod tests {
             Value::Object(ancient.fields.clone()),
             json!({"f:metadata": {"f:labels": {"f:m00": {}, "f:m01": {}}}})
         );
-        // The next one joins the bucket, which by then is the oldest of its version.
+        // The next oldest entry is merged into the bucket, which is now the oldest entry of its version.
         entries.push(entry("m11", 11));
         cap(&mut entries);
         assert_eq!(entries.len(), 10);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_updaters_stay() {
+    fn ten_updaters_are_not_merged() {
         let mut entries: Vec<ManagedFieldsEntry> = (0..10).map(|n| entry(&format!("m{n}"), n)).collect();
         let before = entries.clone();
         cap(&mut entries);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again_and_sorted() {
+    fn entries_are_sorted_and_survive_a_round_trip() {
         let mut applier = entry("z", 9);
         applier.operation = Operation::Apply;
         let written = write(vec![entry("b", 2), entry("a", 2), entry("c", 1), applier.clone()]);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_clients_are_checked() {
+    fn entries_from_clients_are_validated() {
         let good = json!({"manager": "a", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {}});
         assert!(untrusted(json!([good])).is_ok());
         for (field, value) in [("operation", "Patch"), ("apiVersion", ""), ("fieldsType", "FieldsV2")] {

@@ -1,8 +1,8 @@
-//! Sets of field paths in the form that `fieldsV1` has: nested maps whose keys are path elements.
+//! Sets of field paths in the `fieldsV1` format: nested maps whose keys are path elements.
 //!
-//! An element is `f:<name>` (a field), `k:<json>` (a list item by its keys), `v:<json>` (an item of a set) or `i:<n>`.
-//! Its value holds the elements below it; `"."` among them says that the element itself is in the set, and so does an
-//! empty value. Working on this form spares a conversion for every write.
+//! An element is `f:<name>` (a field), `k:<json>` (a list item by its keys), `v:<json>` (an item of a set) or `i:<n>` (an index). Its value
+//! holds the elements below it. The element itself is in the set if that value is empty or has the key `"."`. Operating directly on this
+//! format avoids a conversion on every write.
 
 use serde_json::{Map, Value};
 use service_api::cut::cut_to;
@@ -11,25 +11,25 @@ use service_api::cut::cut_to;
 pub(crate) type FieldSet = Map<String, Value>;
 
 const SELF: &str = ".";
-/// Of a longer element a message has the beginning: what is below it has messages too.
+/// A longer element is truncated in messages, because the message for each of its descendants repeats it.
 const MAX_ELEMENT: usize = 512;
 
-/// A path element with what is below it, while a set is being built.
+/// A path element and its children, used while a set is being built.
 #[derive(Debug, Default)]
 pub(crate) struct Node {
-    /// The element itself is in the set.
+    /// Whether the element itself is in the set.
     pub(crate) member: bool,
     /// The elements below it.
     pub(crate) children: FieldSet,
 }
 
 impl Node {
-    /// An element that is in the set and has nothing below it.
+    /// Returns an element that is in the set and has no children.
     pub(crate) fn leaf() -> Self {
         Node { member: true, children: FieldSet::new() }
     }
 
-    /// Nothing is in the set.
+    /// Returns whether neither the element nor any child is in the set.
     pub(crate) fn is_empty(&self) -> bool {
         !self.member && self.children.is_empty()
     }
@@ -52,12 +52,12 @@ impl Node {
     }
 }
 
-/// Is the element itself in the set?
+/// Returns whether the element itself is in the set.
 pub(crate) fn is_member(value: &Value) -> bool {
     value.as_object().is_none_or(|m| m.is_empty() || m.contains_key(SELF))
 }
 
-/// The elements below an element.
+/// Returns the children of an element.
 pub(crate) fn children(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten().filter(|(name, _)| *name != SELF)
 }
@@ -91,7 +91,7 @@ fn union_value(ours: &mut Value, theirs: &Value) {
     }
 }
 
-/// Takes the members of `other` out of `set`; says whether anything was taken.
+/// Removes the members of `other` from `set`. Returns whether anything was removed.
 pub(crate) fn subtract(set: &mut FieldSet, other: &FieldSet) -> bool {
     let mut taken = false;
     let mut take = |ours: &mut Value, theirs: &Value| {
@@ -99,7 +99,7 @@ pub(crate) fn subtract(set: &mut FieldSet, other: &FieldSet) -> bool {
         taken |= changed;
         !empty
     };
-    // The shorter side leads: an object may have many managers with few fields each.
+    // Iterate over the smaller set, because an object may have many managers with few fields each.
     if set.len() < other.len() {
         set.retain(|element, ours| {
             element == SELF || other.get(element).is_none_or(|theirs| take(ours, theirs))
@@ -115,7 +115,7 @@ pub(crate) fn subtract(set: &mut FieldSet, other: &FieldSet) -> bool {
     taken
 }
 
-/// Whether something was taken, and whether nothing is left.
+/// Returns whether anything was removed, and whether the element is now empty.
 fn subtract_value(ours: &mut Value, theirs: &Value) -> (bool, bool) {
     let was_member = is_member(ours);
     let member = was_member && !is_member(theirs);
@@ -137,7 +137,7 @@ fn subtract_value(ours: &mut Value, theirs: &Value) -> (bool, bool) {
     (true, false)
 }
 
-/// Takes everything at and below `path` out of `set`.
+/// Removes everything at and below `path` from `set`.
 pub(crate) fn remove_below(set: &mut FieldSet, path: &[&str]) {
     let Some((first, rest)) = path.split_first() else { return };
     if rest.is_empty() {
@@ -154,7 +154,7 @@ pub(crate) fn remove_below(set: &mut FieldSet, path: &[&str]) {
     }
 }
 
-/// What is in both sets.
+/// Returns the paths that are in both sets.
 pub(crate) fn intersection(a: &FieldSet, b: &FieldSet) -> FieldSet {
     let mut out = FieldSet::new();
     let (few, many) = if a.len() <= b.len() { (a, b) } else { (b, a) };
@@ -174,7 +174,7 @@ fn intersect_value(a: &Value, b: &Value) -> Node {
     Node { member: is_member(a) && is_member(b), children }
 }
 
-/// Visits the paths of all members: at each level the members first, then what is below them, as upstream lists them.
+/// Visits the paths of all members in upstream's order: at each level, first the members and then their children.
 pub(crate) fn each_member<'a>(set: &'a FieldSet, visit: &mut dyn FnMut(&[&'a str])) {
     fn walk<'a>(
         path: &mut Vec<&'a str>,
@@ -201,10 +201,10 @@ pub(crate) fn each_member<'a>(set: &'a FieldSet, visit: &mut dyn FnMut(&[&'a str
     walk(&mut Vec::new(), &below, visit);
 }
 
-/// Reads a `fieldsV1` that a client sent: checks the elements and writes list keys in their canonical form.
+/// Parses a `fieldsV1` that a client sent. It validates the elements and converts list keys to their canonical form.
 ///
 /// # Errors
-/// What is wrong with an element.
+/// Returns a description of the first invalid element.
 pub(crate) fn parse(fields: &Value) -> Result<FieldSet, String> {
     let Value::Object(map) = fields else { return Err("fieldsV1 must be an object".to_owned()) };
     let mut set = FieldSet::new();
@@ -239,12 +239,12 @@ fn canonical(element: &str) -> Result<String, String> {
     }
 }
 
-/// A path as upstream prints it: `.spec.ports[port=80,protocol="TCP"].targetPort`.
+/// Formats a path as upstream does: `.spec.ports[port=80,protocol="TCP"].targetPort`.
 pub(crate) fn path_text(path: &[&str]) -> String {
     path.iter().map(|element| element_text(element)).collect()
 }
 
-/// One element as upstream prints it.
+/// Formats one element as upstream does.
 pub(crate) fn element_text(element: &str) -> String {
     let (kind, text) = element.split_once(':').unwrap_or(("f", element));
     if text.len() > MAX_ELEMENT {
@@ -284,7 +284,7 @@ pub(super) mod tests {
         value.as_object().cloned().unwrap_or_default()
     }
 
-    /// Sets over a small alphabet, so that they meet.
+    /// Generates sets over a small alphabet, so that they often overlap.
     pub(in crate::managed_fields) fn sets() -> impl Strategy<Value = FieldSet> {
         Just(FieldSet::new()).prop_recursive(4, 24, 3, |inner| {
             prop::collection::btree_map(
@@ -315,13 +315,13 @@ pub(super) mod tests {
             let taken = subtract(&mut rest, &b);
             prop_assert_eq!(members(&rest), &ma - &mb);
             prop_assert_eq!(taken, !both.is_empty());
-            // Two forms of the same set are equal.
+            // Equal sets have the same representation, regardless of how they were built.
             union(&mut rest, &both);
             prop_assert_eq!(&rest, &a);
         }
 
         #[test]
-        fn the_wire_form_comes_back(a in sets()) {
+        fn the_wire_format_survives_a_round_trip(a in sets()) {
             let text = serde_json::to_string(&a).unwrap();
             let back = parse(&serde_json::from_str(&text).unwrap()).unwrap();
             prop_assert_eq!(back, a);
@@ -338,7 +338,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn list_keys_are_brought_into_one_form() {
+    fn list_keys_are_canonicalized() {
         let set = parse(&json!({"k:{ \"b\": 2, \"a\": \"x\" }": {".": {}, "f:c": {}}})).unwrap();
         assert_eq!(set, of(&json!({"k:{\"a\":\"x\",\"b\":2}": {".": {}, "f:c": {}}})));
         assert!(parse(&json!({"x": {}})).is_err());
@@ -346,7 +346,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_path_is_removed_with_all_below() {
+    fn a_path_is_removed_with_its_descendants() {
         let mut set = of(
             &json!({"f:status": {"f:x": {}}, "f:metadata": {"f:labels": {".": {}, "f:a": {}}, "f:uid": {}}}),
         );

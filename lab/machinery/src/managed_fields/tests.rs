@@ -1,4 +1,4 @@
-// Test tables hand their JSON over by value.
+// The test cases pass their JSON by value.
 #![allow(clippy::needless_pass_by_value)]
 
 use rstest::rstest;
@@ -34,7 +34,7 @@ fn managed(object: &Value) -> &Vec<Value> {
 }
 
 #[test]
-fn a_create_owns_what_it_set() {
+fn a_create_owns_the_fields_that_it_set() {
     assert_eq!(
         created()["metadata"]["managedFields"],
         json!([{
@@ -72,19 +72,19 @@ fn a_change_moves_a_field_to_its_new_manager() {
 }
 
 #[test]
-fn no_change_keeps_everything_whoever_writes() {
+fn a_no_op_update_by_another_manager_keeps_the_entries() {
     let old = created();
     let mut new = old.clone();
     track_update(service(), Some(&old), &mut new, &ctx("tool", 5));
     assert_eq!(new, old);
-    // Nor does it matter that a client leaves the field out.
+    // The entries are also kept if the client omits `managedFields`.
     new["metadata"].as_object_mut().unwrap().remove("managedFields");
     track_update(service(), Some(&old), &mut new, &ctx("tool", 5));
     assert_eq!(new, old);
 }
 
 #[test]
-fn status_writes_have_an_entry_of_their_own() {
+fn status_writes_have_a_separate_entry() {
     let old = created();
     let mut new = old.clone();
     new["status"] = json!({"loadBalancer": {"ingress": [{"ip": "1.2.3.4"}]}});
@@ -98,7 +98,7 @@ fn status_writes_have_an_entry_of_their_own() {
 }
 
 #[test]
-fn one_empty_entry_forgets_the_managers_until_the_next_apply() {
+fn a_single_empty_entry_clears_the_managers_until_the_next_apply() {
     let old = created();
     let mut new = old.clone();
     new["metadata"]["managedFields"] = json!([{}]);
@@ -137,7 +137,7 @@ fn a_client_may_write_the_entries() {
 }
 
 #[test]
-fn the_twelfth_manager_finds_ten() {
+fn update_entries_are_capped_at_ten() {
     let mut object = created();
     for n in 0..12_u32 {
         let old = object.clone();
@@ -151,7 +151,7 @@ fn the_twelfth_manager_finds_ten() {
 }
 
 #[test]
-fn times_alone_are_no_change() {
+fn a_change_of_only_the_entry_times_is_reverted() {
     let old = created();
     let mut new = old.clone();
     new["metadata"]["managedFields"][0]["time"] = "1970-01-01T00:00:09Z".into();
@@ -170,12 +170,16 @@ fn times_alone_are_no_change() {
 #[case("", "conformance", "conformance")]
 #[case("", "a\u{7}b", "ab")]
 #[case("", "", "unknown")]
-fn managers(#[case] parameter: &str, #[case] agent: &str, #[case] name: &str) {
+fn the_manager_name_defaults_to_the_user_agent(
+    #[case] parameter: &str,
+    #[case] agent: &str,
+    #[case] name: &str,
+) {
     assert_eq!(manager_name(parameter, agent), name);
 }
 
 #[test]
-fn long_agents_are_cut_at_a_character() {
+fn long_user_agents_are_truncated_at_a_character_boundary() {
     let name = manager_name("", &"ä".repeat(100));
     assert_eq!(name.len(), 128);
 }

@@ -1,4 +1,4 @@
-//! What a strategic merge patch says beside values: its directives, what its lists are merged by, and why it cannot be applied.
+//! The directives, list item identities and errors of strategic merge patches.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::Value;
@@ -8,38 +8,38 @@ use super::{PatchFault, go, not_applicable, users_fault};
 use crate::decode::bad_request;
 use crate::schema::KindSchema;
 
-/// The key of a directive for the map that it stands in.
+/// The key of a directive that applies to the map that contains it.
 pub(super) const DIRECTIVE: &str = "$patch";
 
 /// Why a patch cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum PatchError {
-    /// A directive that is not of its form.
+    /// A malformed directive.
     #[error("{0}")]
     Format(&'static str),
     /// A list of lists.
     #[error("lists of lists are not supported")]
     ListOfLists,
-    /// A change that may be meant for several items.
+    /// A change that could refer to several items.
     #[error("{0}")]
     Ambiguous(String),
-    /// Anything else, which upstream does not tell from a fault of its own.
+    /// Any other error. Upstream reports these as internal errors.
     #[error("{words}")]
     Other {
-        /// The fields down to the fault.
+        /// The path of the invalid field.
         path: Vec<String>,
-        /// What is wrong.
+        /// The error message.
         words: String,
     },
 }
 
 impl PatchError {
-    /// A fault in the map or list that is being merged. The words may quote the patch: they are cut.
+    /// Creates an error for the map or list that is being merged. The message is truncated, because it may quote the patch.
     pub(super) fn other(words: impl Into<String>) -> Self {
         Self::Other { path: Vec::new(), words: cut_owned(words.into()) }
     }
 
-    /// The same, seen from the map that has this field.
+    /// Prepends `field` to the path of the error.
     pub(super) fn below(mut self, field: &str) -> Self {
         if let Self::Other { path, .. } = &mut self {
             path.insert(0, field.to_owned());
@@ -47,7 +47,7 @@ impl PatchError {
         self
     }
 
-    /// What the client is told.
+    /// Converts the error to the `Status` for the client.
     pub(super) fn status(self, kind: &KindSchema, live: &Value) -> Box<Status> {
         match self {
             PatchError::Format(message) => bad_request(message),
@@ -63,28 +63,28 @@ impl PatchError {
     }
 }
 
-/// What tells the items of the three lists of a patch apart.
+/// The identities of the items in the three lists of a merge.
 #[derive(Debug, Default)]
 pub(super) struct Identities {
-    /// Of the live items.
+    /// The identities of the live items.
     pub(super) ours: Vec<String>,
-    /// Of the patch's items, in their order; a delete may name several.
+    /// The identities of the patch's items, in order. A delete may match several.
     pub(super) theirs: Vec<Vec<String>>,
-    /// Of the order list.
+    /// The identities of the items of the `$setElementOrder` list.
     pub(super) order: Vec<String>,
 }
 
-/// The error for an item without the key of its list.
+/// Returns the error for an item that is missing the merge key of its list.
 pub(super) fn no_key(item: &Value, key: &str) -> PatchError {
     PatchError::other(format!("map: {} does not contain declared merge key: {key}", go::text(item)))
 }
 
-/// Is the item the directive to replace the list?
+/// Returns whether the item is the directive that replaces the list.
 pub(super) fn is_replace(item: &Value) -> bool {
     item.get(DIRECTIVE).and_then(Value::as_str) == Some("replace")
 }
 
-/// Is the item the directive to delete what it names?
+/// Returns whether the item is a directive that deletes the matching items.
 pub(super) fn is_delete(item: &Value) -> bool {
     item.get(DIRECTIVE).and_then(Value::as_str) == Some("delete")
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_that_quote_a_long_patch_are_cut() {
+    fn long_error_messages_are_truncated() {
         assert!(PatchError::other("x".repeat(1 << 20)).to_string().len() < 4096);
         assert_eq!(PatchError::other("short").to_string(), "short");
     }

@@ -1,7 +1,7 @@
-//! Ports of a Service that give way to those that are applied under their names.
+//! Removes a live Service port when a different port with the same name is applied.
 //!
-//! Server-side apply tells ports apart by number and protocol. Applied with another number a port would stand beside
-//! the one that somebody else set under its name, and no Service may have two ports of one name.
+//! Server-side apply identifies ports by number and protocol. A port that is applied with a new number would therefore be added alongside
+//! the port of the same name that another manager set, and a Service cannot have two ports with the same name.
 
 use std::collections::HashSet;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::schema::KindSchema;
 
-/// Takes the live ports that the patch displaces out of `object`; what is returned holds nothing but them.
+/// Removes the live ports that the patch displaces from `object`. Returns a partial object that has only those ports.
 pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut Value) -> Value {
     let Some(applied) = patch["spec"]["ports"].as_array().filter(|_| kind.kind == "Service") else {
         return Value::Null;
@@ -29,7 +29,7 @@ pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut 
     json!({"spec": {"ports": displaced}})
 }
 
-/// Those of the displaced ports, with all their fields, that another object has too.
+/// Returns the displaced ports, with all their fields, that `other` also has.
 pub(super) fn of_those_in(displaced: &Value, other: &Value) -> Value {
     let ports = |object: &Value| object["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let others = ports(other);
@@ -42,7 +42,7 @@ fn name(port: &Value) -> &str {
     port["name"].as_str().unwrap_or_default()
 }
 
-/// What tells a port from another: number and protocol.
+/// The identity of a port: its number and protocol.
 type Key = (String, String);
 
 fn key(port: &Value) -> Key {

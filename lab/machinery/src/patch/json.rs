@@ -6,16 +6,16 @@ use serde_json::Value;
 use super::{go_kind, not_applicable, operations};
 use crate::decode::{self, FieldValidation, bad_request, failure, typed};
 
-/// Upstream refuses longer patches.
+/// Upstream rejects longer patches.
 const MAX_OPERATIONS: usize = 10_000;
 
 /// The members of an operation.
 const MEMBERS: [&str; 4] = ["op", "path", "from", "value"];
 
-/// Applies a patch to a copy of `live`, all of it or nothing; with it come unknown and duplicate members.
+/// Applies a patch atomically to a copy of `live`. Also returns the unknown and duplicate fields of the patch.
 ///
 /// # Errors
-/// 400 for what is no list of operations, 413 for too many, 422 for one that does not apply.
+/// Returns 400 if the body is not a list of operations, 413 if it has too many, and 422 if an operation cannot be applied.
 pub(super) fn apply(
     live: &Value,
     body: &[u8],

@@ -6,13 +6,13 @@ use serde_json::Value;
 use super::go_kind;
 use crate::decode::{self, FieldValidation, bad_request, typed};
 
-/// What upstream says to a patch that is no object.
+/// Upstream's message for a patch that is not an object.
 const NO_PATCH: &str = "Invalid JSON Patch";
 
-/// Applies a patch to a copy of `live`; with it come the duplicate keys of the patch.
+/// Applies a patch to a copy of `live`. Also returns the duplicate keys of the patch.
 ///
 /// # Errors
-/// 400 for what is no JSON object.
+/// Returns 400 if the body is not a JSON object.
 pub(super) fn apply(
     live: &Value,
     body: &[u8],

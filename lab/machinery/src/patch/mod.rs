@@ -1,4 +1,4 @@
-//! The four kinds of patch, each a pure function from the live object and the patch to the new object.
+//! The four patch types. Each is a pure function from the live object and the patch to the new object.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Status, StatusCause, StatusDetails};
 use serde_json::Value;
@@ -19,7 +19,7 @@ mod ports;
 mod strategic;
 mod structured;
 
-/// How a patch that is not an apply patch is written.
+/// The patch types other than server-side apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatchForm {
     /// `application/json-patch+json` (RFC 6902).
@@ -30,13 +30,13 @@ pub enum PatchForm {
     Strategic,
 }
 
-/// Applies a patch to `live` and decodes the outcome as the kind.
+/// Applies a patch to `live` and decodes the result as `kind`.
 ///
-/// The result is in its printed form but not defaulted; its `managedFields` are those of `live`, unless patched.
+/// The result is in its serialized form, but has no defaults yet. It has the `managedFields` of `live`, unless the patch changes them.
 ///
 /// # Errors
-/// The `Status` that the API server answers: 400 for a patch that cannot be read, 422 for one that cannot be applied or
-/// whose outcome is no object of the kind.
+/// Returns the API server's `Status`: 400 if the patch cannot be parsed, and 422 if it cannot be applied or the result is not an object of
+/// this kind.
 pub fn patch(
     kind: &'static KindSchema,
     live: &Value,
@@ -44,7 +44,7 @@ pub fn patch(
     body: &[u8],
     validation: FieldValidation,
 ) -> Result<Decoded, Box<Status>> {
-    // The managers may be the larger part of the object; a patch that does not name them cannot change them.
+    // `managedFields` can be most of the object. A patch that does not mention it cannot change it, so it is set aside.
     let named = body.windows(MANAGED.len()).any(|window| window == MANAGED.as_bytes());
     if named {
         return patch_whole(kind, live, form, body, validation);
@@ -87,7 +87,7 @@ fn patch_whole(
     }
 }
 
-/// Decodes the patched object. `quoted` says what an error shows of it, `words` how it names a value of a wrong type.
+/// Decodes the patched object. `quoted` formats the object for an error message, and `words` formats a type error.
 fn outcome(
     kind: &'static KindSchema,
     patched: &Value,
@@ -111,8 +111,8 @@ fn outcome(
     Ok(Decoded { value: decode::with_type_meta(kind, map), warnings: strict })
 }
 
-/// A patched object may lose its kind, and then is of the kind it was. A strategic merge patch is never asked: upstream
-/// applies it to an object whose type is settled.
+/// Checks that the patch did not change the type. If the patch removes `kind`, the object keeps its original kind. Strategic merge patches
+/// are not checked, because upstream applies them to an object whose type is fixed.
 fn same_type(kind: &KindSchema, patched: &Value) -> Result<(), Box<Status>> {
     let text = |field: &str| patched.get(field).and_then(Value::as_str).unwrap_or_default();
     let (api_version, sent) = (text("apiVersion"), text("kind"));
@@ -129,10 +129,10 @@ fn same_type(kind: &KindSchema, patched: &Value) -> Result<(), Box<Status>> {
     Err(invalid_patch(&patched.to_string(), &fault))
 }
 
-/// Most bytes of an object that a message repeats.
+/// The maximum number of bytes of an object that a message quotes.
 const MAX_QUOTED: usize = 8 << 10;
 
-/// 422: the patch leads to no object of the kind.
+/// Returns the 422 for a patch whose result is not an object of the kind.
 fn invalid_patch(quoted: &str, fault: &str) -> Box<Status> {
     let message = format!("Invalid value: {:?}: {}", cut_to(quoted, MAX_QUOTED), cut_to(fault, MAX_QUOTED));
     let mut status = failure(422, "Invalid", format!(" \"\" is invalid: patch: {message}"));
@@ -147,19 +147,19 @@ fn invalid_patch(quoted: &str, fault: &str) -> Box<Status> {
     status
 }
 
-/// What is wrong with one field of a patch.
+/// An error in one field of a patch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PatchFault {
-    /// The field, such as `spec.ports`; may be empty.
+    /// The field, such as `spec.ports`. It may be empty.
     pub(crate) field: String,
     /// The machine-readable reason of a cause.
     pub(crate) reason: &'static str,
-    /// What is wrong.
+    /// The error message.
     pub(crate) words: String,
 }
 
-/// 422 in upstream's words for what upstream answers with 500, as if it were its own fault: the user can mend these
-/// fields, and clients must not send the same again.
+/// Returns a 422 with upstream's message for an error that upstream reports as an internal error (500). The user can correct these fields,
+/// and clients must not retry the same request.
 pub(crate) fn users_fault(
     kind: &KindSchema,
     name: &str,
@@ -183,12 +183,12 @@ pub(crate) fn users_fault(
     status
 }
 
-/// 422 in upstream's form for a patch that does not apply: it does not say why.
+/// Returns upstream's 422 for a patch that cannot be applied. It gives no reason.
 fn not_applicable() -> Box<Status> {
     Box::new(service_api::status::rejected_request())
 }
 
-/// The word Go has for the kind of a JSON value.
+/// Returns Go's name for the type of a JSON value.
 fn go_kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",

@@ -1,38 +1,38 @@
-//! The operations of a JSON patch as the API server reads them: RFC 6902, generously.
+//! The operations of a JSON patch, with the API server's lenient interpretation of RFC 6902.
 //!
-//! A replaced member need not be there, a missing member is the same as `null`, an index below zero counts from the end
-//! of a list, and only what stands behind a path's first slash counts. Each operation is put into the words of the RFC
-//! for the document as it then is; carrying it out is the library's business. Knows nothing of kinds.
+//! `replace` accepts a missing member, a missing member equals `null`, a negative index counts from the end of a list, and anything before
+//! the first slash of a path is ignored. Each operation is translated to strict RFC 6902 for the current state of the document, and the
+//! `json_patch` crate then applies it. This module is independent of kinds.
 
 use json_patch::jsonptr::PointerBuf;
 use json_patch::{AddOperation, PatchOperation, RemoveOperation, ReplaceOperation, TestOperation};
 use serde_json::Value;
 
-/// Most bytes, as JSON, that all copies of one patch may add, as upstream: the limit of a request's body.
+/// The maximum number of JSON bytes that all `copy` operations of a patch may add. As upstream, it equals the request body limit.
 const MAX_COPIED: usize = 3 << 20;
-/// Deepest document, so that nothing that walks it needs more stack than there is.
+/// The maximum depth of the document, so that recursing into it cannot overflow the stack.
 const MAX_DEPTH: usize = 256;
-/// How many values all operations together may move, and look at to do so: a patch of ten thousand short operations
-/// could shift a list of a million items each time.
+/// The maximum number of values that all operations together may move or visit. Without it, each of 10,000 short operations could shift a
+/// list of a million items.
 const MAX_WORK: usize = 1 << 24;
 
-/// An operation that cannot be carried out. Upstream does not tell its users why either.
+/// An operation cannot be applied. Like upstream, this gives the user no reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an operation does not apply")]
 pub(super) struct NotApplicable;
 
-/// Carries out all operations, in order. After an error `document` is of no more use.
+/// Applies all operations in order. After an error, `document` is partly patched and must be discarded.
 pub(super) fn apply(document: &mut Value, operations: &[Value]) -> Result<(), NotApplicable> {
     let mut patching = Patching { document, copied: 0, work: 0 };
     operations.iter().try_for_each(|operation| patching.apply(operation))
 }
 
-/// A document under change, and what that has cost.
+/// A document that is being patched, and the cost so far.
 struct Patching<'a> {
     document: &'a mut Value,
-    /// Bytes of JSON.
+    /// The number of JSON bytes copied.
     copied: usize,
-    /// Values.
+    /// The number of values moved or visited.
     work: usize,
 }
 
@@ -77,7 +77,7 @@ impl Patching<'_> {
         self.carry_out(PatchOperation::Remove(RemoveOperation { path: parsed(path)? }))
     }
 
-    /// The whole document gives way to a map or a list only.
+    /// Replaces a value. The whole document can only be replaced with a map or a list.
     fn replace(&mut self, path: &str, value: Value) -> Result<(), NotApplicable> {
         if path.is_empty() {
             if !(value.is_object() || value.is_array()) {
@@ -110,7 +110,7 @@ impl Patching<'_> {
         json_patch::patch(self.document, &[operation]).map_err(|_| NotApplicable)
     }
 
-    /// A value at that place must not make the document too deep.
+    /// Checks that putting `value` at `path` does not make the document too deep.
     fn fits(&mut self, path: &str, value: &Value) -> Result<(), NotApplicable> {
         let above = path.matches('/').count();
         let (values, depth) = extent(value);
@@ -118,7 +118,7 @@ impl Patching<'_> {
         if above + depth > MAX_DEPTH { Err(NotApplicable) } else { Ok(()) }
     }
 
-    /// What stands behind a place in a list moves when that place is made or goes.
+    /// Counts the cost of inserting or removing a list item, which shifts the items after it.
     fn shifts(&mut self, path: &str) -> Result<(), NotApplicable> {
         let (parent, _) = path.rsplit_once('/').unwrap_or_default();
         let list = self.document.pointer(parent).and_then(Value::as_array);
@@ -131,7 +131,7 @@ impl Patching<'_> {
     }
 }
 
-/// How many values a value is made of, and how many levels.
+/// Returns the total number of values in `value`, and its depth.
 fn extent(value: &Value) -> (usize, usize) {
     let below = |inner: &mut dyn Iterator<Item = &Value>| {
         inner.map(extent).fold((1, 1), |(values, depth), (more, deep)| (values + more, depth.max(deep + 1)))
@@ -143,7 +143,7 @@ fn extent(value: &Value) -> (usize, usize) {
     }
 }
 
-/// How long a value is as JSON; `None` beyond `most`.
+/// Returns the length of a value as JSON, or `None` if it exceeds `most`.
 fn json_length(value: &Value, most: usize) -> Option<usize> {
     struct Counter {
         length: usize,
@@ -168,7 +168,7 @@ fn parsed(path: String) -> Result<PointerBuf, NotApplicable> {
     PointerBuf::parse(path).map_err(|_| NotApplicable)
 }
 
-/// What a pointer leads to; none if it is a member that its map does not have.
+/// Returns the value at a pointer, or `None` if the parent is a map without that key.
 fn read<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, NotApplicable> {
     let (parent, _) = pointer.rsplit_once('/').unwrap_or_default();
     match (document.pointer(pointer), document.pointer(parent)) {
@@ -178,7 +178,7 @@ fn read<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, Not
     }
 }
 
-/// A path as the RFC has it. In the list that its last part is about, `room` more items count.
+/// Converts a path to a strict JSON pointer. If the last segment is a list index, the list counts as `room` items longer.
 fn pointer(document: &Value, path: &str, room: usize) -> Result<String, NotApplicable> {
     let (_, path) = path.split_once('/').ok_or(NotApplicable)?;
     let mut out = String::with_capacity(path.len() + 1);
@@ -197,14 +197,14 @@ fn pointer(document: &Value, path: &str, room: usize) -> Result<String, NotAppli
     Ok(out)
 }
 
-/// The index in a list of `length` items.
+/// Resolves a possibly negative index in a list of `length` items.
 fn index(number: i64, length: usize) -> Result<usize, NotApplicable> {
     let length = i64::try_from(length).map_err(|_| NotApplicable)?;
     usize::try_from(if number < 0 { number + length } else { number }).map_err(|_| NotApplicable)
 }
 
 #[cfg(test)]
-#[allow(clippy::needless_pass_by_value)] // values are written inline
+#[allow(clippy::needless_pass_by_value)] // The test cases pass their JSON by value.
 mod tests {
     use super::*;
     use rstest::rstest;
@@ -233,7 +233,11 @@ mod tests {
     #[case::tests_what_is_missing(json!({"op": "test", "path": "/a/c", "value": null}), "/a/b", json!("1"))]
     #[case::tests_null(json!({"op": "test", "path": "/a/n", "value": null}), "/a/b", json!("1"))]
     #[case::tests_a_list(json!({"op": "test", "path": "/l", "value": [1, 2, 3]}), "/a/b", json!("1"))]
-    fn applies(#[case] operation: Value, #[case] pointer: &str, #[case] expected: Value) {
+    fn valid_operations_are_applied(
+        #[case] operation: Value,
+        #[case] pointer: &str,
+        #[case] expected: Value,
+    ) {
         let document = applied(json!([operation])).unwrap();
         assert_eq!(document.pointer(pointer), Some(&expected));
     }
@@ -267,7 +271,7 @@ mod tests {
     #[case(json!({"op": "jump", "path": "/a"}))]
     #[case(json!({"path": "/a"}))]
     #[case(Value::Null)]
-    fn refuses(#[case] operation: Value) {
+    fn invalid_operations_are_rejected(#[case] operation: Value) {
         assert_eq!(applied(json!([operation])), None);
     }
 
@@ -278,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_that_double_the_document_end_at_a_bound() {
+    fn copies_that_double_the_document_stop_at_the_limit() {
         let doubling = |copies: usize| {
             let copy = |at: usize| json!({"op": "copy", "from": "/m", "path": format!("/m/k{at}")});
             let mut document = json!({"m": {"x": "x".repeat(1000)}});
@@ -297,7 +301,7 @@ mod tests {
     #[case::inserts(json!({"op": "add", "path": "/l/0", "value": 1}))]
     #[case::removes(json!({"op": "remove", "path": "/l/0"}))]
     #[case::moves(json!({"op": "move", "from": "/l", "path": "/l"}))]
-    fn shifting_a_long_list_again_and_again_ends_at_a_bound(#[case] operation: Value) {
+    fn repeated_shifts_of_a_long_list_stop_at_the_limit(#[case] operation: Value) {
         let mut document = json!({"l": vec![0; 100_000]});
         let (done, cost) = cost_of(&vec![operation; 10_000], &mut document);
         assert_eq!(done, Err(NotApplicable));
@@ -310,7 +314,7 @@ mod tests {
         json!({"op": "add", "path": format!("/n{at}"), "value": {}}),
         json!({"op": "move", "from": if at == 0 { "/a".to_owned() } else { format!("/n{}", at - 1) }, "path": format!("/n{at}/x")}),
     ])]
-    fn no_document_becomes_too_deep(#[case] of: fn(usize) -> Vec<Value>) {
+    fn operations_cannot_exceed_the_depth_limit(#[case] of: fn(usize) -> Vec<Value>) {
         let mut document = json!({"a": {}});
         let operations: Vec<Value> = (0..4000).flat_map(of).collect();
         assert!(apply(&mut document, &operations).is_err());
@@ -318,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_of_a_million_parts_costs_its_length() {
+    fn a_path_of_a_million_segments_is_rejected_in_linear_time() {
         let path = "/a".repeat(1_000_000);
         assert_eq!(applied(json!([{"op": "add", "path": path, "value": 1}])), None);
     }

@@ -1,10 +1,11 @@
-//! Ports in strategic merge patches: two protocols on one number are two entries.
+//! Merges ports in strategic merge patches, treating two protocols on the same port number as two entries.
 //!
-//! Upstream merges ports by number alone and so loses one of them in silence. Clients write their patches for that key;
-//! hence the number alone decides as long as one entry has it, and number and protocol decide as soon as several do.
-//! What `kubectl apply` makes of several ports of one number can not be told apart any more, or is not even sent; their
-//! part of its patch is made anew from the configuration that it sends along. `kubectl edit` sends none: a change that may
-//! be meant for several ports is refused.
+//! Upstream merges ports by number only, so it silently loses one of them. Clients compute their patches with that merge key. The number
+//! therefore identifies a port as long as only one entry has it, and the number and protocol identify it when several do.
+//!
+//! In a patch from `kubectl apply`, the entries for ports that share a number are ambiguous or missing, so they are rebuilt from the
+//! last-applied annotation in the patch. `kubectl edit` sends no such annotation, so a change that could refer to several ports is
+//! rejected.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -20,10 +21,10 @@ const ORDER: &str = "$setElementOrder/ports";
 const PROTOCOL: &str = "protocol";
 const NUMBER: &str = "port";
 
-/// Most entries of one number that are told apart. An object has three at most, one for each protocol.
+/// The maximum number of entries with the same port number. A valid object has at most three, one for each protocol.
 const CROWD: usize = 16;
 
-/// Makes the part of a patch by `kubectl apply` that is about several ports of one number say what was meant.
+/// Rebuilds the entries of a `kubectl apply` patch for ports that share a number, so that they match the applied configuration.
 pub(super) fn complete(kind: &KindSchema, live: &Map<String, Value>, patch: &mut Map<String, Value>) {
     if kind.kind != "Service" {
         return;
@@ -42,7 +43,7 @@ pub(super) fn complete(kind: &KindSchema, live: &Map<String, Value>, patch: &mut
     if shared.is_empty() || !apply.is_plain() {
         return;
     }
-    // Such a configuration is refused anyway, by validation.
+    // Validation rejects a configuration with that many entries anyway.
     let Some(entries) = apply.entries(&shared) else { return };
     spec.insert(ORDER.to_owned(), Value::Array(apply.order(&shared)));
     spec.insert(PORTS.to_owned(), Value::Array(entries));
@@ -50,24 +51,24 @@ pub(super) fn complete(kind: &KindSchema, live: &Map<String, Value>, patch: &mut
 
 /// The ports that `kubectl apply` works with.
 struct Apply {
-    /// In the configuration that is applied.
+    /// The ports of the configuration that is being applied.
     wanted: Vec<Value>,
-    /// In the one that was applied before.
+    /// The ports of the previously applied configuration.
     before: Vec<Value>,
-    /// Of the live object.
+    /// The ports of the live object.
     ours: Vec<Value>,
-    /// In the patch.
+    /// The entries of the patch.
     theirs: Vec<Value>,
 }
 
 impl Apply {
-    /// Whether nothing but ports and deletes of ports is there.
+    /// Returns whether the lists contain only ports and deletes of ports.
     fn is_plain(&self) -> bool {
         let mut all = self.wanted.iter().chain(&self.before).chain(&self.theirs);
         all.all(|item| item.get(NUMBER).is_some() && !is_replace(item))
     }
 
-    /// The numbers that several ports have, in one place or another.
+    /// Returns the numbers that several ports share in any of the four lists.
     fn shared(&self) -> BTreeSet<String> {
         let mut shared = BTreeSet::new();
         for ports in [&self.wanted, &self.before, &self.ours, &self.theirs] {
@@ -78,7 +79,7 @@ impl Apply {
         shared
     }
 
-    /// The order that is wanted; where the number alone decides, it stands alone.
+    /// Returns the desired order. An item includes the protocol only if its number is shared.
     fn order(&self, shared: &BTreeSet<String>) -> Vec<Value> {
         let item = |port: &Value| {
             let number = &port[NUMBER];
@@ -91,7 +92,7 @@ impl Apply {
         self.wanted.iter().map(item).collect()
     }
 
-    /// The entries of the patch, those of shared numbers made anew; `None` if there are too many of one number.
+    /// Returns the entries of the patch, with those for shared numbers rebuilt, or `None` if too many ports share a number.
     fn entries(&self, shared: &BTreeSet<String>) -> Option<Vec<Value>> {
         let is_shared = |port: &Value| shared.contains(&port[NUMBER].to_string());
         let (wanted, before) = (ByNumber::of(&self.wanted)?, ByNumber::of(&self.before)?);
@@ -115,7 +116,7 @@ impl Apply {
         entries.extend(rest.map(|(item, _)| item.clone()));
         let deletes = self.theirs.iter().filter(|item| is_delete(item));
         let deleted: BTreeSet<String> = deletes.map(|item| item[NUMBER].to_string()).collect();
-        // A live port goes that was applied before and is wanted no more; ports of others stay.
+        // A live port is deleted if it was applied before and is no longer desired. Ports that other clients added stay.
         let goes = |port: &&Value| {
             let known = deleted.contains(&port[NUMBER].to_string()) || before.has(port);
             is_shared(port) && !wanted.has(port) && known
@@ -127,11 +128,11 @@ impl Apply {
     }
 }
 
-/// Ports by their number.
+/// Ports grouped by number.
 struct ByNumber<'a>(HashMap<String, Vec<&'a Value>>);
 
 impl<'a> ByNumber<'a> {
-    /// `None` if there are too many of one number.
+    /// Returns `None` if too many ports share a number.
     fn of(ports: &'a [Value]) -> Option<Self> {
         let mut by_number: HashMap<String, Vec<&Value>> = HashMap::new();
         for port in ports {
@@ -153,7 +154,7 @@ impl<'a> ByNumber<'a> {
     }
 }
 
-/// The ports of the configuration that `kubectl apply` keeps in an annotation.
+/// Returns the ports in the last-applied annotation of `kubectl apply`.
 fn applied_ports(object: &Map<String, Value>) -> Option<Vec<Value>> {
     let annotation = object.get("metadata")?["annotations"][LAST_APPLIED].as_str()?;
     let mut applied: Value = serde_json::from_str(annotation).ok()?;
@@ -163,7 +164,7 @@ fn applied_ports(object: &Map<String, Value>) -> Option<Vec<Value>> {
     }
 }
 
-/// The entry of a patch that makes `wanted` of a port; what was set before and is not wanted is taken off.
+/// Returns the patch entry that turns a port into `wanted`. It clears previously applied fields that are no longer desired.
 fn change(wanted: &Value, before: &[&Value]) -> Value {
     let mut entry = Map::new();
     for port in before.iter().filter(|port| is_same(port, wanted)) {
@@ -186,22 +187,22 @@ fn identity(number: &Value, protocol: &str) -> String {
     format!("{number}/{protocol}")
 }
 
-/// All that the lists of a patch say about one number.
+/// Everything that the live list, the patch and its order list have for one port number.
 #[derive(Debug, Default)]
 struct Number<'a> {
     ours: Vec<&'a Value>,
     /// Changed or added entries.
     entries: Vec<&'a Value>,
-    /// How often the order names the number; `None` without an order.
+    /// How often the number appears in the order list, or `None` if there is no order list.
     ordered: Option<usize>,
-    /// The order names the protocols as well; what a client computes by number does not.
+    /// Whether the order list also specifies protocols. An order list that a client computed by number does not.
     told: bool,
 }
 
-/// Tells the entries of the live list, the patch and its order apart.
+/// Assigns identities to the entries of the live list, the patch and its order list.
 ///
 /// # Errors
-/// An entry without the number, or a change of a Service's port that may be meant for several.
+/// Fails if an entry has no number, if too many entries share a number, or if a change could refer to several ports of a Service.
 pub(super) fn resolve(
     key: &str,
     ours: &[Value],
@@ -268,7 +269,7 @@ pub(super) fn resolve(
             several if key == NUMBER => return Err(ambiguous(&number, several)),
             _ => about.changed(&number, item, added.len()),
         };
-        // A port that is there twice is one more, which validation refuses: merged, one of the two would be lost.
+        // A duplicate port stays a separate entry, so that validation rejects it. Merging would lose one of the two.
         let twice = added.contains(&id) || about.adds() && out.ours.contains(&id);
         if about.turns_into_second() {
             id = about.turned(&number, added.len());
@@ -283,10 +284,10 @@ pub(super) fn resolve(
 }
 
 impl Number<'_> {
-    /// Does the number alone tell which entry is meant?
+    /// Returns whether the number alone identifies the entry.
     fn alone(&self, entry: &Value) -> bool {
         let single = self.ours.len() <= 1 && self.entries.len() <= 1 && self.ordered.is_none_or(|n| n <= 1);
-        // Without an order, another name and another protocol on a number that is there is a second port.
+        // Without an order list, an entry with an existing number but a different name and protocol is a second port.
         let second = self.ordered.is_none()
             && self.ours.first().is_some_and(|ours| {
                 protocol(ours) != protocol(entry)
@@ -296,13 +297,13 @@ impl Number<'_> {
         single && !second
     }
 
-    /// How often an order that a client computed names the number.
+    /// Returns how often the number appears in an order list that a client computed by number.
     fn computed(&self) -> Option<usize> {
         self.ordered.filter(|_| !self.told)
     }
 
-    /// Whether a second protocol was added below the one that is there: computed, that is the live entry turned into
-    /// the added one, and one like the live entry added.
+    /// Returns whether the user added a second protocol after the existing port. A client computes this as two entries: one turns the live
+    /// port into the new one, and the other adds a copy of the live port.
     fn turns_into_second(&self) -> bool {
         match (self.ours.as_slice(), self.entries.as_slice(), self.computed()) {
             ([ours], [turned, like], Some(2)) => {
@@ -319,7 +320,7 @@ impl Number<'_> {
         if place == 0 { ours } else { format!("{ours} like") }
     }
 
-    /// Whether an entry can only be one more, for the order has as many more as there are entries.
+    /// Returns whether every patch entry must be an addition, because the order list has one extra item for each of them.
     fn adds(&self) -> bool {
         self.computed() == Some(self.ours.len() + self.entries.len())
     }
@@ -328,8 +329,8 @@ impl Number<'_> {
         self.entries.iter().all(|entry| entry.get(PROTOCOL).is_none())
     }
 
-    /// Which live ports an entry can be a change of, if the order tells that it is a change of one of several: what is
-    /// computed from the port before and after, as `kubectl edit` does, holds nothing that the port has already.
+    /// Returns the live ports that an entry could change, if the order list shows that it changes one of several. A patch that is computed
+    /// from the old and new port, as by `kubectl edit`, contains no value that the port already has.
     fn meant(&self, key: &str, entry: &Value) -> Vec<String> {
         let changes = self.computed() == Some(self.ours.len()) && self.entries.len() < self.ours.len();
         if !changes || !self.nameless() {
@@ -344,9 +345,10 @@ impl Number<'_> {
         self.ours.iter().filter(fits).map(|ours| identity(&ours[key], protocol(ours))).collect()
     }
 
-    /// The identity that an entry of the patch, at this place among those of the number, changes or adds. Several
-    /// without a protocol mean as many live ones; those that come with an order were sorted by number with a comparison
-    /// that turns equal ones around.
+    /// Returns the identity that a patch entry changes or adds. `place` is its position among the entries with this number.
+    ///
+    /// Several entries without a protocol refer to the same number of live ports. If they come with an order list, the client sorted them
+    /// by number with a comparison that reverses equal items.
     fn changed(&self, number: &Value, entry: &Value, place: usize) -> String {
         let nameless = self.entries.len() > 1 && self.nameless();
         let turned = self.computed().is_some() && self.entries.len() == self.ours.len();
@@ -357,12 +359,13 @@ impl Number<'_> {
         }
     }
 
-    /// The identities that a delete of the number means.
+    /// Returns the identities that a delete of this number removes.
     fn deleted(&self, number: &Value, entry: &Value) -> Vec<String> {
         if entry.get(PROTOCOL).is_some() {
             return vec![identity(number, protocol(entry))];
         }
-        // The order says how many stay. A computed patch names those it turned into another, and leaves the last ones.
+        // The order list shows how many ports stay. A computed patch keeps the ports that its entries name by protocol, and then the last
+        // of the others.
         let named =
             |ours: &&&Value| self.entries.iter().any(|entry| entry.get(PROTOCOL) == ours.get(PROTOCOL));
         let stay = self.ordered.unwrap_or_default().saturating_sub(self.entries.len());
@@ -381,7 +384,7 @@ fn ambiguous(number: &Value, several: &[String]) -> PatchError {
     ))
 }
 
-/// The identities of the order list, whose items hold the number alone.
+/// Returns the identities for the order list, whose items may have only the number.
 fn order_of(
     key: &str,
     order: &[Value],

@@ -14,10 +14,10 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const DELETE_PREFIX: &str = "$deleteFromPrimitiveList/";
 const ORDER_PREFIX: &str = "$setElementOrder/";
 
-/// Reads a patch; with it come its duplicate keys.
+/// Parses a patch. Also returns its duplicate keys.
 ///
 /// # Errors
-/// 400 for what is no JSON object.
+/// Returns 400 if the body is not a JSON object.
 pub(super) fn read(body: &[u8], validation: FieldValidation) -> Result<(Value, Vec<String>), Box<Status>> {
     let mut patch = decode::value(body).map_err(bad_request)?;
     integral(&mut patch);
@@ -38,8 +38,8 @@ pub(super) fn read(body: &[u8], validation: FieldValidation) -> Result<(Value, V
 /// Applies a patch to a copy of `live`.
 ///
 /// # Errors
-/// 400 for directives that are not of their form and changes that may be meant for several ports, 422 for
-/// lists of lists and, with the field, for the rest.
+/// Returns 400 for a malformed directive or a change that could refer to several ports, 422 for a list of lists, and 422 with the field's
+/// path for any other error.
 pub(super) fn apply(kind: &'static KindSchema, live: &Value, patch: Value) -> Result<Value, Box<Status>> {
     let mut patched = live.as_object().cloned().unwrap_or_default();
     let Value::Object(mut patch) = patch else { return Ok(live.clone()) };
@@ -84,9 +84,9 @@ impl Fields<'static> {
 
 /// How a list field is merged.
 struct ListRule {
-    /// `None`: the list is replaced. An empty key: a set of scalars.
+    /// The merge key. `None` replaces the list, and an empty key merges it as a set of scalars.
     key: Option<&'static str>,
-    /// Items are told apart by the key and their protocol.
+    /// Whether items are identified by their protocol in addition to the key.
     by_protocol: bool,
     items: Fields<'static>,
 }
@@ -168,7 +168,7 @@ fn bad_directive(directive: &Value, map: &Map<String, Value>) -> PatchError {
     PatchError::other(format!("unknown patch type: {} in map: {map}", go::text(directive)))
 }
 
-/// Checks the names of directives for lists: each names a list of this map by its field.
+/// Checks that each list directive is well-formed and refers to a field of this map.
 fn check_names(fields: &Fields<'static>, patch: &Map<String, Value>) -> Result<(), PatchError> {
     for (name, value) in patch {
         let (prefix, format) = if name.starts_with(ORDER_PREFIX.trim_end_matches('/')) {
@@ -219,7 +219,7 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
     Ok(())
 }
 
-/// Merges the lists that come with an order and takes them out of the patch.
+/// Merges the lists that have a `$setElementOrder` directive, and removes them from the patch.
 fn ordered_lists(
     fields: &Fields<'static>,
     original: &mut Map<String, Value>,
@@ -260,7 +260,7 @@ fn ordered_lists(
     Ok(())
 }
 
-/// A list item with what tells it from the others.
+/// A list item and its identity.
 struct Item {
     id: String,
     value: Value,
@@ -367,7 +367,7 @@ fn merge_items(
     Ok(arrange(items.into_iter().flatten().collect(), &patch_order, &server_order))
 }
 
-/// The patch's items must come in the order that the patch says the list has; the key alone counts.
+/// Checks that the patch's items are in the order of its `$setElementOrder` list. Only the merge key is compared.
 fn check_order(plain: &[(String, Map<String, Value>)], order: &[Value], key: &str) -> Result<(), PatchError> {
     let mut rest = order.iter();
     if plain.iter().all(|(_, map)| rest.any(|item| item.get(key) == map.get(key))) {
@@ -381,8 +381,8 @@ fn check_order(plain: &[(String, Map<String, Value>)], order: &[Value], key: &st
     )))
 }
 
-/// Items that the patch names come in its order, the others in the server's; a server's item goes first only when it
-/// stood before the patch's next item on the server.
+/// Orders a merged list. The items that the patch names follow the patch's order, and the others follow the live order. One of the others
+/// comes first only if it preceded the patch's next item in the live list.
 fn arrange(items: Vec<Item>, patch_order: &[String], server_order: &[String]) -> Vec<Value> {
     let rank = |order: &[String]| {
         let mut ranks: HashMap<String, usize> = HashMap::with_capacity(order.len());
@@ -422,7 +422,8 @@ fn merge_scalars(ours: Vec<Value>, theirs: Vec<Value>, order: Option<&[Value]>) 
     arrange(items, &patch_order, &server_order)
 }
 
-/// A value that the original lacks, without the nulls and directives that then mean nothing; `None` if it is deleted.
+/// Strips nulls and directives from a value that has no live counterpart, where they have no effect. Returns `None` if the value is
+/// deleted.
 fn without_directives(value: Value) -> Option<Value> {
     match value {
         Value::Object(map) => {

@@ -1,18 +1,18 @@
-//! What can be wrong with a protobuf body, in the words of upstream's generated readers.
+//! Protobuf decoding errors, with the messages of upstream's generated unmarshalers.
 
-/// Why bytes are not the message that they should be.
+/// The reason why bytes are not a valid message of the expected type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Nothing at all.
+    /// The body is empty.
     #[error("empty data")]
     NoData,
-    /// It does not start with the four bytes that each body starts with.
+    /// The body does not start with the four-byte magic number.
     #[error("provided data does not appear to be a protobuf message, expected prefix [107 56 115 0]")]
     NoPrefix,
-    /// Nothing behind these bytes.
+    /// Nothing follows the magic number.
     #[error("empty body")]
     NoBody,
-    /// It breaks off.
+    /// The input is truncated.
     #[error("unexpected EOF")]
     BreaksOff,
     /// A number of more than 64 bits.
@@ -21,54 +21,54 @@ pub enum Fault {
     /// A length of more than 63 bits.
     #[error("proto: negative length found during unmarshaling")]
     Length,
-    /// A shape that no field has.
+    /// An invalid wire type.
     #[error("proto: illegal wireType {0}")]
     Shape(u64),
     /// A field with the number zero.
     #[error("proto: {message}: illegal tag 0 (wire type {shape})")]
     Number {
-        /// The message it is in.
+        /// The message that contains the field.
         message: &'static str,
-        /// The shape it has.
+        /// The wire type of the field.
         shape: u64,
     },
-    /// The end of a group that did not begin.
+    /// An end-group tag without a start-group tag.
     #[error("proto: {0}: wiretype end group for non-group")]
     GroupEnd(&'static str),
-    /// A field of another shape than its type has.
+    /// A field whose wire type does not match its declared type.
     #[error("proto: wrong wireType = {shape} for field {field}")]
     Type {
-        /// The shape it has.
+        /// The wire type that was sent.
         shape: u64,
-        /// The field, as Go spells it.
+        /// The Go name of the field.
         field: String,
     },
-    /// Text that is none.
+    /// A string that is not valid UTF-8.
     #[error("string field contains invalid UTF-8")]
     Text,
     /// A time beyond the year 9999.
     #[error("the time is out of range")]
     Time,
-    /// `fieldsV1` without JSON in it.
+    /// A `fieldsV1` that is not valid JSON.
     #[error("fieldsV1 is not valid JSON")]
     Json,
-    /// Messages in messages in messages.
+    /// Messages or groups are nested too deeply.
     #[error("proto: exceeded max depth")]
     Depth,
 }
 
-/// A body that is no object, and how far it was understood.
+/// The reason why a body cannot be decoded, and how far decoding got.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// It does not even say what it is.
+    /// The envelope is invalid, so the kind is unknown.
     Envelope(Fault),
-    /// It says what it is, and is not.
+    /// The envelope is valid, but its content is not an object of the declared kind.
     Object {
-        /// The `apiVersion` it gives itself, or the expected one.
+        /// The declared `apiVersion`, or the expected one if the body has none.
         api_version: String,
-        /// The `kind` it gives itself, or the expected one.
+        /// The declared `kind`, or the expected one if the body has none.
         kind: String,
-        /// What is wrong.
+        /// The decoding error.
         fault: Fault,
     },
 }

@@ -1,8 +1,8 @@
-//! Protobuf request bodies: what kubectl's typed commands (`create service`, `create namespace`, ...) send.
+//! Decodes protobuf request bodies, which kubectl's typed commands (`create service`, `create namespace`, ...) send.
 //!
-//! A body becomes the JSON it stands for and goes the same way as any other from there. Answers are never written in
-//! protobuf; every client that sends it takes JSON too. Which number is which field stands in `messages.txt`, one message
-//! a line; `hack/protobuf-messages` writes it.
+//! A body is converted to the equivalent JSON and then handled like any other. Responses are never encoded as protobuf, because every
+//! client that sends it also accepts JSON. The field numbers are in `messages.txt`, with one message on each line. `hack/protobuf-messages`
+//! generates that file.
 
 mod fault;
 mod read;
@@ -19,10 +19,10 @@ pub use fault::{Fault, Unreadable};
 
 use wire::{Reader, Token};
 
-/// What each protobuf body of the API starts with.
+/// The prefix of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
 
-/// What surrounds an object in a body.
+/// The wrapper around the object in a body (`runtime.Unknown`).
 #[derive(Debug, Default)]
 struct Envelope<'a> {
     api_version: String,
@@ -62,11 +62,11 @@ impl<'a> Envelope<'a> {
     }
 }
 
-/// The JSON of a protobuf body. Where it does not say what it is, it is of the expected `apiVersion` and `kind`. Of a kind
-/// that has no protobuf here, there is only what it says it is.
+/// Converts a protobuf body to JSON. If the body has no `apiVersion` or `kind`, the expected one is used. For a kind without a known
+/// message, the result has only those two fields.
 ///
 /// # Errors
-/// When it is damaged.
+/// Fails if the body is malformed.
 pub fn to_json(body: &[u8], api_version: &str, kind: &str) -> Result<Value, Unreadable> {
     let mut envelope = Envelope::read(body).map_err(Unreadable::Envelope)?;
     if envelope.api_version.is_empty() {

@@ -1,4 +1,4 @@
-//! From the fields of a message to the JSON that the API has for it.
+//! Converts the fields of a message to the API's JSON representation.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,15 +9,15 @@ use super::schema::{self, Field, Message, Type};
 use super::time;
 use super::wire::{Reader, Token};
 
-/// Messages are not nested deeper than this; those of the API go about fifteen deep.
+/// The maximum nesting depth of messages. The API's messages are about 15 levels deep.
 const DEEPEST: usize = 64;
 
-/// Text, or the fault.
+/// Validates the bytes as UTF-8.
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Fault> {
     std::str::from_utf8(bytes).map_err(|_| Fault::Text)
 }
 
-/// Reads a message into the fields of an object. What is there already is merged with: a message may come in parts.
+/// Decodes a message into the fields of an object. It merges with the existing fields, because a message may be split into parts.
 pub(super) fn message(
     message: &Message,
     bytes: &[u8],
@@ -68,7 +68,7 @@ fn read_field(
 }
 
 fn wrong(field: &Field, token: &Token<'_>) -> Fault {
-    // Go embeds the metadata and spells exported names with a capital.
+    // Go embeds the metadata as `ObjectMeta`, and capitalizes exported names.
     let mut letters = field.name.chars();
     let spelt = match letters.next() {
         _ if field.name == "metadata" => "ObjectMeta".to_owned(),
@@ -78,7 +78,7 @@ fn wrong(field: &Field, token: &Token<'_>) -> Fault {
     Fault::Type { shape: token.shape(), field: spelt }
 }
 
-/// One item of a list, or all of them: numbers may stand in a row.
+/// Decodes one item of a repeated field, or all items if they are packed numbers.
 fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) -> Result<(), Fault> {
     match (field.ty, token) {
         (Type::Integer | Type::Bool, Token::Bytes(bytes)) => {
@@ -92,7 +92,7 @@ fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) 
     Ok(())
 }
 
-/// One entry of a map: a message of key and value.
+/// Decodes one map entry, which is a message with a key and a value.
 fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Value), Fault> {
     let Token::Bytes(bytes) = token else { return Err(wrong(field, token)) };
     let (mut key, mut found) = (String::new(), None);
@@ -112,7 +112,7 @@ fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Valu
     Ok((key, found))
 }
 
-/// One value. `before` is what an earlier part of the same field gave.
+/// Decodes one value. `before` is the value from an earlier occurrence of the same field.
 fn value(field: &Field, token: &Token<'_>, depth: usize, before: Option<Value>) -> Result<Value, Fault> {
     Ok(match (field.ty, token) {
         (Type::Text, Token::Bytes(bytes)) => json!(utf8(bytes)?),
@@ -139,7 +139,7 @@ fn value(field: &Field, token: &Token<'_>, depth: usize, before: Option<Value>) 
     })
 }
 
-/// A number or a text: type, number, text.
+/// Decodes an `IntOrString`, whose fields are the type, the integer and the string.
 fn int_or_string(bytes: &[u8]) -> Result<Value, Fault> {
     let (mut is_text, mut number, mut text) = (false, 0, "");
     for token in Reader::new("IntOrString", bytes) {
@@ -153,7 +153,7 @@ fn int_or_string(bytes: &[u8]) -> Result<Value, Fault> {
     Ok(if is_text { json!(text) } else { json!(number) })
 }
 
-/// A quantity as text; without one it is zero.
+/// Decodes a quantity to a string. An empty quantity is zero.
 fn quantity(bytes: &[u8]) -> Result<Value, Fault> {
     let mut text = "";
     for token in Reader::new("Quantity", bytes) {
@@ -164,7 +164,7 @@ fn quantity(bytes: &[u8]) -> Result<Value, Fault> {
     Ok(json!(if text.is_empty() { "0" } else { text }))
 }
 
-/// A list of texts in a message of its own.
+/// Decodes a message that wraps a list of strings.
 fn texts(bytes: &[u8]) -> Result<Value, Fault> {
     let mut list = Vec::new();
     for token in Reader::new("ExtraValue", bytes) {
@@ -175,7 +175,7 @@ fn texts(bytes: &[u8]) -> Result<Value, Fault> {
     Ok(Value::Array(list))
 }
 
-/// JSON inside a field (`FieldsV1`).
+/// Decodes the JSON that a `FieldsV1` message contains.
 fn raw_json(bytes: &[u8]) -> Result<Value, Fault> {
     let mut raw: &[u8] = b"null";
     for token in Reader::new("FieldsV1", bytes) {

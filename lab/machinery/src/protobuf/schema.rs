@@ -1,8 +1,8 @@
-//! Which number is which field of which message, read from `messages.txt` on first use.
+//! The field numbers of every message. They are parsed from `messages.txt` on first use.
 //!
-//! A line is `Message: name=number:type …`. A type is `string`, `bytes`, `int`, `bool`, a special one, or a message;
-//! `*` stands before a repeated one, `{}` before the values of a map, `^` before the name of a field whose own fields
-//! stand in the JSON in its place.
+//! Each line is `Message: name=number:type …`. A type is `string`, `bytes`, `int`, `bool`, a special type such as `Time`, or a message. The
+//! prefix `*` marks a repeated type, and `{}` marks the value type of a map. A `^` before a field name marks a field that is inlined in
+//! JSON.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -12,7 +12,7 @@ static TEXT: &str = include_str!("messages.txt");
 static MESSAGES: LazyLock<HashMap<&'static str, Message>> =
     LazyLock::new(|| TEXT.lines().filter_map(Message::parse).collect());
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     Text,
@@ -25,7 +25,7 @@ pub(super) enum Type {
     IntOrString,
     Quantity,
     Json,
-    /// A message around a list of texts; in JSON it is the list.
+    /// A message that wraps a list of strings. In JSON it is just the list.
     Texts,
     Message(&'static str),
 }
@@ -91,18 +91,18 @@ impl Message {
         Some((name, Self { name: name.rsplit('.').next().unwrap_or(name), fields }))
     }
 
-    /// The field of that number; newer clients may send fields that are unknown here.
+    /// Returns the field with this number. Newer clients may send unknown fields.
     pub(super) fn field(&self, number: u64) -> Option<&Field> {
         self.fields.iter().find(|field| field.number == number)
     }
 }
 
-/// The message of that name.
+/// Returns the message with this name.
 pub(super) fn named(name: &str) -> Option<&'static Message> {
     MESSAGES.get(name)
 }
 
-/// The message of a kind. Every group has the options of a delete, and they are the same everywhere.
+/// Returns the message of a kind. `DeleteOptions` exists in every group and is the same in all of them.
 pub(super) fn of_kind(group: &str, kind: &str) -> Option<&'static Message> {
     match group.split('.').next() {
         _ if kind == "DeleteOptions" => named(kind),
@@ -111,7 +111,7 @@ pub(super) fn of_kind(group: &str, kind: &str) -> Option<&'static Message> {
     }
 }
 
-/// How many lines there are, and how many of them are messages.
+/// Returns the number of lines in `messages.txt` and the number of messages parsed from them.
 #[cfg(test)]
 pub(super) fn size() -> (usize, usize) {
     (TEXT.lines().count(), MESSAGES.len())

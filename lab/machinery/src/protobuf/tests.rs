@@ -1,4 +1,4 @@
-//! The table against the schema of each kind, written bodies read back, and damage.
+//! Tests the message table against each kind's schema, round trips of bodies, and malformed input.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -47,7 +47,7 @@ fn api_version(group: &str, version: &str) -> String {
     if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") }
 }
 
-/// A field with its content, as it stands in a body.
+/// Encodes a length-delimited field.
 fn bytes(number: u64, content: &[u8]) -> Vec<u8> {
     let mut out = varint(number << 3 | 2);
     out.extend(varint(content.len() as u64));
@@ -74,7 +74,7 @@ fn body(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     [MAGIC.to_vec(), bytes(1, &meta), bytes(2, raw), bytes(3, b""), bytes(4, b"")].concat()
 }
 
-/// The protobuf of JSON.
+/// Encodes a JSON object as protobuf.
 fn write(message: &Message, object: &Map<String, Value>) -> Vec<u8> {
     let mut out = Vec::new();
     for field in &message.fields {
@@ -129,7 +129,7 @@ fn write_one(at: u64, ty: Type, value: &Value) -> Vec<u8> {
     }
 }
 
-/// Any object of a message.
+/// Generates a random object for a message.
 fn any_object(message: &Message, rng: &mut StdRng, out: &mut Map<String, Value>) {
     for field in &message.fields {
         if field.inline {
@@ -175,7 +175,7 @@ fn any_value(ty: Type, rng: &mut StdRng) -> Value {
     }
 }
 
-/// Whether a field of the table is of the schema's type; messages are looked into.
+/// Asserts that a field in the table has the schema's type, and recurses into messages.
 fn same_type(ty: Type, other: &kinds::Type, path: &str) {
     let fits = match (ty, other) {
         (Type::Message(name), kinds::Type::Struct(_)) => {
@@ -199,7 +199,7 @@ fn same_type(ty: Type, other: &kinds::Type, path: &str) {
     assert!(fits, "{path} is {ty:?} here and {} there", other.go_name());
 }
 
-/// Fields behind feature gates that are younger than the published messages.
+/// Feature-gated fields that are newer than the published messages.
 const YOUNGER: &[&str] = &[
     "CSIDriverSpec.preventPodSchedulingIfMissing",
     "ClusterTrustBundleProjection.user",
@@ -252,7 +252,7 @@ fn same_fields(message: &Message, strukt: &'static StructType, path: &str) {
     for field in &strukt.fields {
         let known = fields.iter().any(|own| own.name == field.name);
         let key = format!("{}.{}", strukt.name, field.name);
-        // A kind inside another: the options of an eviction, or a claim template.
+        // A kind can be nested in another, such as the options of an Eviction or a claim template.
         let is_kind = depth == 0 || matches!(strukt.name, "DeleteOptions" | "PersistentVolumeClaim");
         let is_type_meta = is_kind && matches!(field.name, "apiVersion" | "kind");
         assert!(known || is_type_meta || YOUNGER.contains(&key.as_str()), "{key} has no number");
@@ -269,15 +269,15 @@ fn the_table_and_the_schema_have_the_same_fields() {
 }
 
 #[test]
-fn every_kind_of_the_server_can_be_read() {
+fn every_served_kind_can_be_decoded() {
     let (lines, messages) = size();
     assert_eq!(lines, messages);
     for kind in kinds::kinds() {
-        // Our own kinds have no protobuf, as those of a CustomResourceDefinition have none.
+        // This project's CRDs have no protobuf encoding, like all custom resources.
         let own = !kind.group.is_empty() && !kind.group.ends_with("k8s.io") && kind.group.contains('.');
-        // A Status is only ever an answer.
+        // A Status only appears in responses.
         let answer = kind.kind == "Status";
-        // Its schemas are kept as plain JSON.
+        // The schemas in a CRD are stored as plain JSON.
         let definition = kind.kind == "CustomResourceDefinition";
         assert!(
             own || answer || definition || of_kind(kind.group, kind.kind).is_some(),
@@ -302,7 +302,7 @@ fn a_service_is_read_as_kubectl_writes_it() {
     let kind = kinds::find("", "v1", "Service").unwrap();
     let decoded =
         decode(kind, &body("v1", "Service", &raw), Media::Protobuf, FieldValidation::Strict).unwrap();
-    // What Go leaves out when it is empty is left out.
+    // Empty fields are omitted, as in Go.
     let expected = json!({
         "apiVersion": "v1", "kind": "Service",
         "metadata": {"name": "a"},
@@ -316,7 +316,7 @@ fn a_service_is_read_as_kubectl_writes_it() {
 }
 
 #[test]
-fn a_message_may_come_in_parts_and_numbers_in_a_row() {
+fn split_messages_and_packed_numbers_are_decoded() {
     let metadata = [bytes(1, &bytes(1, b"a")), bytes(1, &bytes(3, b"demo"))].concat();
     assert_eq!(
         to_json(&body("", "", &metadata), "v1", "Service").unwrap(),
@@ -358,7 +358,7 @@ fn a_message_may_come_in_parts_and_numbers_in_a_row() {
     "Nothing in version \"v1\" cannot be handled as a Service: no \
     kind \"Nothing\" is registered for version \"v1\" in scheme \"pkg/api/legacyscheme/scheme.go:30\""
 )]
-fn a_damaged_body_is_refused(#[case] body: Vec<u8>, #[case] expected: &str) {
+fn a_malformed_body_is_rejected(#[case] body: Vec<u8>, #[case] expected: &str) {
     let kind = kinds::find("", "v1", "Service").unwrap();
     let status = decode(kind, &body, Media::Protobuf, FieldValidation::Ignore).unwrap_err();
     assert_eq!(status.code, Some(400));
@@ -366,7 +366,7 @@ fn a_damaged_body_is_refused(#[case] body: Vec<u8>, #[case] expected: &str) {
 }
 
 #[test]
-fn unknown_fields_are_passed_over() {
+fn unknown_fields_are_skipped() {
     let group = [varint(999 << 3 | 3), number(1, 7), varint(999 << 3 | 4)].concat();
     let fixed = [varint(998 << 3 | 1), vec![0; 8], varint(997 << 3 | 5), vec![0; 4]].concat();
     let raw = [group, fixed, bytes(996, b"x"), bytes(1, &bytes(1, b"a"))].concat();
@@ -375,7 +375,7 @@ fn unknown_fields_are_passed_over() {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_back(at in 0..WITH_PROTOBUF.len(), seed: u64) {
+    fn objects_survive_a_round_trip(at in 0..WITH_PROTOBUF.len(), seed: u64) {
         let (group, version, kind) = WITH_PROTOBUF[at];
         let message = message_of(group, kind);
         let mut object = Map::new();
@@ -388,7 +388,7 @@ proptest! {
     }
 
     #[test]
-    fn no_damage_ends_the_server(at in 0..WITH_PROTOBUF.len(), seed: u64, cut: prop::sample::Index, flip: u8) {
+    fn a_truncated_or_corrupted_body_causes_no_panic(at in 0..WITH_PROTOBUF.len(), seed: u64, cut: prop::sample::Index, flip: u8) {
         let (group, version, kind) = WITH_PROTOBUF[at];
         let message = message_of(group, kind);
         let mut object = Map::new();
@@ -401,7 +401,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_end_the_server(bytes: Vec<u8>) {
+    fn arbitrary_bytes_cause_no_panic(bytes: Vec<u8>) {
         for (group, version, kind) in WITH_PROTOBUF {
             let _ = to_json(&body(&api_version(group, version), kind, &bytes), "", "");
         }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use super::wire::{Reader, Token};
 
-/// The time as the API's JSON has it; nothing set is no time. `micros`: with a fraction (`MicroTime`).
+/// Decodes a time to the API's JSON format. A zero time is null. `micros` keeps the fraction, for a `MicroTime`.
 pub(super) fn read(bytes: &[u8], micros: bool) -> Result<Value, Fault> {
     let (mut seconds, mut nanos) = (0, 0);
     for token in Reader::new("Timestamp", bytes) {

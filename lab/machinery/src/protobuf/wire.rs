@@ -1,23 +1,23 @@
-//! The encoding below messages: numbered fields of four shapes.
+//! The protobuf wire format: numbered fields, each with a wire type (called its shape here).
 
 use super::fault::Fault;
 
-/// Groups (which no message of the API has) are not nested deeper than this.
+/// The maximum nesting depth of groups. No message of the API uses them.
 const DEEPEST_GROUP: usize = 64;
 
 /// The content of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token<'a> {
-    /// An integer or a flag.
+    /// An integer or a boolean.
     Varint(u64),
-    /// A text, bytes, a message or numbers in a row.
+    /// A string, bytes, a message or packed numbers.
     Bytes(&'a [u8]),
-    /// Something that no field of the API is, of that shape; its content was passed over.
+    /// A wire type that no field of the API uses. The content was skipped.
     Other(u64),
 }
 
 impl Token<'_> {
-    /// The number that the encoding has for the shape.
+    /// Returns the number of the wire type.
     pub(super) fn shape(&self) -> u64 {
         match self {
             Self::Varint(_) => 0,
@@ -27,19 +27,19 @@ impl Token<'_> {
     }
 }
 
-/// The fields of a message, one after the other; ends at the first fault.
+/// An iterator over the fields of a message. It stops after the first error.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
     message: &'static str,
 }
 
 impl<'a> Reader<'a> {
-    /// Reads a message; its name is for faults.
+    /// Creates a reader for a message. The name is used in errors.
     pub(super) fn new(message: &'static str, bytes: &'a [u8]) -> Self {
         Self { rest: bytes, message }
     }
 
-    /// A number of seven bits a byte, the lowest first.
+    /// Reads a varint, which has seven bits in each byte, least significant first.
     pub(super) fn varint(&mut self) -> Result<u64, Fault> {
         let mut out = 0;
         for at in 0..10 {
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
         Err(Fault::Overflow)
     }
 
-    /// Is there nothing more?
+    /// Returns whether all input has been read.
     pub(super) fn is_done(&self) -> bool {
         self.rest.is_empty()
     }
@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Passes over everything up to the end of the group that has begun.
+    /// Skips to the end of the current group.
     fn group(&mut self) -> Result<(), Fault> {
         let mut depth = 1_usize;
         while depth > 0 {

@@ -1,4 +1,4 @@
-//! Builds the schema tree from the schemas of `k8s-openapi` and the table of facts.
+//! Builds the schema tree from the schemas of `k8s-openapi` and the table in `facts.rs`.
 
 use std::collections::HashMap;
 
@@ -22,7 +22,7 @@ use super::{
 /// The marks of one field or type, in the order of the table.
 type Marks = Vec<&'static str>;
 
-/// Marks by `package`, type and field; the field `@` is the type itself.
+/// Marks by package, type and field. The field `@` refers to the type itself.
 type Facts<'k> = HashMap<(&'k str, &'k str, &'k str), Marks>;
 
 const KINDS: [(&str, &str, &str); 26] = [
@@ -64,7 +64,7 @@ const KINDS: [(&str, &str, &str); 26] = [
 
 const SCALE: (&str, &str, &str) = ("autoscaling", "Scale", "io.k8s.api.autoscaling.v1.Scale");
 
-/// Our own kinds.
+/// The kinds of this project's CRDs.
 const OWN: [&str; 4] = ["LoadBalancerPool", "NodePort", "NodePortRange", "ServicePool"];
 
 /// All definitions that the served kinds and their lists need, by OpenAPI name.
@@ -140,7 +140,7 @@ fn facts() -> Facts<'static> {
     facts
 }
 
-/// Lines of the table that fit no field, for a test.
+/// Returns the entries of the table that match no field. A test uses this.
 #[cfg(test)]
 pub(super) fn unknown_facts() -> Vec<String> {
     let definitions = definitions();
@@ -210,7 +210,7 @@ struct Builder<'a> {
     facts: &'a Facts<'static>,
     structs: Vec<Option<StructType>>,
     known: HashMap<String, usize>,
-    /// The table of facts does not list the pointers of stored kinds, so any `0` or `false` may be meaningful.
+    /// The table in `facts.rs` does not list the pointers of stored kinds, so any `0` or `false` may be meaningful.
     keeps_zeros: bool,
 }
 
@@ -338,7 +338,7 @@ fn scalar(kind: &str, format: Option<&str>, go: Option<&'static str>) -> Type {
     Type::Scalar(scalar, go.unwrap_or(basic))
 }
 
-/// Fills in what each struct prints without being sent anything; structs by value nest.
+/// Computes the fields that each struct serializes even if the client sent nothing. This recurses into non-pointer structs.
 fn fill_always(structs: &mut [StructType]) {
     let mut done: Vec<Option<Map<String, Value>>> = vec![None; structs.len()];
     for at in 0..structs.len() {

@@ -1,7 +1,7 @@
-//! The schemas of our own kinds, in the form of those of `k8s-openapi`.
+//! Converts the schemas of this project's CRDs to the format of `k8s-openapi`.
 //!
-//! A CustomResourceDefinition has one schema a kind, with everything inside it; the tree is built from named ones. This
-//! gives each object inside a name of its own and leaves what `k8s-openapi` has to it.
+//! A CustomResourceDefinition has one inline schema for each kind, but the schema tree is built from named definitions. This module gives
+//! each nested object its own name, and refers to the definitions of `k8s-openapi` where they exist.
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use schemars::{JsonSchema as _, SchemaGenerator};
@@ -13,7 +13,7 @@ pub(super) fn id(kind: &str) -> String {
     format!("io.service-control-plane.{}.{kind}", crds::VERSION)
 }
 
-/// Adds the schemas of all our kinds.
+/// Adds the schemas of all of this project's CRDs.
 pub(super) fn add(definitions: &mut Map<String, Value>) {
     for definition in crds::definitions().into_iter().chain([crds::load_balancer_definition()]) {
         let kind = definition.spec.names.kind;
@@ -29,14 +29,14 @@ pub(super) fn add(definitions: &mut Map<String, Value>) {
     }
 }
 
-/// `apiVersion`, `kind` and `metadata`, described as those of every kind.
+/// Returns the schemas of `apiVersion`, `kind` and `metadata`, which are the same for every kind.
 fn type_meta() -> Vec<(String, Value)> {
     let schema = ServiceCIDR::json_schema(&mut SchemaGenerator::default()).to_value();
     let of = |field: &str| Some((field.to_owned(), schema.get("properties")?.get(field)?.clone()));
     ["apiVersion", "kind", "metadata"].into_iter().filter_map(of).collect()
 }
 
-/// Puts an object's schema among the definitions and returns the reference to it; anything else stays where it is.
+/// Moves an object's schema into the definitions and returns a reference to it. Other schemas stay inline.
 fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, Value>) -> Value {
     let Value::Object(mut schema) = schema else { return schema };
     let described = |reference: Value, schema: &Map<String, Value>| {
@@ -71,7 +71,7 @@ fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, V
     out
 }
 
-/// What `k8s-openapi` has a schema of, by the field's name.
+/// Returns the `k8s-openapi` definition for a field with this name, if there is one.
 fn known(field: &str, schema: &Map<String, Value>) -> Option<&'static str> {
     schema.get("properties")?;
     match field {
@@ -99,7 +99,7 @@ mod tests {
     const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 
     #[test]
-    fn every_reference_leads_somewhere() {
+    fn every_reference_resolves() {
         let mut definitions = super::super::definitions();
         add(&mut definitions);
         let text = serde_json::to_string(&definitions).unwrap();

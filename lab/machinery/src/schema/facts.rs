@@ -1,23 +1,23 @@
-//! What the published schemas of the Kubernetes types do not say, one line a type.
+//! Information that is missing from the published schemas of the Kubernetes types, with one line for each type.
 //!
-//! Sources: the API reference (list types, merge keys) and the JSON that the API server prints (which empty fields it
-//! leaves out). A line is `package Type field:mark,mark ...`; marks are
+//! The sources are the API reference (list types and merge keys) and the API server's JSON output (which empty fields it omits). A line is
+//! `package Type field:mark,mark ...`, with these marks:
 //!
 //! | mark | meaning |
 //! | --- | --- |
-//! | `*` | a pointer in Go: a zero value that was sent is printed, only null is left out |
-//! | `v` | a struct by value: printed as `{}` when it was not sent |
-//! | `!` | printed even when empty, although the schema does not require it |
-//! | `-` | left out when empty, although the schema requires it |
-//! | `=T` | the Go type that decode errors name, when it is not the basic one |
+//! | `*` | a pointer in Go: a zero value that was sent is serialized, and only null is omitted |
+//! | `v` | a non-pointer struct: serialized as `{}` if it was not sent |
+//! | `!` | serialized even if empty, although the schema does not require it |
+//! | `-` | omitted if empty, although the schema requires it |
+//! | `=T` | the Go type in decode errors, if it is not the basic type |
 //! | `set`, `map[a;b]` | the list type for server-side apply, with the keys (default: atomic) |
-//! | `atomic` | an atomic map (default: each key on its own) |
+//! | `atomic` | an atomic map (default: granular) |
 //! | `merge[k]`, `merge[]` | strategic merge by key `k`, or as a set of scalars |
 //! | `keys` | strategic `retainKeys` |
-//! | `x` | younger than the API version that is served: not known |
-//! | `default[x]` | what stands for a missing list key |
+//! | `x` | newer than the served API version, so treated as unknown |
+//! | `default[x]` | the default for a missing list key |
 //!
-//! The field name `@` stands for the type itself (`@:atomic`).
+//! The field name `@` refers to the type itself (`@:atomic`).
 
 pub(super) const FACTS: &str = "\
 meta ObjectMeta creationTimestamp:* deletionTimestamp:* deletionGracePeriodSeconds:* uid:=types.UID finalizers:set,merge[] ownerReferences:map[uid],merge[uid]

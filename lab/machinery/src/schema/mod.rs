@@ -1,7 +1,7 @@
-//! What the fields of every served kind are: the tree that decoding, patches, field ownership and OpenAPI walk.
+//! The schema tree of every served kind. Decoding, patches, field ownership and OpenAPI all use it.
 //!
-//! Names, types and descriptions come from `k8s-openapi`; what its schemas do not tell (list keys, atomicity, Go type
-//! names, what an empty value prints as) stands in our own table. It never looks at a request and holds no state.
+//! Names, types and descriptions come from `k8s-openapi`. A table in this crate adds what those schemas omit: list keys, atomicity, Go type
+//! names and the serialization of empty values. The module never inspects a request and has no mutable state.
 
 use std::sync::OnceLock;
 
@@ -29,11 +29,11 @@ pub struct KindSchema {
     /// `group/version`, or the version alone for core.
     pub api_version: &'static str,
     root: Root,
-    /// What an object of this kind without any field prints.
+    /// The serialized form of an empty object of this kind.
     zero: Value,
 }
 
-/// The struct of a kind itself.
+/// The top-level struct of a kind.
 #[derive(Debug)]
 enum Root {
     /// An index into the table of structs.
@@ -47,7 +47,7 @@ impl KindSchema {
         matches!(self.root, Root::Untyped(_))
     }
 
-    /// The struct of the kind itself.
+    /// Returns the top-level struct of the kind.
     pub fn root(&'static self) -> &'static StructType {
         match &self.root {
             Root::BuiltIn(index) => structs(*index),
@@ -72,19 +72,19 @@ pub struct StructType {
     pub fields: Vec<Field>,
     /// Server-side apply treats it as one value.
     pub atomic: bool,
-    /// The fields that are printed even when nothing was sent, with what is printed.
+    /// The fields that are serialized even if the client did not send them, with their values.
     pub always: Map<String, Value>,
 }
 
 impl StructType {
-    /// The field of that JSON name.
+    /// Returns the field with this JSON name, and its index.
     pub fn field(&self, name: &str) -> Option<(usize, &Field)> {
         let at = self.fields.binary_search_by(|f| f.name.cmp(name)).ok()?;
         self.fields.get(at).map(|field| (at, field))
     }
 }
 
-/// When a field is left out of the printed object.
+/// When a field is omitted from the serialized object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omit {
     /// When it has its zero value (`omitempty`).
@@ -102,11 +102,11 @@ pub struct Field {
     pub name: &'static str,
     /// Type.
     pub ty: Type,
-    /// When it is left out.
+    /// When the field is omitted.
     pub omit: Omit,
-    /// A pointer in Go: absent and zero are two things.
+    /// Whether it is a pointer in Go, so that an absent value differs from a zero value.
     pub pointer: bool,
-    /// What stands for it in a list key when it was not sent.
+    /// The default value in a list key, if the field was not sent.
     pub key_default: Option<&'static str>,
     /// How strategic merge patches treat it.
     pub merge: Merge,
@@ -115,9 +115,9 @@ pub struct Field {
 /// How strategic merge patches treat a field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Merge {
-    /// A list that is merged: by this key, or as a set of scalars when the key is empty.
+    /// The merge key, if the field is a merged list. An empty key merges it as a set of scalars.
     pub key: Option<&'static str>,
-    /// `$retainKeys` is understood.
+    /// Whether `$retainKeys` is supported.
     pub retain_keys: bool,
 }
 
@@ -130,12 +130,12 @@ pub enum Type {
     List(Box<ListType>),
     /// A map with string keys.
     Map(Box<MapType>),
-    /// A single value; the text is the Go type that decode errors name.
+    /// A scalar, and its Go type as it appears in decode errors.
     Scalar(Scalar, &'static str),
 }
 
 impl Type {
-    /// The struct behind the type, if it is one.
+    /// Returns the struct, if the type is one.
     pub fn as_struct(&self) -> Option<&'static StructType> {
         match self {
             Type::Struct(at) => Some(structs(*at)),
@@ -143,7 +143,7 @@ impl Type {
         }
     }
 
-    /// The scalar behind the type, if it is one.
+    /// Returns the scalar, if the type is one.
     pub fn as_scalar(&self) -> Option<Scalar> {
         match self {
             Type::Scalar(scalar, _) => Some(*scalar),
@@ -164,7 +164,7 @@ impl Type {
     }
 }
 
-/// A list and how its items are told apart.
+/// A list, and how its items are identified.
 #[derive(Debug)]
 pub struct ListType {
     /// Type of the items.
@@ -195,12 +195,12 @@ pub struct MapType {
     pub go: Option<&'static str>,
 }
 
-/// The types of single values.
+/// The scalar types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scalar {
-    /// Text.
+    /// A string.
     String,
-    /// Text that is base64 of bytes.
+    /// Bytes, encoded as a base64 string.
     Bytes,
     /// True or false.
     Bool,
@@ -210,7 +210,7 @@ pub enum Scalar {
     Int64,
     /// Floating point number.
     Double,
-    /// A 32-bit integer or text.
+    /// A 32-bit integer or a string.
     IntOrString,
     /// A resource quantity.
     Quantity,
@@ -236,7 +236,7 @@ fn schemas() -> &'static Schemas {
 }
 
 fn structs(at: usize) -> &'static StructType {
-    // Indices are only made by `build`, which also makes the table.
+    // Only `build` creates indices, and it also creates the table, so they are in range.
     &schemas().structs[at]
 }
 

@@ -1,4 +1,4 @@
-//! Server-side apply: merges what a manager applies into the live object and settles who owns which field.
+//! Server-side apply: merges a manager's applied configuration into the live object and updates the ownership of fields.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
@@ -13,42 +13,42 @@ use crate::managed_fields::set::{self, FieldSet};
 use crate::managed_fields::{self, UpdateContext};
 use crate::schema::KindSchema;
 
-/// Who owns the fields of an object that nobody applied before.
+/// The manager that gets the existing fields when an object without `managedFields` is first applied.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
-/// Where client-side apply keeps what it applied.
+/// The annotation in which client-side apply stores the applied configuration.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// Who applies, to what, and how.
+/// The field manager, target and options of an apply request.
 #[derive(Clone, Copy, Debug)]
 pub struct ApplyContext<'a> {
-    /// The query parameter `fieldManager`; not empty.
+    /// The query parameter `fieldManager`. It must not be empty.
     pub manager: &'a str,
     /// The subresource the request addresses (`"status"`), if any.
     pub subresource: Option<&'a str>,
-    /// Take over fields that others own.
+    /// Whether to take over fields that other managers own.
     pub force: bool,
-    /// The time that a changed entry gets.
+    /// The timestamp for an entry that changes.
     pub now: Timestamp,
-    /// What to do with duplicate keys in the patch.
+    /// How to handle duplicate keys in the patch.
     pub validation: FieldValidation,
 }
 
 /// The outcome of an apply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
-    /// The new object with its `managedFields`; equal to the live object when nothing changed.
+    /// The new object with its `managedFields`. It equals the live object if nothing changed.
     pub value: Value,
-    /// Texts for `Warning` headers.
+    /// The messages for `Warning` headers.
     pub warnings: Vec<String>,
 }
 
-/// Applies a YAML or JSON `body` to `live` (`None`: the object does not exist and is to be created).
+/// Applies a YAML or JSON `body` to `live`. If `live` is `None`, the apply creates the object.
 ///
-/// The result is in its printed form but not defaulted yet.
+/// The result is in its serialized form, but has no defaults yet.
 ///
 /// # Errors
-/// 409 with the conflicts, 400 for a body of another kind or that cannot be read, 422 for a field that the
-/// schema does not have or that does not fit.
+/// Returns 409 with the conflicts, 400 for an unreadable body or a body of another kind, and 422 for a field that is not in the schema or
+/// has the wrong type.
 pub fn apply(
     kind: &'static KindSchema,
     live: Option<&Value>,
@@ -65,7 +65,7 @@ pub fn apply(
         live.map_or_else(|| decode::with_type_meta(kind, empty(kind)), managed_fields::clone_unmanaged);
     let mut managed = stored.clone().map(entries::trusted).unwrap_or_default();
     if managed.is_empty() {
-        // An object that is not tracked belongs to nobody in particular.
+        // The fields of an object without `managedFields` are assigned to a placeholder manager.
         let changes = compare::compare(kind, kind.zero(), &live, ctx.subresource);
         let before =
             UpdateContext { manager: BEFORE_FIRST_APPLY, subresource: ctx.subresource, now: ctx.now };
@@ -91,7 +91,7 @@ fn read(body: &[u8]) -> Result<Read, Box<Status>> {
     let undecodable = |e: &dyn std::fmt::Display| bad_request(format!("error decoding YAML: {e}"));
     let converted;
     let mut duplicates = Vec::new();
-    // JSON is YAML; reading it as JSON is cheaper and keeps integers.
+    // JSON is valid YAML, but parsing it as JSON is cheaper and preserves integers.
     let text = if scan::check(body).is_ok() && typed::duplicates(body).is_empty() {
         body
     } else {
@@ -161,9 +161,9 @@ struct Merged {
     /// The merged and pruned object.
     object: Value,
     managed: Vec<ManagedFieldsEntry>,
-    /// The entry of the applier, to be added with its time.
+    /// The applier's new entry. Its time is set when it is added.
     own: ManagedFieldsEntry,
-    /// The applier's entry before.
+    /// The applier's previous entry.
     last: Option<ManagedFieldsEntry>,
 }
 
@@ -214,7 +214,7 @@ fn apply_typed(
     Ok(Merged { object, managed, own, last })
 }
 
-/// Removes what the manager applied last time, does not apply any more, and nobody else owns.
+/// Removes the fields that the manager applied last time but no longer applies, unless another manager owns them.
 fn prune(
     kind: &'static KindSchema,
     merged: Value,
@@ -234,22 +234,22 @@ fn prune(
     let named = |set: &FieldSet| structured::with_named_fields(kind, set);
     let (last, owned) = (named(last), named(&owned));
     let all = named(&structured::field_set(kind, &merged));
-    // First without all that was applied, then with what anyone owns put back.
+    // First remove all previously applied fields, then restore those that any manager still owns.
     let bare = structured::without(kind, &merged, &last);
     let mut unowned = all.clone();
     set::subtract(&mut unowned, &named(&structured::field_set(kind, &bare)));
     set::subtract(&mut unowned, &owned);
     let kept = structured::without(kind, &merged, &unowned);
-    // What was never applied stays, whoever wrote it.
+    // A field that this manager did not apply stays, regardless of who wrote it.
     let mut gone = all;
     set::subtract(&mut gone, &named(&structured::field_set(kind, &kept)));
     structured::without(kind, &merged, &set::intersection(&gone, &last))
 }
 
-/// An owner's title and the paths of its fields.
+/// A manager, as formatted for the conflict message, and the paths of its conflicting fields.
 type Conflict = (String, Vec<String>);
 
-/// The fields of others among those that the apply changes or displaces, by their owners; not those that are forgiven.
+/// Returns the other managers' fields that the apply changes or displaces, grouped by manager. Fields in `forgiven` are excluded.
 fn conflicts(managed: &[ManagedFieldsEntry], contested: &FieldSet, forgiven: &FieldSet) -> Vec<Conflict> {
     let mut sorted: Vec<&ManagedFieldsEntry> = managed.iter().collect();
     sorted.sort_by(|a, b| (&a.manager, &a.operation).cmp(&(&b.manager, &b.operation)));
@@ -267,13 +267,13 @@ fn conflicts(managed: &[ManagedFieldsEntry], contested: &FieldSet, forgiven: &Fi
     out
 }
 
-/// The fields that `kubectl` itself set by client-side apply: it moves to server-side apply.
+/// Returns the fields that `kubectl` set with client-side apply. They cause no conflict when it migrates to server-side apply.
 fn forgiven(kind: &'static KindSchema, live: &Value, displaced: &Value, manager: &str) -> FieldSet {
     let annotation = live["metadata"]["annotations"][LAST_APPLIED].as_str().filter(|_| manager == "kubectl");
     let Some(last_applied) = annotation.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
         return FieldSet::new();
     };
-    // A field that differs from what was applied was changed by somebody else since.
+    // A field that differs from the last applied configuration has since been changed by another client, so it still conflicts.
     let mut allowed = structured::field_set(kind, &last_applied);
     set::union(&mut allowed, &structured::field_set(kind, &displaced::of_those_in(displaced, &last_applied)));
     let drift = compare::compare(kind, &structured::merge(kind, live, &last_applied), live, None);
@@ -288,7 +288,7 @@ fn conflict_status(conflicts: &[Conflict]) -> Box<Status> {
     Box::new(status::apply_conflict(&pairs.collect::<Vec<_>>()))
 }
 
-/// The printed form of the outcome with its managers; the live object itself when nothing changed.
+/// Returns the result in its serialized form, with its `managedFields`. It equals the live object if nothing changed.
 fn finish(
     kind: &'static KindSchema,
     live: &Value,
@@ -305,7 +305,7 @@ fn finish(
         last.as_ref().is_some_and(|last| last.fields == own.fields && last.api_version == own.api_version);
     own.time = match last {
         Some(last) if same_object && same_set => last.time,
-        // Who applies what is there already owns it from now on, but wrote nothing.
+        // A new manager that applies the existing values becomes an owner, but gets no timestamp because it wrote nothing.
         None if same_object => None,
         _ => Some(time::seconds(ctx.now)),
     };
@@ -316,14 +316,14 @@ fn finish(
     if written.as_array().is_some_and(|entries| !entries.is_empty())
         && let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut)
     {
-        // Equal entries keep the very form they are stored in.
+        // Unchanged entries keep their exact stored form.
         let managed = if stored.as_ref() == Some(&written) { stored.unwrap_or_default() } else { written };
         metadata.insert("managedFields".to_owned(), managed);
     }
     Ok(value)
 }
 
-/// The printed form of the outcome.
+/// Converts the result to its serialized form.
 fn printed(kind: &'static KindSchema, object: &Value, patch: &Value) -> Result<Value, Box<Status>> {
     let cannot = |field: &str, words: String| {
         let message = format!(
@@ -347,13 +347,13 @@ fn type_title(kind: &KindSchema) -> String {
     format!("{}/{}, Kind={}", kind.group, kind.version, kind.kind)
 }
 
-/// A patch as upstream's faults name it.
+/// Formats the patch's namespace, name and type as in upstream's errors.
 fn title(kind: &KindSchema, patch: &Value) -> String {
     let (name, namespace) = patch.as_object().map(structured::name_of).unwrap_or_default();
     format!("{namespace}/{name}; {}", type_title(kind))
 }
 
-/// Keeps the annotation of client-side apply, where there is one, in step with what `kubectl` applies.
+/// Updates the last-applied annotation when `kubectl` applies, if the object has that annotation.
 fn sync_last_applied(object: &mut Value, patch: &Value, manager: &str) {
     if manager != "kubectl" {
         return;

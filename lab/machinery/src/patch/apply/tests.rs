@@ -1,4 +1,4 @@
-// Test tables hand their JSON over by value.
+// The test cases pass their JSON by value.
 #![allow(clippy::needless_pass_by_value)]
 
 use proptest::prelude::*;
@@ -28,7 +28,7 @@ fn service(spec: Value) -> Vec<u8> {
         .into_bytes()
 }
 
-/// What the server does between an apply and the store, as far as it matters here.
+/// Sets the relevant defaults that the server adds between an apply and the store.
 fn defaulted(mut object: Value) -> Value {
     for port in object["spec"]["ports"].as_array_mut().into_iter().flatten() {
         if port.get("protocol").is_none() {
@@ -51,7 +51,7 @@ fn run(live: Option<&Value>, spec: Value, ctx: &ApplyContext<'_>) -> Result<Valu
 }
 
 #[test]
-fn creating_owns_what_was_applied() {
+fn an_apply_that_creates_owns_the_applied_fields() {
     let made =
         run(None, json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
     assert_eq!(made["spec"]["ports"], json!([{"port": 80, "protocol": "TCP", "targetPort": 80}]));
@@ -73,9 +73,9 @@ fn applying_the_same_again_changes_nothing() {
     assert_eq!(run(Some(&made), spec, &ctx("tool-a", 9)).unwrap(), made);
 }
 
-/// kubernetes/kubernetes 131147, 130292: no Service may have two ports of one name.
+/// A Service cannot have two ports with the same name, so keeping both would make it invalid.
 #[test]
-fn a_port_gives_way_to_one_of_its_name() {
+fn an_applied_port_displaces_a_port_with_the_same_name() {
     let made =
         run(None, json!({"ports": [{"name": "http", "port": 80}, {"name": "s", "port": 443}]}), &ctx("a", 0));
     let made = made.unwrap();
@@ -99,7 +99,7 @@ fn a_port_gives_way_to_one_of_its_name() {
 }
 
 #[test]
-fn kubectl_may_move_a_port_as_it_moves_to_server_side_apply() {
+fn kubectl_can_renumber_a_port_while_migrating_to_server_side_apply() {
     let applied = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a"},
         "spec": {"ports": [{"name": "http", "port": 80}]}});
     let mut live = run(None, json!({"ports": [{"name": "http", "port": 80}]}), &ctx("x", 0)).unwrap();
@@ -117,7 +117,7 @@ fn kubectl_may_move_a_port_as_it_moves_to_server_side_apply() {
 }
 
 #[test]
-fn what_is_no_longer_applied_goes_unless_others_own_it() {
+fn fields_no_longer_applied_are_removed_unless_others_own_them() {
     let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81, "protocol": "UDP"}]);
     let made =
         run(None, json!({"type": "NodePort", "externalIPs": ["1.1.1.1"], "ports": ports}), &ctx("tool-a", 0))
@@ -156,7 +156,7 @@ fn two_protocols_of_one_port_are_two_items() {
 }
 
 #[test]
-fn a_field_of_another_is_a_conflict() {
+fn changing_a_field_of_another_manager_is_a_conflict() {
     let made =
         run(None, json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
     let other = json!({"selector": {"x": "2"}, "ports": [{"port": 80}]});
@@ -171,7 +171,7 @@ fn a_field_of_another_is_a_conflict() {
     assert_eq!(causes[0].reason.as_deref(), Some("FieldManagerConflict"));
     let forced = run(Some(&made), other, &ApplyContext { force: true, ..ctx("tool-b", 1) }).unwrap();
     assert_eq!(forced["spec"]["selector"], json!({"x": "2"}));
-    // The loser owns it no more, and agreeing is no conflict.
+    // The previous manager no longer owns the field, and applying the current value is not a conflict.
     let agreed =
         run(Some(&forced), json!({"selector": {"x": "2"}, "ports": [{"port": 80}]}), &ctx("tool-a", 2))
             .unwrap();
@@ -213,7 +213,7 @@ fn several_conflicts_are_listed_by_manager() {
 #[case(json!({"apiVersion": "v1", "kind": "Service", "metadata": {"managedFields": [{}]}}), "metadata.managedFields must be nil")]
 #[case(json!({"apiVersion": "v1", "kind": "Service", "metadata": {"managedFields": []}}), "metadata.managedFields must be nil")]
 #[case(json!([]), "error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal array into Go value of type map[string]interface {}")]
-fn bodies_that_are_refused(#[case] body: Value, #[case] message: &str) {
+fn invalid_bodies_are_rejected(#[case] body: Value, #[case] message: &str) {
     let status = apply(kind(), None, body.to_string().as_bytes(), &ctx("t", 0)).unwrap_err();
     assert_eq!((status.code, status.message.as_deref()), (Some(400), Some(message)));
 }
@@ -226,7 +226,7 @@ fn bodies_that_are_refused(#[case] body: Value, #[case] message: &str) {
 #[case(json!({"selector": "x"}), ".spec.selector: expected map, got &{x}")]
 #[case(json!({"ports": [{"port": 80}, {"port": 80, "protocol": "TCP"}]}), ".spec.ports: duplicate entries for key [port=80,protocol=\"TCP\"]")]
 #[case(json!({"a": 1, "b": 2}), "errors:\n  .spec.a: field not declared in schema\n  .spec.b: field not declared in schema")]
-fn fields_that_do_not_fit(#[case] spec: Value, #[case] faults: &str) {
+fn fields_that_violate_the_schema_are_rejected(#[case] spec: Value, #[case] faults: &str) {
     let status = run(None, spec, &ctx("t", 0)).unwrap_err();
     assert_eq!((status.code, status.reason.as_deref()), (Some(422), Some("Invalid")));
     let causes = status.details.unwrap().causes.unwrap();
@@ -238,7 +238,7 @@ fn fields_that_do_not_fit(#[case] spec: Value, #[case] faults: &str) {
 }
 
 #[test]
-fn a_number_that_is_no_integer_cannot_be_stored() {
+fn a_fraction_in_an_integer_field_is_rejected() {
     let status = run(None, json!({"ports": [{"port": 80.5}]}), &ctx("t", 0)).unwrap_err();
     assert_eq!(status.code, Some(422));
     assert_eq!(
@@ -289,7 +289,7 @@ fn an_untracked_object_belongs_to_before_first_apply() {
 }
 
 #[test]
-fn kubectl_takes_over_what_it_applied_from_the_client_side() {
+fn kubectl_takes_over_the_fields_of_its_client_side_apply() {
     let mut live = json!({"apiVersion": "v1", "kind": "Service",
         "metadata": {"name": "a", "annotations": {LAST_APPLIED: service(json!({"type": "NodePort"})).iter().map(|b| char::from(*b)).collect::<String>()}},
         "spec": {"type": "NodePort"}, "status": {"loadBalancer": {}}});
@@ -304,7 +304,7 @@ fn kubectl_takes_over_what_it_applied_from_the_client_side() {
 }
 
 #[test]
-fn kubectl_is_told_of_the_conflicts_that_are_not_its_own() {
+fn kubectl_still_conflicts_with_fields_that_others_changed() {
     let applied = service(json!({"type": "NodePort", "externalName": "a"}));
     let mut live = json!({"apiVersion": "v1", "kind": "Service",
         "metadata": {"name": "a", "annotations": {LAST_APPLIED: String::from_utf8(applied).unwrap()}},
@@ -335,7 +335,7 @@ fn a_status_apply_owns_the_status() {
     assert!(entries[1]["fieldsV1"]["f:status"]["f:conditions"].get("k:{\"type\":\"Ready\"}").is_some());
 }
 
-/// Specs over a small alphabet.
+/// Generates specs over a small alphabet.
 fn specs() -> impl Strategy<Value = Value> {
     let port = (80_u16..84, any::<bool>(), prop::option::of(1_u16..3));
     (
@@ -389,14 +389,14 @@ proptest! {
     }
 
     #[test]
-    fn one_manager_gets_exactly_what_it_applies_last(a in specs(), b in specs()) {
+    fn with_one_manager_the_object_depends_only_on_the_last_apply(a in specs(), b in specs()) {
         let direct = plain(None, &b, &ctx("a", 0));
         let through = plain(Some(&plain(None, &a, &ctx("a", 0))), &b, &ctx("a", 0));
         prop_assert_eq!(managed_fields::clone_unmanaged(&direct), managed_fields::clone_unmanaged(&through));
     }
 
     #[test]
-    fn who_applies_nothing_owns_nothing(a in specs(), b in specs()) {
+    fn an_empty_apply_removes_the_managers_entry(a in specs(), b in specs()) {
         let live = plain(None, &a, &ctx("a", 0));
         let both = plain(Some(&live), &b, &ctx("b", 1));
         let nothing = br#"{"apiVersion":"v1","kind":"Service","metadata":{"name":"a"}}"#;

@@ -1,4 +1,4 @@
-//! Objects as server-side apply sees them: values with a schema that says what is one value and what is merged.
+//! Structured merge for server-side apply. The schema determines which values are atomic and which are merged.
 
 use std::collections::{HashMap, HashSet};
 
@@ -39,12 +39,12 @@ fn is_void(value: Option<&Value>) -> bool {
     }
 }
 
-/// The fields below the root of a kind that a set may hold.
+/// Returns the top-level fields of a kind that can be in a field set.
 fn root_fields(strukt: &'static StructType) -> impl Iterator<Item = (&'static str, &'static Type)> {
     strukt.fields.iter().filter(|f| !matches!(f.name, "apiVersion" | "kind")).map(|f| (f.name, &f.ty))
 }
 
-/// Merges what is applied into a live object; neither is changed.
+/// Returns the result of merging an applied configuration into a live object. It modifies neither.
 pub(super) fn merge(kind: &'static KindSchema, live: &Value, patch: &Value) -> Value {
     let mut out = live.clone();
     let Some(map) = out.as_object_mut() else { return patch.clone() };
@@ -74,13 +74,14 @@ fn merge_value(ty: &Type, live: Option<&Value>, patch: &Value) -> Value {
             }
             Value::Object(out)
         }
-        // Null leaves what is there and is merged item by item.
+        // Null does not change an existing non-atomic value.
         (_, Some(live), Value::Null) => live.clone(),
         _ => patch.clone(),
     }
 }
 
-/// Merges two lists whose items have keys. The applied order counts; live items keep their place between them.
+/// Merges two lists whose items have keys. Applied items follow the applied order, and the other live items keep their positions between
+/// them.
 fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
     let live_keys: Vec<String> = live.iter().map(|item| item_element(list, item)).collect();
     let patch_keys: Vec<String> = patch.iter().map(|item| item_element(list, item)).collect();
@@ -89,7 +90,7 @@ fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
     let merged = |key: &str, item: &Value| {
         merge_value(&list.item, live_at.get(key).and_then(|at| live.get(*at)), item)
     };
-    // The applied items that are live too, in the applied order: live items before the next of them go first.
+    // The items that are in both lists, in the applied order. Live items that precede the next of these are emitted first.
     let mut shared = patch_keys.iter().filter(|key| live_at.contains_key(key.as_str())).peekable();
     let mut done: HashSet<&str> = HashSet::new();
     let mut out = Vec::with_capacity(live.len().max(patch.len()));
@@ -109,7 +110,7 @@ fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
                 if patch_at.contains_key(ours.as_str())
                     && shared.peek().is_some_and(|next| *next != ours) =>
             {
-                // Applied at another place.
+                // The patch has this item at a different position.
                 l += 1;
                 continue;
             }
@@ -144,7 +145,7 @@ fn first_positions(keys: &[String]) -> HashMap<&str, usize> {
     positions
 }
 
-/// The fields that an object has, as an applier owns them.
+/// Returns the fields that a manager owns after it applies `object`.
 pub(super) fn field_set(kind: &'static KindSchema, object: &Value) -> FieldSet {
     let mut out = FieldSet::new();
     for (name, ty) in root_fields(kind.root()) {
@@ -155,7 +156,7 @@ pub(super) fn field_set(kind: &'static KindSchema, object: &Value) -> FieldSet {
     out
 }
 
-/// `named`: the value is a struct's field (rather than a map's key or a list's item).
+/// `named` is true if the value is a struct field, and false if it is a map value or a list item.
 fn field_node(ty: &Type, value: &Value, named: bool) -> Node {
     if is_atomic(ty) {
         return Node::leaf();
@@ -181,7 +182,7 @@ fn field_node(ty: &Type, value: &Value, named: bool) -> Node {
     node
 }
 
-/// The set with the structs' fields that have something below them as members.
+/// Returns a copy of the set in which every struct field on the path to a member is also a member.
 pub(super) fn with_named_fields(kind: &'static KindSchema, set: &FieldSet) -> FieldSet {
     let mut out = FieldSet::new();
     let root = kind.root();
@@ -205,7 +206,7 @@ fn with_named(ty: Option<&Type>, value: &Value, named: bool) -> Node {
     node
 }
 
-/// The object without the members of `set` and all that is below them.
+/// Returns a copy of the object without the members of `set` and their descendants.
 pub(super) fn without(kind: &'static KindSchema, object: &Value, set: &FieldSet) -> Value {
     let mut out = object.clone();
     let Some(map) = out.as_object_mut() else { return out };
@@ -256,7 +257,7 @@ fn remove_below(ty: &Type, value: &mut Value, set: &Value) {
     }
 }
 
-/// Takes what nobody can own out of the set of an applier.
+/// Removes the metadata fields that no manager can own from an applier's set.
 pub(super) fn strip_unowned(set: &mut FieldSet) {
     if let Some(Value::Object(metadata)) = set.get_mut("f:metadata") {
         metadata.retain(|element, _| !element.strip_prefix("f:").is_some_and(is_unowned));
@@ -266,7 +267,7 @@ pub(super) fn strip_unowned(set: &mut FieldSet) {
     }
 }
 
-/// The name and namespace of an object, empty where it has none.
+/// Returns the name and namespace of an object. A missing one is empty.
 pub(super) fn name_of(object: &Map<String, Value>) -> (&str, &str) {
     let text = |field: &str| object.get("metadata").and_then(|m| m[field].as_str()).unwrap_or_default();
     (text("name"), text("namespace"))

@@ -1,4 +1,4 @@
-//! Does an applied object fit the schema, in the words of upstream's structured merge.
+//! Validates an applied object against the schema, with the error messages of upstream's structured merge.
 
 use std::collections::HashSet;
 
@@ -11,10 +11,10 @@ use crate::patch::PatchFault;
 use crate::patch::go::text as go_text;
 use crate::schema::{KindSchema, ListKind, ListType, Scalar, Type};
 
-/// Checks an object that a manager applies.
+/// Validates an object that a manager applies.
 ///
 /// # Errors
-/// The faults, in upstream's order.
+/// Returns the schema violations in upstream's order.
 pub(in crate::patch) fn validate(kind: &'static KindSchema, object: &Value) -> Result<(), Vec<PatchFault>> {
     let mut faults = Faults::default();
     for (name, value) in object.as_object().into_iter().flatten() {
@@ -32,7 +32,7 @@ const INVALID: &str = "FieldValueInvalid";
 const TYPE: &str = "FieldValueTypeInvalid";
 const DUPLICATE: &str = "FieldValueDuplicate";
 
-/// All faults as upstream joins them.
+/// Joins the errors into one message, as upstream does.
 pub(in crate::patch) fn joined(faults: &[PatchFault]) -> String {
     let text = |fault: &PatchFault| match fault.field.as_str() {
         "" => fault.words.clone(),
@@ -47,10 +47,10 @@ pub(in crate::patch) fn joined(faults: &[PatchFault]) -> String {
     }
 }
 
-/// Most faults that are listed.
+/// The maximum number of errors that are listed.
 const MAX_FAULTS: usize = 100;
 
-/// Where a check has got to. Written out for a fault only: most values have none.
+/// The path of the value that is being checked. It is formatted only for an error, because most values are valid.
 struct At<'a> {
     above: Option<&'a At<'a>>,
     part: Part<'a>,
@@ -199,7 +199,7 @@ fn check_items(list: &ListType, items: &[Value], path: &At<'_>, faults: &mut Fau
     }
 }
 
-/// Why an item has no key, if it has none.
+/// Returns the reason why an item has no key, or `None` if it has one.
 fn unkeyed(list: &ListType, item: &Value) -> Option<String> {
     match (&list.kind, item) {
         (ListKind::Map(keys), Value::Object(map)) => {

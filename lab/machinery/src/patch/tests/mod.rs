@@ -1,4 +1,4 @@
-// Test tables hand their JSON over by value.
+// The test cases pass their JSON by value.
 #![allow(clippy::needless_pass_by_value)]
 
 mod protocols;
@@ -95,7 +95,7 @@ fn strategic_maps_and_sets(#[case] body: Value, #[case] pointer: &str, #[case] e
 #[case(json!({"spec": {"clusterIP": 5}}), 422, " \"\" is invalid: patch: Invalid value: \"map[spec:map[clusterIP:5]]\": cannot convert int64 to string")]
 #[case(json!({"spec": {"colour": "red"}}), 422, " \"\" is invalid: patch: Invalid value: \"map[spec:map[colour:red]]\": strict decoding error: unknown field \"spec.colour\"")]
 #[case(json!([]), 400, "json: cannot unmarshal array into Go value of type map[string]interface {}")]
-fn strategic_faults(#[case] body: Value, #[case] code: i32, #[case] message: &str) {
+fn invalid_strategic_patches_are_rejected(#[case] body: Value, #[case] code: i32, #[case] message: &str) {
     let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
     assert_eq!((status.code, status.message.as_deref()), (Some(code), Some(message)));
 }
@@ -103,24 +103,24 @@ fn strategic_faults(#[case] body: Value, #[case] code: i32, #[case] message: &st
 #[rstest]
 #[case(json!({"spec": {"$setElementOrder": [{}]}}), "invalid patch format of setElementOrder list")]
 #[case(json!({"$deleteFromPrimitiveList": ["x"]}), "invalid patch format of primitive list")]
-fn directives_that_name_no_list(#[case] body: Value, #[case] message: &str) {
+fn list_directives_without_a_field_name_are_rejected(#[case] body: Value, #[case] message: &str) {
     let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
     assert_eq!((status.code, status.message.as_deref()), (Some(400), Some(message)));
 }
 
-/// Values that are no part of any object, nested deep or not of UTF-8.
+/// The depth limit also applies to values under an unknown field.
 #[rstest]
 #[case(PatchForm::Json, format!("[{{\"op\":\"add\",\"path\":\"/x\",\"value\":{}{}}}]", "[".repeat(2000), "]".repeat(2000)))]
 #[case(PatchForm::Merge, format!("{{\"x\":{}{}}}", "[".repeat(2000), "]".repeat(2000)))]
 #[case(PatchForm::Strategic, format!("{{\"x\":{}1{}}}", "{\"a\":".repeat(2000), "}".repeat(2000)))]
-fn a_patch_is_as_deep_as_can_be_worked_on(#[case] form: PatchForm, #[case] body: String) {
+fn a_deeply_nested_patch_is_rejected(#[case] form: PatchForm, #[case] body: String) {
     let status = patch(kind(), &live(two()), form, body.as_bytes(), FieldValidation::Warn).unwrap_err();
     assert_eq!(status.code, Some(400));
     assert!(status.message.unwrap().ends_with("exceeded max depth of 127"));
 }
 
 #[test]
-fn what_is_no_text_is_replaced() {
+fn invalid_utf8_is_replaced() {
     let body = b"{\"spec\":{\"selector\":{\"x\":\"\xff\"}}}";
     for form in [PatchForm::Merge, PatchForm::Strategic] {
         let patched = patch(kind(), &live(two()), form, body, FieldValidation::Warn).unwrap().value;
@@ -128,7 +128,7 @@ fn what_is_no_text_is_replaced() {
     }
 }
 
-/// What upstream calls a fault of its own names the field here, so that nobody sends it again.
+/// Upstream reports these as internal errors. The lab names the field instead, so that clients do not retry the request.
 #[rstest]
 #[case(json!({"spec": {"ports": [{"name": "x"}]}}), "spec.ports")]
 #[case(json!({"spec": {"ports": ["x"]}}), "spec.ports")]
@@ -139,7 +139,7 @@ fn what_is_no_text_is_replaced() {
 #[case(json!({"spec": {"$setElementOrder/nope": [{}]}}), "spec")]
 #[case(json!({"metadata": {"$deleteFromPrimitiveList/finalizers": [1]}}), "metadata.finalizers")]
 #[case(json!({"spec": {"$deleteFromPrimitiveList/ports": ["x"]}}), "spec.ports")]
-fn strategic_faults_name_their_field(#[case] body: Value, #[case] field: &str) {
+fn strategic_patch_errors_name_the_field(#[case] body: Value, #[case] field: &str) {
     let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
     assert_eq!((status.code, status.reason.as_deref()), (Some(422), Some("Invalid")));
     let causes = status.details.unwrap().causes.unwrap();
@@ -163,7 +163,7 @@ fn json_patches(#[case] body: Value, #[case] expected: Result<Value, i32>) {
 }
 
 #[test]
-fn a_json_patch_that_does_not_apply_says_no_more_than_upstream() {
+fn a_failed_json_patch_has_no_details_like_upstream() {
     let status =
         run(&live(two()), PatchForm::Json, &json!([{"op": "remove", "path": "/spec/missing"}])).unwrap_err();
     assert_eq!(status.reason.as_deref(), Some("Invalid"));
@@ -197,7 +197,7 @@ fn json_patches_are_read_strictly(#[case] body: &str, #[case] expected: Result<V
 }
 
 #[test]
-fn too_many_operations_are_refused() {
+fn too_many_operations_are_rejected() {
     let operations = vec![json!({"op": "test", "path": "/kind", "value": "Service"}); 10_001];
     let status = run(&live(two()), PatchForm::Json, &json!(operations)).unwrap_err();
     assert_eq!(status.code, Some(413));
@@ -224,7 +224,7 @@ fn merge_patches(#[case] body: &str, #[case] expected: Result<Vec<&str>, &str>) 
     }
 }
 
-/// A merge patch that leads from `a` to `b`.
+/// Returns a merge patch that turns `a` into `b`.
 fn diff(a: &Value, b: &Value) -> Value {
     match (a, b) {
         (Value::Object(a), Value::Object(b)) => {
@@ -268,13 +268,13 @@ fn services() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn a_merge_patch_leads_where_it_should(a in services(), b in services()) {
+    fn a_computed_merge_patch_produces_the_target(a in services(), b in services()) {
         prop_assert_eq!(run(&a, PatchForm::Merge, &diff(&a, &b)).unwrap(), b);
     }
 
     #[test]
-    fn a_strategic_patch_with_all_ports_leads_to_them(a in services(), b in services()) {
-        // Entries with their protocols, deletes for those that go, and the order wanted: any list is reached.
+    fn a_strategic_patch_with_all_ports_produces_the_target(a in services(), b in services()) {
+        // Entries with protocols, deletes for the removed ports and the desired order can together produce any list.
         let empty = Vec::new();
         let list = |v: &Value| v["spec"]["ports"].as_array().unwrap_or(&empty).clone();
         let same = |x: &Value, y: &Value| x["port"] == y["port"] && x["protocol"] == y["protocol"];
@@ -283,7 +283,7 @@ proptest! {
             ports.push(json!({"$patch": "delete", "port": gone["port"], "protocol": gone["protocol"]}));
         }
         let order: Vec<Value> = list(&b).iter().map(|p| json!({"port": p["port"], "protocol": p["protocol"]})).collect();
-        // A single entry on a number may change its protocol in place; here nothing is left to that.
+        // The only entry for a number may change its protocol in place, so this test excludes such cases.
         prop_assume!(!list(&a).iter().any(|x| list(&b).iter().any(|y| x["port"] == y["port"] && !same(x, y))));
         let body = json!({"spec": {"ports": ports, "$setElementOrder/ports": order}});
         let got = run(&a, PatchForm::Strategic, &body).unwrap();

@@ -1,4 +1,4 @@
-//! Ports of one number, told apart by their protocols.
+//! Tests for ports that share a number and differ in protocol.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn udp() -> Value {
     json!({"name": "u", "protocol": "UDP", "port": 80, "targetPort": 80})
 }
 
-/// What `kubectl apply` sends along.
+/// Returns the metadata with the last-applied annotation that `kubectl apply` sends.
 fn applied(ports: &Value) -> Value {
     let object = json!({"apiVersion": "v1", "kind": "Service", "spec": {"ports": ports}});
     json!({"annotations": {"kubectl.kubernetes.io/last-applied-configuration": object.to_string()}})
@@ -33,7 +33,7 @@ fn the_second_protocol_is_added(#[case] wanted: Option<Value>) {
 }
 
 #[test]
-fn the_default_protocol_is_added_beside_another() {
+fn a_tcp_port_is_added_alongside_a_udp_port() {
     let spec =
         json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}], "ports": [{"name": "t", "port": 80}]});
     let wanted = json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}]);
@@ -49,11 +49,11 @@ fn a_patch_without_an_order_adds_a_port_of_another_name_and_protocol() {
     assert_eq!(both, json!([tcp(), udp()]));
 }
 
-/// kubernetes/kubernetes 59119: validation can refuse only what is still there.
+/// Validation can reject a duplicate port only if the merge keeps it.
 #[rstest]
 #[case::with_the_configuration(Some(json!([{"name": "t", "port": 80}, {"name": "again", "port": 80}])))]
 #[case::without(None)]
-fn a_port_that_is_there_twice_is_not_merged(#[case] wanted: Option<Value>) {
+fn a_duplicate_port_is_not_merged(#[case] wanted: Option<Value>) {
     let spec =
         json!({"ports": [{"name": "t", "port": 80}, {"name": "again", "port": 80, "protocol": "TCP"}]});
     let got = ports(json!([tcp()]), spec, wanted);
@@ -62,7 +62,7 @@ fn a_port_that_is_there_twice_is_not_merged(#[case] wanted: Option<Value>) {
 }
 
 #[test]
-fn a_named_protocol_changes_its_entry_alone() {
+fn an_entry_with_a_protocol_changes_only_that_port() {
     let got = ports(
         json!([tcp(), udp()]),
         json!({"ports": [{"port": 80, "protocol": "UDP", "targetPort": 8080}]}),
@@ -76,7 +76,7 @@ fn a_named_protocol_changes_its_entry_alone() {
 #[rstest]
 #[case::tcp(json!([{"name": "t", "port": 80, "targetPort": 1}, {"name": "u", "port": 80, "protocol": "UDP"}]), 0)]
 #[case::udp(json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP", "targetPort": 1}]), 1)]
-fn a_change_without_protocol_goes_where_the_configuration_has_it(#[case] wanted: Value, #[case] at: usize) {
+fn a_change_without_a_protocol_follows_the_applied_configuration(#[case] wanted: Value, #[case] at: usize) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}], "ports": [{"port": 80, "targetPort": 1}]});
     let got = ports(json!([tcp(), udp()]), spec, Some(wanted));
     let mut expected = json!([tcp(), udp()]);
@@ -87,13 +87,13 @@ fn a_change_without_protocol_goes_where_the_configuration_has_it(#[case] wanted:
 #[rstest]
 #[case::udp(json!([{"name": "t", "port": 80}]), json!([tcp()]))]
 #[case::tcp(json!([{"name": "u", "port": 80, "protocol": "UDP"}]), json!([udp()]))]
-fn one_of_two_is_deleted(#[case] wanted: Value, #[case] expected: Value) {
+fn one_of_two_protocols_is_deleted(#[case] wanted: Value, #[case] expected: Value) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}], "ports": [{"$patch": "delete", "port": 80}]});
     assert_eq!(ports(json!([tcp(), udp()]), spec, Some(wanted)), expected);
 }
 
 #[test]
-fn a_delete_by_number_alone_takes_all_and_by_protocol_one() {
+fn a_delete_removes_all_protocols_unless_it_names_one() {
     let all = ports(
         json!([tcp(), udp(), {"name": "x", "port": 1}]),
         json!({"ports": [{"$patch": "delete", "port": 80}]}),
@@ -116,7 +116,7 @@ fn the_protocol_of_a_single_port_changes_in_place() {
 }
 
 #[test]
-fn a_change_beside_other_numbers_works_as_ever() {
+fn ports_with_distinct_numbers_are_merged_by_number() {
     let https = json!({"name": "s", "protocol": "TCP", "port": 443, "targetPort": 443});
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 443}], "ports": [{"port": 80, "targetPort": 8080}]});
     let got = ports(json!([tcp(), https]), spec, None);
@@ -124,7 +124,7 @@ fn a_change_beside_other_numbers_works_as_ever() {
 }
 
 #[test]
-fn a_field_is_taken_from_the_entry_that_had_it() {
+fn a_field_is_removed_from_the_port_that_had_it() {
     let mut ours = live(json!([tcp(), {"name": "u", "protocol": "UDP", "port": 80, "targetPort": 5353}]));
     let before =
         json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP", "targetPort": 5353}]);
@@ -136,7 +136,7 @@ fn a_field_is_taken_from_the_entry_that_had_it() {
     assert_eq!(got["spec"]["ports"], json!([tcp(), {"name": "u", "protocol": "UDP", "port": 80}]));
 }
 
-/// `kubectl` sorts by the number and hence may send two of one number in any order.
+/// `kubectl` sorts by number, so it may send two entries with the same number in any order.
 #[test]
 fn entries_of_one_number_may_come_in_any_order() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
@@ -147,7 +147,7 @@ fn entries_of_one_number_may_come_in_any_order() {
 }
 
 #[test]
-fn an_order_that_the_patch_does_not_keep_is_refused() {
+fn entries_that_contradict_the_order_list_are_rejected() {
     let body = json!({"spec": {"$setElementOrder/ports": [{"port": 80}, {"port": 81}],
         "ports": [{"port": 81, "name": "x"}, {"port": 80, "name": "y"}]}});
     let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
@@ -160,7 +160,7 @@ fn an_order_that_the_patch_does_not_keep_is_refused() {
     );
 }
 
-/// `kubectl` pairs the ports by number; what it sends then fits both, or lacks one.
+/// `kubectl` pairs the ports by number, so its patch either matches both ports or omits one.
 #[rstest]
 #[case::changes_of_both_look_alike(
     json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
@@ -173,7 +173,7 @@ fn an_order_that_the_patch_does_not_keep_is_refused() {
     json!([{"name": "u", "port": 53, "protocol": "UDP"}])
 )]
 #[case::nothing_is_sent(json!({}), json!([tcp()]))]
-fn what_is_applied_is_there_whatever_kubectl_makes_of_it(#[case] spec: Value, #[case] ours: Value) {
+fn the_applied_ports_override_the_patch_that_kubectl_computed(#[case] spec: Value, #[case] ours: Value) {
     let wanted = json!([{"name": "t", "port": 80, "nodePort": 30080},
         {"name": "u", "port": 80, "protocol": "UDP", "nodePort": 30080}]);
     let mut live = live(ours.clone());
@@ -186,7 +186,7 @@ fn what_is_applied_is_there_whatever_kubectl_makes_of_it(#[case] spec: Value, #[
 }
 
 #[test]
-fn two_changes_without_protocol_are_for_two_ports() {
+fn two_changes_without_a_protocol_apply_to_two_ports() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"nodePort": 30080, "port": 80}, {"nodePort": 30080, "port": 80}]});
     let got = ports(json!([udp(), tcp()]), spec, None);
@@ -195,23 +195,23 @@ fn two_changes_without_protocol_are_for_two_ports() {
     assert_eq!(got, json!([u, t]));
 }
 
-/// `kubectl edit` sorts ports of one number into the order opposite to theirs.
+/// `kubectl edit` reverses the order of ports that have the same number.
 #[test]
-fn two_changes_that_were_computed_come_turned_around() {
+fn two_computed_changes_apply_in_reverse_order() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"targetPort": 2, "port": 80}, {"targetPort": 1, "port": 80}]});
     let got = ports(json!([udp(), tcp()]), spec, None);
     assert_eq!((&got[0]["targetPort"], &got[1]["targetPort"]), (&json!(1), &json!(2)), "{got}");
 }
 
-/// kubernetes/kubernetes 49295: what `kubectl edit` sends when one of two goes, or the second is added below.
+/// These are the patches that `kubectl edit` sends when one of two ports is removed, or a second one is added after the first.
 #[rstest]
 #[case::udp_goes(json!([udp(), tcp()]), json!([{"port": 80}]), json!([{"$patch": "delete", "port": 80}]), json!([tcp()]))]
 #[case::tcp_goes(json!([udp(), tcp()]), json!([{"port": 80}]),
     json!([{"name": "u", "port": 80, "protocol": "UDP"}, {"$patch": "delete", "port": 80}]), json!([udp()]))]
 #[case::udp_comes(json!([tcp()]), json!([{"port": 80}, {"port": 80}]),
     json!([{"name": "u", "port": 80, "protocol": "UDP"}, tcp()]), json!([tcp(), udp()]))]
-fn edits_are_made_as_meant(
+fn kubectl_edit_adds_and_removes_the_intended_protocol(
     #[case] ours: Value,
     #[case] order: Value,
     #[case] entries: Value,
@@ -224,22 +224,22 @@ fn edits_are_made_as_meant(
 #[rstest]
 #[case(json!({"name": "again", "port": 80, "protocol": "TCP", "targetPort": 1}))]
 #[case(json!({"name": "again", "port": 80}))]
-fn an_edit_that_adds_a_port_again_is_not_merged(#[case] entry: Value) {
+fn an_edit_that_adds_a_duplicate_port_is_not_merged(#[case] entry: Value) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}], "ports": [entry]});
     let got = ports(json!([tcp()]), spec, None);
     assert_eq!(got.as_array().unwrap().len(), 2, "{got}");
 }
 
-/// kubernetes/kubernetes 118918: `kubectl edit` sends what it changed of a port, and not of which.
+/// `kubectl edit` sends the changed fields of a port, but does not identify the port.
 #[test]
-fn a_change_that_may_be_meant_for_several_ports_is_refused() {
+fn a_change_that_could_refer_to_several_ports_is_rejected() {
     let body = |entry: Value| json!({"spec": {"$setElementOrder/ports": [{"port": 80}, {"port": 80}], "ports": [entry]}});
     let patched = |entry: Value| run(&live(json!([udp(), tcp()])), PatchForm::Strategic, &body(entry));
     let status = patched(json!({"name": "other", "port": 80})).unwrap_err();
     assert_eq!(status.code, Some(400));
     let message = status.message.unwrap_or_default();
     assert!(message.contains("may mean any of 80/UDP, 80/TCP"), "{message}");
-    // Nothing that a port has already is a change of it.
+    // The TCP port already has this name, so the change must refer to the UDP port.
     let renamed = patched(json!({"name": "t", "port": 80})).unwrap();
     assert_eq!(renamed["spec"]["ports"][0]["name"], "t");
     let named = patched(json!({"name": "other", "port": 80, "protocol": "UDP"})).unwrap();
@@ -247,7 +247,7 @@ fn a_change_that_may_be_meant_for_several_ports_is_refused() {
 }
 
 #[test]
-fn ports_that_somebody_else_added_stay() {
+fn ports_that_another_client_added_are_kept() {
     let ours = json!([tcp(), udp()]);
     let mut live = live(ours);
     live["metadata"]["annotations"] = applied(&json!([{"name": "t", "port": 80}]))["annotations"].clone();
@@ -261,7 +261,7 @@ fn ports_that_somebody_else_added_stay() {
 }
 
 #[test]
-fn both_protocols_change_places() {
+fn two_protocols_of_one_port_can_be_reordered() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}]});
     let wanted = json!([{"name": "u", "port": 80, "protocol": "UDP"}, {"name": "t", "port": 80}]);
     assert_eq!(ports(json!([tcp(), udp()]), spec, Some(wanted)), json!([udp(), tcp()]));
