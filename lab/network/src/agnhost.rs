@@ -1,6 +1,6 @@
-//! This program as `agnhost`, in pods whose image has that name: the subcommands of its documentation that commands in pods call.
+//! An emulation of `agnhost` for commands that run in pods. It implements the documented subcommands that run to completion.
 //!
-//! What such a pod serves is served by the lab itself, not by a process of this.
+//! The lab itself runs the servers of an `agnhost` pod, so they do not go through this module.
 
 use std::{
     fmt::Write as _,
@@ -13,22 +13,22 @@ use service_api::duration;
 
 use crate::sctp;
 
-/// What the program is called to be this.
+/// The program name that selects this emulation.
 pub const NAME: &str = "agnhost";
-/// How long a connection may take if nothing is said.
+/// The default connection timeout.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The subcommands that do something and end.
+/// The subcommands that run to completion.
 const KNOWN: [&str; 5] = ["connect", "dns-suffix", "dns-server-list", "entrypoint-tester", "etc-hosts"];
 
-/// Whether a subcommand is a program that runs to its end, and not a server.
+/// Returns whether a subcommand runs to completion, as opposed to being a server.
 pub(crate) fn ends_by_itself(subcommand: &str) -> bool {
     KNOWN.contains(&subcommand)
 }
 
-/// Does what the words behind the program's name say; what it prints.
+/// Runs the command with these arguments and returns its output.
 ///
 /// # Errors
-/// What it complains of, beginning with the word that the documentation has for it.
+/// Returns the error output. For `connect`, it starts with the keyword from agnhost's documentation, such as `TIMEOUT`.
 pub fn run(words: &[String]) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).map_err(|error| format!("{path}: {error}\n"));
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
@@ -44,14 +44,14 @@ pub fn run(words: &[String]) -> Result<String, String> {
     }
 }
 
-/// The words behind a keyword of a resolver's file, between commas.
+/// Returns the values after `keyword` in a `resolv.conf`, separated by commas.
 fn listed(text: &str, keyword: &str) -> String {
     let lines = text.lines().filter_map(|line| line.trim().strip_prefix(keyword));
     let words: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
     words.join(",") + "\n"
 }
 
-/// What is to be connected to.
+/// The arguments of `connect`.
 #[derive(Debug, PartialEq, Eq)]
 struct Wanted {
     to: String,
@@ -143,7 +143,7 @@ mod tests {
     #[case("--timeout=soon web:80", Err(()))]
     #[case("--protocol=udp web:80", Err(()))]
     #[case("", Err(()))]
-    fn connections(#[case] line: &str, #[case] expected: Result<(&str, u64, bool), ()>) {
+    fn connect_arguments_are_parsed(#[case] line: &str, #[case] expected: Result<(&str, u64, bool), ()>) {
         let wanted = Wanted::of(&words(line)).map_err(|_| ());
         let expected = expected.map(|(to, seconds, sctp)| Wanted {
             to: to.to_owned(),
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resolvers_words() {
+    fn resolv_conf_values_are_listed_with_commas() {
         let file =
             "search demo.svc.cluster.local svc.cluster.local\nnameserver 10.96.0.10\noptions ndots:5\n";
         assert_eq!(listed(file, "search"), "demo.svc.cluster.local,svc.cluster.local\n");

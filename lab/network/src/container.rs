@@ -27,7 +27,7 @@ pub(crate) struct Container {
     pub name: String,
     pub image: String,
     pub environment: Vec<(String, String)>,
-    /// Where a cluster would mount volumes that have content.
+    /// The paths at which a cluster would mount non-empty volumes.
     mount_paths: Vec<String>,
     pub workload: Workload,
     /// Whether it exists for one attached session, as with `kubectl run -i`.
@@ -54,7 +54,7 @@ impl Container {
         }
     }
 
-    /// What to print if a command with this argument fails, because the argument refers to a volume.
+    /// Returns the hint to print if a command with this argument fails, provided that the argument refers to a volume.
     pub(crate) fn volume_hint(&self, argument: &str) -> Option<String> {
         let path = self.mount_paths.iter().find(|path| argument.contains(path.as_str()))?;
         Some(format!(

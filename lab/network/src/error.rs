@@ -1,13 +1,13 @@
-//! Why there is no network.
+//! Errors in setting up the network.
 
 use std::{io, net::IpAddr, path::PathBuf};
 
 use ipnet::IpNet;
 
-/// Why the lab's network cannot be made.
+/// The reason why the lab's network cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// Not root.
+    /// The process does not run as root.
     #[error(
         "--network requires root (CAP_SYS_ADMIN and CAP_NET_ADMIN) to create network namespaces; run it with sudo"
     )]
@@ -15,57 +15,57 @@ pub enum NetworkError {
     /// Too many nodes.
     #[error("--network supports at most {most} nodes, but {asked} were requested")]
     TooManyNodes {
-        /// How many are asked for.
+        /// The requested number of nodes.
         asked: usize,
-        /// How many there can be.
+        /// The maximum number of nodes.
         most: usize,
     },
     /// No nodes.
     #[error("--network requires --nodes or --demo")]
     NoNodes,
-    /// Addresses that the machine uses already.
+    /// The host already uses addresses that the lab needs.
     #[error("--network needs {wanted}, but the host already has a route to {there}: {hint}")]
     Taken {
-        /// What the lab needs.
+        /// The network that the lab needs.
         wanted: IpNet,
-        /// What is there.
+        /// The destination of the host's overlapping route.
         there: IpNet,
-        /// What to do.
+        /// Advice for the user.
         hint: &'static str,
     },
-    /// A namespace cannot be made, entered or removed.
+    /// A network namespace cannot be created, entered or removed.
     #[error("network namespace {name}: {source}")]
     Namespace {
-        /// Its name.
+        /// The name of the namespace.
         name: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The kernel refuses a link, an address or a route.
+    /// The kernel rejected an operation on a link, an address or a route.
     #[error("{what}: {source}")]
     Link {
-        /// What was to be made.
+        /// The link, address or route.
         what: String,
-        /// Why not.
+        /// The underlying error.
         source: Box<rtnetlink::Error>,
     },
-    /// A setting of the kernel cannot be written.
+    /// A sysctl cannot be written.
     #[error("{path}: {source}")]
     Setting {
-        /// Its file.
+        /// The file of the sysctl.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The mark of a running lab cannot be made.
+    /// The lock file that marks a running lab cannot be created.
     #[error("{path}: {source}")]
     Mark {
-        /// Its file.
+        /// The path of the lock file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// An address of a family that does not fit.
+    /// An address has an IP family that the node or route does not have.
     #[error("{0} is not routable in the lab's network")]
     Family(IpAddr),
 }

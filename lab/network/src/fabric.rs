@@ -18,16 +18,16 @@ use crate::{
     namespace::{self, Namespace},
 };
 
-/// What a network is for.
+/// The configuration of a network.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The nodes.
     pub nodes: Vec<NodePlace>,
-    /// Where cluster IPs come from; the machine reaches them by way of the first node.
+    /// The ranges of cluster IPs. The host routes them through the first node.
     pub service_ranges: Vec<IpNet>,
 }
 
-/// The network of one lab: the machine's bridge, and a namespace for each node and pod. [`Fabric::remove`] removes all of it.
+/// The network of one lab: a bridge on the host, and a network namespace for each node and pod. [`Fabric::remove`] removes all of it.
 #[derive(Debug)]
 pub struct Fabric {
     id: String,
@@ -45,17 +45,17 @@ struct Node {
     links: Links,
 }
 
-/// A pod's place in the network.
+/// A pod's attachment to the network.
 #[derive(Debug)]
 pub(crate) struct PodLink {
-    /// Its namespace.
+    /// The pod's network namespace.
     pub namespace: Namespace,
     link: String,
     node: usize,
 }
 
 impl Fabric {
-    /// Makes the namespaces of the nodes and joins them. What labs have left that were killed is removed first.
+    /// Creates the nodes' namespaces and connects them. It first removes the networks that killed labs left behind.
     pub async fn make(settings: Settings) -> Result<Self, NetworkError> {
         layout::check(&settings.nodes)?;
         if !nix::unistd::geteuid().is_root() {
@@ -125,23 +125,23 @@ impl Fabric {
         Ok(Node { place: place.clone(), namespace, links })
     }
 
-    /// The namespaces of the nodes, by the nodes' names.
+    /// Returns the network namespaces of the nodes, by node name.
     pub fn nodes(&self) -> HashMap<String, Namespace> {
         self.nodes.iter().map(|node| (node.place.name.clone(), node.namespace.clone())).collect()
     }
 
-    /// Where cluster IPs come from.
+    /// Returns the ranges of cluster IPs.
     pub(crate) fn service_ranges(&self) -> &[IpNet] {
         &self.services
     }
 
-    /// The machine's addresses on the nodes' network.
+    /// Returns the host's addresses in the node network.
     pub fn machine_addresses(&self) -> Vec<IpAddr> {
         let own = self.nodes.first().into_iter().flat_map(|node| &node.place.addresses);
         own.map(|ip| machine(*ip)).collect()
     }
 
-    /// Makes a pod's namespace on a node and joins it; none if there is no such node.
+    /// Creates a pod's network namespace and connects it to its node. Returns `None` if the node does not exist.
     pub(crate) async fn pod(
         &self,
         node: &str,
@@ -174,7 +174,7 @@ impl Fabric {
             let alone = |ip: IpAddr| IpNet::new(ip, host_bits(ip)).map_err(|_| NetworkError::Family(ip));
             let family = |of: &&IpAddr| of.is_ipv4() == ip.is_ipv4();
             let gateway = *node.place.addresses.iter().find(family).ok_or(NetworkError::Family(*ip))?;
-            // The node answers for its own address on each link.
+            // The node's address is the pod's gateway, so it is added to the node's end of every pod link.
             node.links.address(there, gateway, host_bits(gateway)).await?;
             node.links.route(alone(*ip)?, there, None).await?;
             links.address(eth0, *ip, host_bits(*ip)).await?;
@@ -186,14 +186,14 @@ impl Fabric {
 
     /// Removes a pod's namespace.
     pub(crate) async fn remove_pod(&self, pod: &PodLink) {
-        // The other end goes with this one, at once: the namespace alone goes when the kernel finds time.
+        // Deleting this end removes the veth pair immediately. The kernel would clean up a removed namespace only asynchronously.
         let _ = self.nodes[pod.node].links.delete(&pod.link).await;
         if let Err(error) = pod.namespace.remove() {
             tracing::warn!(%error, "failed to remove pod network");
         }
     }
 
-    /// Removes everything that was made.
+    /// Removes all namespaces and links of this lab.
     pub async fn remove(self) {
         namespace::remove_all(&layout::prefix(&self.id));
         if let Err(error) = self.machine.delete(&layout::bridge(&self.id)).await {
@@ -205,7 +205,7 @@ impl Fabric {
     }
 }
 
-/// Routes to the pods of a node, by its address.
+/// Adds routes to a node's pod ranges through the node's address.
 async fn to_pods(links: &Links, link: u32, node: &NodePlace) -> Result<(), NetworkError> {
     for range in &node.pod_ranges {
         if let Some(by) = node.addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
@@ -222,7 +222,8 @@ fn everything(of: IpAddr) -> IpNet {
     }
 }
 
-/// Addresses are used at once, packets may come back another way, and a node hands on what is not for it.
+/// Sets a namespace's sysctls. Addresses are usable without duplicate address detection, routing may be asymmetric, and a node forwards
+/// packets.
 fn prepare(namespace: &Namespace, node: bool) -> Result<(), NetworkError> {
     let mut settings = vec![("net/ipv4/conf/all/rp_filter", "0"), ("net/ipv4/conf/default/rp_filter", "0")];
     if node {

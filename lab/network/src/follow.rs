@@ -1,4 +1,4 @@
-//! Follows the pods: each has its namespace and its server from when it has addresses until it is gone.
+//! Watches pods. Each pod has a network namespace and its servers from when it gets its addresses until it terminates or is deleted.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -48,25 +48,25 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Namespace and name of a pod.
 type Key = (String, String);
 
-/// A pod that is joined to the network.
+/// A pod that is connected to the network.
 #[derive(Debug)]
 struct Joined {
     uid: String,
-    /// Its host name.
+    /// The pod's hostname.
     host: String,
     addresses: Vec<IpAddr>,
-    /// None for one on its node's network.
+    /// `None` for a `hostNetwork` pod.
     link: Option<PodLink>,
     namespace: Namespace,
     node: Namespace,
     log: Arc<Log>,
-    /// It has been told to end.
+    /// Whether the pod is being deleted.
     ending: Arc<AtomicBool>,
-    /// The containers that run, by their names.
+    /// The running containers, by name.
     running: HashMap<String, Running>,
     /// All containers, the main ones first.
     containers: Vec<Container>,
-    /// The files that were sent to it.
+    /// The files that were uploaded to the pod.
     uploads: Uploads,
     labels: Value,
     /// The spec of its [`serving::default_server`].
@@ -89,7 +89,7 @@ impl Joined {
     }
 }
 
-/// A container that runs: its servers and its command, until this is dropped.
+/// A running container. Dropping it stops its servers and its command.
 #[derive(Debug)]
 struct Running {
     restarts: u64,
@@ -122,7 +122,7 @@ impl Running {
     }
 }
 
-/// The pods that are joined to the network, and where they ask for names.
+/// The pods that are connected to the network, and the address of their DNS server.
 #[derive(Clone)]
 pub struct Pods(Arc<Known>);
 
@@ -131,16 +131,16 @@ struct Known {
     joined: RwLock<HashMap<Key, Joined>>,
     resolver: OnceLock<IpAddr>,
     choices: AtomicUsize,
-    /// Told of each container that begins to run.
+    /// Notified whenever a container starts.
     begun: watch::Sender<()>,
     exits: mpsc::UnboundedSender<EndedIn>,
     exited: Mutex<mpsc::UnboundedReceiver<EndedIn>>,
-    /// What pods have written that have ended and are still there.
+    /// The logs of pods that have terminated but are not deleted yet.
     ended: RwLock<HashMap<Key, Arc<Log>>>,
 }
 
 impl Pods {
-    /// None yet, of the API server that this is a way to.
+    /// Creates an empty set of pods for the API server behind `local`.
     pub fn new(local: Local) -> Self {
         let (exits, exited) = mpsc::unbounded_channel();
         Self(Arc::new(Known {
@@ -155,7 +155,7 @@ impl Pods {
         }))
     }
 
-    /// The way to the API server.
+    /// Returns the in-process client of the API server.
     pub(crate) fn local(&self) -> &Local {
         &self.0.local
     }
@@ -165,7 +165,7 @@ impl Pods {
         pods.get(&(namespace.to_owned(), name.to_owned())).map(what)
     }
 
-    /// Where commands of a pod's container run; of its first without a name.
+    /// Returns the environment in which a container's commands run. An empty name selects the pod's first container.
     pub(crate) fn place(&self, namespace: &str, name: &str, container: &str) -> Option<Place> {
         let resolver = self.resolver().map(|ip| dns::resolver_file(ip, namespace));
         self.of(namespace, name, |pod| {
@@ -203,7 +203,7 @@ impl Pods {
         let _ = self.0.exits.send((namespace.to_owned(), name.to_owned(), ended));
     }
 
-    /// The namespace of a pod's node, and the pod's address, once the container runs.
+    /// Waits until the container runs, and returns the network namespace of its node and the pod's address.
     pub(crate) async fn reached(
         &self,
         (namespace, name): (&str, &str),
@@ -233,23 +233,23 @@ impl Pods {
         }
     }
 
-    /// Where pods ask for names, if there is such a place.
+    /// Returns the address of the cluster's DNS server, if there is one.
     fn resolver(&self) -> Option<IpAddr> {
         self.0.resolver.get().copied()
     }
 
-    /// A number that differs from the last one, to take one of several by.
+    /// Returns the next value of a counter, for round-robin selection.
     pub(crate) fn choice(&self) -> usize {
         self.0.choices.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// What a pod has written, also after its end.
+    /// Returns a pod's log, even after the pod has terminated.
     pub(crate) fn log(&self, namespace: &str, name: &str) -> Option<Arc<Log>> {
         let ended = || self.0.ended.read().get(&(namespace.to_owned(), name.to_owned())).cloned();
         self.of(namespace, name, |pod| Arc::clone(&pod.log)).or_else(ended)
     }
 
-    /// The next end in a pod: its namespace and name, and what has ended. Waits for as long as nothing does.
+    /// Waits for the next container exit or pod eviction, and returns it with the pod's namespace and name.
     pub async fn ended(&self) -> (String, String, Ended) {
         match self.0.exited.lock().await.recv().await {
             Some(ended) => ended,
@@ -258,11 +258,11 @@ impl Pods {
     }
 }
 
-/// Joins pods to the network and takes them out, and answers for the cluster's names, until `closing`. Without names, when somebody else
-/// has the port, the rest goes on.
+/// Connects pods to the network, disconnects them, and serves cluster DNS until `closing` is cancelled. If another process holds the DNS
+/// port, everything else still runs.
 ///
 /// # Errors
-/// When the lab does not serve pods.
+/// Fails if the API server does not serve pods or Services.
 pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) -> Result<(), ApiError> {
     let local = pods.local();
     let _names = names(local, fabric, pods).await;
@@ -288,7 +288,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
                     continue;
                 }
             };
-            // Too far behind: look at all of them again.
+            // The watch has fallen too far behind, so relist.
             let Ok(events) = batch else { break };
             for event in events {
                 let pod = parse(&event.object.body);
@@ -301,7 +301,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
     }
 }
 
-/// Starts what answers for names.
+/// Starts the DNS server and creates its Service.
 async fn names(local: &Local, fabric: &Fabric, pods: &Pods) -> Option<JoinSet<()>> {
     let addresses = fabric.machine_addresses();
     let serving = match dns::serve(local, &addresses).await {
@@ -340,7 +340,7 @@ impl Follower<'_> {
         self.pods.0.ended.write().retain(|there, _| listed.iter().any(|pod| key(pod) == *there));
     }
 
-    /// A pod that is no more.
+    /// Removes the network and the log of a deleted pod.
     async fn forget(&self, key: &Key) {
         self.leave(key).await;
         self.pods.0.ended.write().remove(key);
@@ -411,7 +411,7 @@ impl Follower<'_> {
         let (Some(namespace), Some(node)) = (namespace, self.nodes.get(node).cloned()) else {
             return Ok(None);
         };
-        // One on its node's network has its node's name.
+        // A `hostNetwork` pod has the hostname of its node.
         let own = Some(text(pod, "/spec/hostname")).filter(|own| !own.is_empty()).unwrap_or(&key.1);
         let host = if on_node { text(pod, "/spec/nodeName") } else { own }.to_owned();
         let service_links = self.service_links(pod);
@@ -432,7 +432,7 @@ impl Follower<'_> {
         }))
     }
 
-    /// Has the containers listen that run, and those no longer that have ended.
+    /// Starts the containers that the pod's status shows as running, and stops those that have terminated or restarted.
     fn run(&self, key: &Key, pod: &Value) {
         let runs: HashMap<String, u64> = statuses(pod).filter_map(running).collect();
         let services = match serving::default_server(pod) {
@@ -497,7 +497,7 @@ fn key(pod: &Value) -> Key {
     (meta(pod, "namespace").to_owned(), meta(pod, "name").to_owned())
 }
 
-/// Name and number of the run of a container that runs, by its status.
+/// Returns the name and restart count from a container status, if the container is running.
 fn running(status: &Value) -> Option<(String, u64)> {
     status.pointer("/state/running")?;
     let restarts = status.get("restartCount").and_then(Value::as_u64).unwrap_or_default();
@@ -509,7 +509,7 @@ fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
     lists.into_iter().filter_map(|list| pod.pointer(list)?.as_array()).flatten()
 }
 
-/// The main containers first: of these is the one that is meant without a name.
+/// Returns all containers. The main containers come first, because the first one is the default container.
 fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     let lists = ["/spec/containers", "/spec/initContainers"];
     lists.into_iter().filter_map(|list| pod.pointer(list)?.as_array()).flatten()

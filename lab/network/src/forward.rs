@@ -1,8 +1,9 @@
-//! `kubectl port-forward`: connections to a pod's ports, carried over the connection to the API server.
+//! `kubectl port-forward`: tunnels connections to a pod's ports through the connection to the API server.
 //!
-//! kubectl speaks SPDY, since 1.30 inside of a WebSocket (`SPDY/3.1+portforward.k8s.io`) and before that, or when something on the way
-//! takes no WebSockets, on the connection itself. Each connection is two streams that carry the same number: one for the bytes, one for what
-//! went wrong. Other clients use the channels of a WebSocket, two for each port that they name at the beginning (`v4.channel.k8s.io`).
+//! kubectl uses SPDY. Since 1.30, it tunnels SPDY through a WebSocket (`SPDY/3.1+portforward.k8s.io`). Older versions use SPDY directly,
+//! and so do newer ones if a proxy on the path does not support WebSockets. Each forwarded connection has two streams with the same request
+//! ID: one for data and one for errors. Other clients use WebSocket channels, two for each port that the request lists
+//! (`v4.channel.k8s.io`).
 
 use std::{
     collections::HashMap,
@@ -37,12 +38,12 @@ const PROTOCOL: &str = "portforward.k8s.io";
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const CHANNELS: [&str; 2] = ["v4.channel.k8s.io", PROTOCOL];
 const CHUNK: usize = 32 * 1024;
-/// Ports that one request may name.
+/// The maximum number of ports in one request.
 const PORTS: usize = 100;
-/// Frames of a channel that wait for the pod.
+/// The number of frames that a channel buffers.
 const WAITING: usize = 8;
 
-/// Takes a request's connection over.
+/// Upgrades the request's connection and serves it.
 pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Parameters) -> Response {
     let (mut parts, body) = request.into_parts();
     if parts
@@ -81,7 +82,7 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
     }
 }
 
-/// The ports that a request names, in its order.
+/// Returns the ports that a request lists, in order.
 fn ports(query: &Parameters) -> Result<Vec<u16>, String> {
     let all = query.all("ports").flat_map(|text| text.split(','));
     let one = |text: &str| {
@@ -104,7 +105,7 @@ fn over_spdy(mut request: Request, namespace: Namespace) -> Response {
     switching(PROTOCOL)
 }
 
-/// Carries the bytes of a WebSocket's messages to a stream and back.
+/// Relays bytes between the messages of a WebSocket and a stream, in both directions.
 async fn tunnel(socket: WebSocket, stream: DuplexStream) {
     let (mut to, mut from) = socket.split();
     let (mut reader, mut writer) = tokio::io::split(stream);
@@ -127,18 +128,18 @@ async fn tunnel(socket: WebSocket, stream: DuplexStream) {
         }
         let _ = to.send(Message::Close(None)).await;
     };
-    // The session ends when the client does, and its last words are sent.
+    // The session ends when the client disconnects. Wait for both directions, so that its remaining output is sent.
     tokio::join!(there, back);
 }
 
-/// Streams of connections of which the other has not come.
+/// The two streams of a connection, held until both are open.
 #[derive(Default)]
 struct Halves {
     error: Option<Stream>,
     data: Option<Stream>,
 }
 
-/// Serves the streams of one client until it ends.
+/// Serves the streams of one client until it disconnects.
 async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(io: T, namespace: Namespace) {
     let mut connections = JoinSet::new();
     let run = async {
@@ -167,7 +168,7 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(io: T, namespace: Nam
     }
 }
 
-/// One connection: to the port that the data stream names.
+/// Forwards one connection to the port in the data stream's header.
 async fn connect(namespace: Namespace, error: Outgoing, data: Stream) {
     let port = data.header("port").unwrap_or_default().to_owned();
     let Stream { incoming, outgoing, .. } = data;
@@ -182,7 +183,7 @@ async fn connect(namespace: Namespace, error: Outgoing, data: Stream) {
     error.finish().await;
 }
 
-/// Where bytes from a pod go.
+/// The destination of the bytes from a pod.
 trait Sink {
     async fn send(&self, bytes: Vec<u8>) -> bool;
 }
@@ -193,7 +194,7 @@ impl Sink for Outgoing {
     }
 }
 
-/// Carries bytes between a client and a port of the pod until the pod has sent its last.
+/// Relays bytes between a client and a pod's port until the pod closes its side.
 async fn carry(
     namespace: &Namespace,
     port: u16,
@@ -225,7 +226,7 @@ async fn carry(
     }
 }
 
-/// A connection to a port inside a pod's namespace.
+/// Connects to a loopback port in a pod's network namespace.
 pub(crate) async fn dial(namespace: &Namespace, port: u16) -> io::Result<TcpStream> {
     let namespace = namespace.clone();
     let dialed = tokio::task::spawn_blocking(move || {
@@ -254,7 +255,7 @@ impl Sink for Channel {
     }
 }
 
-/// Serves the ports by the channels of a WebSocket: two of each, whose first message is the port.
+/// Forwards the ports over WebSocket channels. Each port has a data and an error channel, and the first message on both is the port.
 async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
     let (mut to, mut from) = socket.split();
     let (out, mut queue) = mpsc::channel::<Message>(WAITING);

@@ -1,5 +1,5 @@
-//! The API server inside the nodes' namespaces: at the port and the loopback address that the kubeconfig names, so that programs which run
-//! there need no other one.
+//! Exposes the API server in each node's network namespace, on the loopback address and port of the kubeconfig. Programs that run there can
+//! therefore use the same kubeconfig.
 
 use std::{
     io,
@@ -15,8 +15,7 @@ use tokio::{
 use crate::{fabric::Fabric, namespace::Namespace};
 
 impl Fabric {
-    /// Passes connections to the loopback address of each node on to the API server at this address of the machine, until the set is
-    /// dropped.
+    /// Forwards connections from each node's loopback address to the API server at `server` on the host, until the returned set is dropped.
     pub fn pass_on_to(&self, server: SocketAddr) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for (node, namespace) in self.nodes() {

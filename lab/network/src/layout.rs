@@ -1,4 +1,4 @@
-//! Names, addresses and ways of the lab's network. Pure.
+//! The names, addresses and routes of the lab's network. Pure.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,49 +6,49 @@ use ipnet::IpNet;
 
 use crate::error::NetworkError;
 
-/// The machine itself, on the nodes' network.
+/// The host's address in the node network.
 const MACHINE_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 50);
 const MACHINE_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x50);
-/// How much of an address the nodes share with the machine.
+/// The prefix length of the node network.
 const NODES_V4: u8 = 24;
 const NODES_V6: u8 = 64;
-/// The addresses of more nodes would reach the machine's.
+/// With more nodes, their addresses would collide with the host's.
 const MOST_NODES: usize = 30;
-/// The longest name of a namespace: that of a file, with room for a number.
+/// The maximum length of a namespace's name. It leaves some room below the limit for a file name.
 const LONGEST: usize = 200;
 
 /// A node and its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodePlace {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its own addresses, at most one of a family.
+    /// The node's addresses, at most one for each IP family.
     pub addresses: Vec<IpAddr>,
-    /// Where its pods' addresses come from.
+    /// The node's pod CIDRs.
     pub pod_ranges: Vec<IpNet>,
 }
 
-/// What all names of a lab's namespaces begin with.
+/// Returns the common prefix of the names of a lab's namespaces.
 pub(crate) fn prefix(id: &str) -> String {
     format!("scm-lab-{id}-")
 }
 
-/// The bridge of a lab. The kernel takes 15 letters.
+/// Returns the name of a lab's bridge. The kernel allows 15 characters.
 pub(crate) fn bridge(id: &str) -> String {
     format!("scm{id}")
 }
 
-/// The link of a node that goes to the bridge, on the machine's side.
+/// Returns the name of the host's end of the link between a node and the bridge.
 pub(crate) fn uplink(id: &str, node: usize) -> String {
     format!("scm{id}n{node}")
 }
 
-/// The namespace of a node.
+/// Returns the name of a node's network namespace.
 pub(crate) fn node_namespace(id: &str, name: &str) -> String {
     cut(format!("{}{name}", prefix(id)))
 }
 
-/// The namespace of a pod; the number tells those of one name apart that follow each other.
+/// Returns the name of a pod's network namespace. The number distinguishes successive pods with the same name.
 pub(crate) fn pod_namespace(id: &str, number: u64, namespace: &str, name: &str) -> String {
     cut(format!("{}pod{number}-{namespace}-{name}", prefix(id)))
 }
@@ -58,7 +58,7 @@ fn cut(mut name: String) -> String {
     name
 }
 
-/// The machine's address of the family of this one.
+/// Returns the host's address in the IP family of `of`.
 pub(crate) const fn machine(of: IpAddr) -> IpAddr {
     match of {
         IpAddr::V4(_) => IpAddr::V4(MACHINE_V4),
@@ -66,7 +66,7 @@ pub(crate) const fn machine(of: IpAddr) -> IpAddr {
     }
 }
 
-/// How many bits the addresses of nodes have in common.
+/// Returns the prefix length of the node network in the IP family of `of`.
 pub(crate) const fn shared_bits(of: IpAddr) -> u8 {
     match of {
         IpAddr::V4(_) => NODES_V4,
@@ -74,7 +74,7 @@ pub(crate) const fn shared_bits(of: IpAddr) -> u8 {
     }
 }
 
-/// A route for an address alone.
+/// Returns the prefix length of a single address.
 pub(crate) const fn host_bits(of: IpAddr) -> u8 {
     match of {
         IpAddr::V4(_) => 32,
@@ -82,7 +82,7 @@ pub(crate) const fn host_bits(of: IpAddr) -> u8 {
     }
 }
 
-/// The networks that a lab with these nodes and Service ranges needs for itself.
+/// Returns the networks that a lab with these nodes and Service ranges needs exclusively.
 pub(crate) fn needed(nodes: &[NodePlace], services: &[IpNet]) -> Vec<IpNet> {
     let own = nodes.first().into_iter().flat_map(|node| &node.addresses);
     let own = own.filter_map(|ip| IpNet::new(machine(*ip), shared_bits(*ip)).ok()).map(|net| net.trunc());
@@ -90,7 +90,7 @@ pub(crate) fn needed(nodes: &[NodePlace], services: &[IpNet]) -> Vec<IpNet> {
     own.chain(pods.copied()).chain(services.iter().copied()).collect()
 }
 
-/// Whether the nodes fit.
+/// Checks that there is at least one node, and not more than the limit.
 pub(crate) fn check(nodes: &[NodePlace]) -> Result<(), NetworkError> {
     match nodes.len() {
         0 => Err(NetworkError::NoNodes),
@@ -99,7 +99,7 @@ pub(crate) fn check(nodes: &[NodePlace]) -> Result<(), NetworkError> {
     }
 }
 
-/// Whether a lab can have its networks beside the routes that are there; a default route is no hindrance.
+/// Checks that the lab's networks overlap none of the existing routes. Default routes are ignored.
 pub(crate) fn free(needed: &[IpNet], there: &[IpNet]) -> Result<(), NetworkError> {
     for wanted in needed {
         let meets = |net: &&IpNet| {
@@ -140,14 +140,14 @@ mod tests {
     #[case(&["192.168.0.0/16"], false)]
     #[case(&["10.244.1.7/32"], false)]
     #[case(&["10.100.0.0/16"], false)]
-    fn networks_that_are_in_use_are_not_taken(#[case] there: &[&str], #[case] fits: bool) {
+    fn networks_that_overlap_a_host_route_are_rejected(#[case] there: &[&str], #[case] fits: bool) {
         let needed = needed(&[node()], &nets(&["10.96.0.0/12"]));
         assert_eq!(needed, nets(&["192.168.10.0/24", "10.244.1.0/24", "10.96.0.0/12"]));
         assert_eq!(free(&needed, &nets(there)).is_ok(), fits);
     }
 
     #[test]
-    fn names_fit_the_kernel() {
+    fn names_stay_within_the_kernels_limits() {
         let id = "4194304";
         assert!(uplink(id, 30).len() <= 15, "{}", uplink(id, 30));
         assert!(pod_namespace(id, u64::MAX, &"n".repeat(63), &"p".repeat(253)).len() <= 255);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_neither_none_nor_too_many() {
+    fn zero_or_too_many_nodes_are_rejected() {
         assert!(matches!(check(&[]), Err(NetworkError::NoNodes)));
         assert!(check(&vec![node(); 30]).is_ok());
         assert!(matches!(check(&vec![node(); 31]), Err(NetworkError::TooManyNodes { .. })));

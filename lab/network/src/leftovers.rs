@@ -1,7 +1,7 @@
-//! The marks of running labs, and what those that were killed have left.
+//! Lock files that mark running labs, and the cleanup after labs that were killed.
 //!
-//! A lab holds a lock on a file that is named by its id. One that nobody holds belongs to a lab that is gone: its namespaces and its
-//! bridge go, and the file.
+//! Each lab holds a lock on a file that is named after its ID. An unlocked file belongs to a lab that has died, so that lab's namespaces,
+//! its bridge and the file are removed.
 
 use std::{
     fs::{self, File},
@@ -11,10 +11,10 @@ use std::{
 
 use crate::{error::NetworkError, layout, links::Links, namespace};
 
-/// Where labs leave their marks.
+/// The directory of the lock files.
 pub(crate) const MARKS: &str = "/run/service-controller-manager-lab";
 
-/// The mark of this lab; it is gone when this is dropped.
+/// The lock file of this lab. Dropping it removes the file.
 #[derive(Debug)]
 pub(crate) struct Mark {
     path: PathBuf,
@@ -22,7 +22,7 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    /// Marks the lab of this id as running.
+    /// Marks the lab with this ID as running.
     pub(crate) fn set(id: &str) -> Result<Self, NetworkError> {
         let path = Path::new(MARKS).join(id);
         let locked = || -> io::Result<File> {
@@ -44,7 +44,7 @@ impl Drop for Mark {
     }
 }
 
-/// Removes what labs have left that did not end by themselves.
+/// Removes the networks of labs that did not exit cleanly.
 pub(crate) async fn remove(links: &Links) {
     for entry in fs::read_dir(MARKS).into_iter().flatten().flatten() {
         let id = entry.file_name().to_string_lossy().into_owned();

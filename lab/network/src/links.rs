@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 
 use crate::{error::NetworkError, namespace::Namespace};
 
-/// A way to the links of a namespace.
+/// A netlink connection to one network namespace.
 #[derive(Debug)]
 pub(crate) struct Links {
     handle: Handle,
@@ -34,13 +34,13 @@ fn failed(what: impl Into<String>) -> impl FnOnce(rtnetlink::Error) -> NetworkEr
 }
 
 impl Links {
-    /// The links of the machine.
+    /// Opens a connection in the calling thread's namespace, which is normally the host's.
     pub(crate) fn of_machine() -> io::Result<Self> {
         let (connection, handle, _) = new_connection()?;
         Ok(Self { handle, connection: tokio::spawn(connection).abort_handle() })
     }
 
-    /// The links of a namespace.
+    /// Opens a connection in `namespace`.
     pub(crate) fn of(namespace: &Namespace) -> Result<Self, NetworkError> {
         let runtime = tokio::runtime::Handle::current();
         let open = || {
@@ -52,7 +52,7 @@ impl Links {
             .map_err(|source| NetworkError::Namespace { name: namespace.name().to_owned(), source })
     }
 
-    /// The number of a link.
+    /// Returns the interface index of a link.
     pub(crate) async fn index(&self, name: &str) -> Result<u32, NetworkError> {
         let found = self.handle.link().get().match_name(name.to_owned()).execute().try_next().await;
         let link = found.map_err(failed(format!("link {name}")))?;
@@ -62,14 +62,15 @@ impl Links {
         })
     }
 
-    /// Makes a bridge that is up.
+    /// Creates a bridge, brings it up and returns its index.
     pub(crate) async fn bridge(&self, name: &str) -> Result<u32, NetworkError> {
         let message = LinkBridge::new(name).up().build();
         self.handle.link().add(message).execute().await.map_err(failed(format!("bridge {name}")))?;
         self.index(name).await
     }
 
-    /// Makes a pair of links: one here, up and perhaps at a bridge, the other in a namespace, of the name `eth0`.
+    /// Creates a veth pair and returns the index of the local end. That end is up and optionally attached to a bridge. The other end is
+    /// `eth0` in the namespace `other`.
     pub(crate) async fn pair(
         &self,
         name: &str,
@@ -89,7 +90,7 @@ impl Links {
         self.index(name).await
     }
 
-    /// Brings a link up; its number.
+    /// Brings a link up and returns its index.
     pub(crate) async fn up(&self, name: &str) -> Result<u32, NetworkError> {
         let index = self.index(name).await?;
         let message = LinkUnspec::new_with_index(index).up().build();
@@ -103,17 +104,17 @@ impl Links {
         self.handle.link().del(index).execute().await.map_err(failed(format!("link {name}")))
     }
 
-    /// Gives a link an address.
+    /// Adds an address to a link.
     pub(crate) async fn address(&self, link: u32, ip: IpAddr, bits: u8) -> Result<(), NetworkError> {
         let mut request = self.handle.address().add(link, ip, bits);
         if ip.is_ipv6() {
-            // Nobody else has it, and it can be listened at without a wait.
+            // The address is unique, so skip duplicate address detection. Sockets can then bind to it immediately.
             request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
         }
         request.execute().await.map_err(failed(format!("address {ip}/{bits}")))
     }
 
-    /// A route to a network, straight over a link or by a gateway.
+    /// Adds a route to a network, either directly over a link or through the gateway `by`.
     pub(crate) async fn route(&self, to: IpNet, link: u32, by: Option<IpAddr>) -> Result<(), NetworkError> {
         let wrong = |_| NetworkError::Family(to.network());
         let mut route = RouteMessageBuilder::<IpAddr>::new()
@@ -122,14 +123,14 @@ impl Links {
             .map_err(wrong)?;
         match by {
             Some(by) => route = route.gateway(by).map_err(wrong)?,
-            // What a gateway is looked for among.
+            // The kernel looks up gateways among the routes with link scope.
             None => route = route.scope(RouteScope::Link),
         }
         let added = self.handle.route().add(route.build()).execute().await;
         added.map_err(failed(format!("route to {to}")))
     }
 
-    /// The networks that there are routes to, of both families.
+    /// Returns the destinations of all routes, in both IP families.
     pub(crate) async fn reached(&self) -> Result<Vec<IpNet>, NetworkError> {
         let mut all = Vec::new();
         for any in [IpAddr::from([0; 4]), IpAddr::from([0; 16])] {
@@ -152,7 +153,7 @@ fn destination(route: &RouteMessage) -> Option<IpNet> {
         RouteAttribute::Destination(RouteAddress::Inet6(ip)) => Some(IpAddr::V6(*ip)),
         _ => None,
     })?;
-    // Groups and the link's own addresses are in nobody's way.
+    // Multicast and link-local routes cannot conflict with the lab's networks.
     let own = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()) || ip.is_multicast();
     IpNet::new(ip, route.header.destination_prefix_length).ok().filter(|_| !own)
 }

@@ -1,4 +1,4 @@
-//! What a pod has written: lines with their time, the last of them, and word of each new one.
+//! A pod's log: its most recent lines with timestamps, and a notification for each new line.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Lines of a log that are kept.
+/// The number of lines that a log keeps.
 const LINES: usize = 10_000;
 
 /// The lines that a pod has written.
@@ -16,12 +16,12 @@ pub(crate) struct Log {
     written: watch::Sender<Written>,
 }
 
-/// How far a log is.
+/// The progress of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Written {
     /// The number of the last line.
     pub last: u64,
-    /// Nothing will follow.
+    /// Whether the log is closed, so that no more lines will follow.
     pub closed: bool,
 }
 
@@ -43,24 +43,24 @@ impl Log {
         self.written.send_modify(|written| written.last = number);
     }
 
-    /// Nothing will follow: the pod is gone.
+    /// Closes the log, because the pod has terminated or was deleted.
     pub(crate) fn close(&self) {
         self.written.send_modify(|written| written.closed = true);
     }
 
-    /// The lines after a number, and how far it is.
+    /// Returns the lines after line `number`, and the log's progress.
     pub(crate) fn after(&self, number: u64) -> (Vec<(Timestamp, String)>, Written) {
         let lines = self.lines.lock();
         let new = lines.iter().filter(|(of, ..)| *of > number);
         (new.map(|(_, time, line)| (*time, line.clone())).collect(), *self.written.borrow())
     }
 
-    /// Tells of each new line.
+    /// Returns a receiver that is notified of each new line.
     pub(crate) fn watch(&self) -> watch::Receiver<Written> {
         self.written.subscribe()
     }
 
-    /// How many are told of new lines.
+    /// Returns the number of receivers.
     #[cfg(test)]
     pub(crate) fn listeners(&self) -> usize {
         self.written.receiver_count()

@@ -1,4 +1,4 @@
-//! Network namespaces with a name, as `ip netns` knows them.
+//! Named network namespaces, compatible with `ip netns`.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ use nix::{
 
 use crate::error::NetworkError;
 
-/// Where namespaces are named.
+/// The directory of named network namespaces.
 const NAMES: &str = "/run/netns";
 
 /// A network namespace. It is removed by [`Namespace::remove`], not by being dropped.
@@ -27,13 +27,13 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Makes one with its loopback down.
+    /// Creates a namespace. Its loopback interface is down.
     pub(crate) fn make(name: &str) -> Result<Self, NetworkError> {
         let failed = |source| NetworkError::Namespace { name: name.to_owned(), source };
         let path = path_of(name);
         fs::create_dir_all(NAMES).map_err(failed)?;
         File::create_new(&path).map_err(failed)?;
-        // On a thread of its own: the others stay where they are.
+        // Use a separate thread, so that all other threads stay in their namespace.
         let made = thread::scope(|scope| {
             let path = path.as_path();
             join(scope.spawn(move || -> io::Result<()> {
@@ -53,22 +53,22 @@ impl Namespace {
         }
     }
 
-    /// Its name, for `ip netns exec`.
+    /// Returns the name, as used with `ip netns exec`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The descriptor that stands for it.
+    /// Returns the file descriptor of the namespace.
     pub(crate) fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }
 
-    /// Moves the calling thread into it, for good: for threads that do nothing else.
+    /// Moves the calling thread into the namespace permanently. Only dedicated threads should call this.
     pub fn enter(&self) -> io::Result<()> {
         Ok(setns(self.file.as_fd(), CloneFlags::CLONE_NEWNET)?)
     }
 
-    /// Does something on a thread that is in it, and waits for that.
+    /// Runs `work` on a new thread in the namespace, and waits for it.
     pub fn within<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         thread::scope(|scope| {
             join(scope.spawn(|| {
@@ -78,7 +78,7 @@ impl Namespace {
         })
     }
 
-    /// Removes its name; it is gone with the last that uses it.
+    /// Removes the name. The kernel destroys the namespace when its last user is gone.
     pub(crate) fn remove(&self) -> Result<(), NetworkError> {
         remove(&path_of(&self.name))
             .map_err(|source| NetworkError::Namespace { name: self.name.to_string(), source })
@@ -94,12 +94,12 @@ fn path_of(name: &str) -> PathBuf {
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    // What is no mount is a name that was left in the middle.
+    // The file is not a mount point if its creation or removal was interrupted.
     let _ = umount2(path, MntFlags::MNT_DETACH);
     fs::remove_file(path)
 }
 
-/// Removes all whose name begins so; how many.
+/// Removes all namespaces whose names start with `prefix`, and returns their number.
 pub(crate) fn remove_all(prefix: &str) -> usize {
     let entries = fs::read_dir(NAMES).into_iter().flatten().flatten();
     let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));

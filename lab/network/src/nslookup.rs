@@ -1,4 +1,4 @@
-//! A small `nslookup`, for commands in pods of a machine that has none: asks the pod's resolver and prints as busybox does.
+//! A small `nslookup` for commands in pods, because the host may have none. It queries the pod's resolver and prints in busybox's format.
 
 use std::{
     fs, io,
@@ -11,16 +11,16 @@ use hickory_proto::{
     rr::{Name, RData, Record, RecordType},
 };
 
-/// What the program is called to be this.
+/// The program name that selects this emulation.
 pub const NAME: &str = "nslookup";
 const PORT: u16 = 53;
 const PATIENCE: Duration = Duration::from_secs(5);
 const DATAGRAM: usize = 4096;
 
-/// Looks the name up that the words behind the program's name say; what it prints.
+/// Looks up the name in the arguments and returns the output.
 ///
 /// # Errors
-/// What it printed, when the name has no address.
+/// Returns the error output if the arguments are invalid or the name has no address.
 pub fn run(words: &[String]) -> Result<String, String> {
     let mut names = words.iter().filter(|word| !word.starts_with('-'));
     let Some(name) = names.next() else { return Err("nslookup: a name is required\n".to_owned()) };
@@ -44,7 +44,7 @@ pub fn run(words: &[String]) -> Result<String, String> {
     Err(head + &last)
 }
 
-/// What a resolver's file says.
+/// The settings in a `resolv.conf`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Resolver {
     server: Option<IpAddr>,
@@ -72,7 +72,7 @@ impl Resolver {
         resolver
     }
 
-    /// The names that are asked for, in their order.
+    /// Returns the names to query, in order.
     fn candidates(&self, name: &str) -> Vec<String> {
         if name.ends_with('.') {
             return vec![name.to_owned()];
@@ -142,7 +142,7 @@ mod tests {
     const FILE: &str = "search demo.svc.cluster.local svc.cluster.local\nnameserver 10.96.0.10\nnameserver 10.96.0.11\noptions ndots:5\n";
 
     #[test]
-    fn names_are_asked_for_in_the_order_of_the_file() {
+    fn candidates_follow_the_search_list_and_ndots() {
         let resolver = Resolver::of(FILE);
         assert_eq!(resolver.server, Some([10, 96, 0, 10].into()));
         assert_eq!(
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_shown_as_busybox_shows_them() {
+    fn records_are_printed_in_the_format_of_busybox() {
         let name = Name::from_ascii("registry.demo.svc.cluster.local.").unwrap();
         let alias = RData::CNAME(rdata::CNAME(Name::from_ascii("ghcr.io.").unwrap()));
         let records = [

@@ -1,11 +1,11 @@
-//! The parameters of a request for a pod, and how one is refused.
+//! The query parameters of a pod subresource request, and the response that rejects such a request.
 
 use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse as _, Response},
 };
 
-/// A refusal as clients of Kubernetes read it.
+/// Returns an error response with a `Status` body, as Kubernetes clients expect.
 pub(crate) fn refuse(code: StatusCode, message: &str) -> Response {
     let reason = if code == StatusCode::SERVICE_UNAVAILABLE { "ServiceUnavailable" } else { "BadRequest" };
     let status = serde_json::json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
@@ -13,7 +13,7 @@ pub(crate) fn refuse(code: StatusCode, message: &str) -> Response {
     (code, [(CONTENT_TYPE, "application/json")], status.to_string()).into_response()
 }
 
-/// The parameters of a request, in their order; one may be there several times.
+/// The query parameters of a request, in order. A name may appear several times.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Parameters(Vec<(String, String)>);
 
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parameter_may_be_there_several_times() {
+    fn a_parameter_may_be_repeated() {
         let query = Parameters::of("command=sh&command=-c&command=echo%20a&stdout=true&stdin=false");
         assert_eq!(query.all("command").collect::<Vec<_>>(), ["sh", "-c", "echo a"]);
         assert!(query.flag("stdout") && !query.flag("stdin") && !query.flag("tty"));

@@ -1,6 +1,6 @@
-//! Asks the probes of pods: over HTTP and TCP from the pod's node, commands inside of the pod.
+//! Runs pod probes. HTTP, TCP and gRPC probes connect from the pod's node, and exec probes run inside the pod.
 //!
-//! What a failed probe says is what a kubelet's Events say. When to ask, and what follows from it, is not decided here.
+//! Failure messages match those in the kubelet's Events. The caller decides when to probe and what to do with the result.
 
 use std::{
     io,
@@ -26,23 +26,23 @@ use crate::{
     tls,
 };
 
-/// How much of what a command prints, or a server answers, is read.
+/// The maximum number of bytes read from a command's output or a server's response.
 const OUTPUT: usize = 10 * 1024;
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-probe/1.36");
 /// The state `SERVING` of gRPC's health protocol.
 const SERVING: u8 = 1;
 
-/// Where a probe is asked from.
+/// The network namespace from which a probe connects, and the pod's address.
 struct From {
     node: Namespace,
     ip: IpAddr,
 }
 
 impl Pods {
-    /// Asks the probe of a pod's container, as both stand in the pod's spec.
+    /// Runs a container's probe once. `container` and `probe` are taken from the pod's spec.
     ///
     /// # Errors
-    /// Why it failed, in a kubelet's words.
+    /// Returns the kubelet's message for the failure.
     pub async fn probe(
         &self,
         (namespace, name): (&str, &str),
@@ -73,7 +73,7 @@ impl Pods {
     }
 }
 
-/// Where a handler of HTTP or TCP is asked: its host, or the pod's address, and its port by number or name.
+/// Returns the target of an HTTP or TCP handler. The host defaults to the pod's address, and the port is a number or a name.
 fn address(from: &From, handler: &Value, container: &Value) -> Result<SocketAddr, String> {
     let port = container_port(container, &handler["port"]).ok_or_else(|| {
         let port = handler["port"].as_str().unwrap_or_default();
@@ -145,7 +145,7 @@ async fn http(from: &From, get: &Value, container: &Value, patience: Duration) -
     Err(format!("HTTP probe failed with statuscode: {}", code.as_u16()))
 }
 
-/// Asks by gRPC's health protocol.
+/// Runs a probe with the gRPC health checking protocol.
 async fn grpc(from: &From, asked: &Value, patience: Duration) -> Result<(), String> {
     let port = asked.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
     let to = SocketAddr::new(from.ip, port.unwrap_or_default());
@@ -184,7 +184,7 @@ async fn health(node: &Namespace, to: SocketAddr, service: &str, patience: Durat
     Ok(health_answer(&read))
 }
 
-/// A message of gRPC (a flag and a length before it) with the name of a service, the field 1.
+/// Encodes a gRPC message, prefixed with a flag and its length, whose field 1 is the service name.
 fn health_request(service: &str) -> Vec<u8> {
     let name: Vec<u8> = service.bytes().take(127).collect();
     let length = |bytes: &[u8]| u8::try_from(bytes.len()).unwrap_or(u8::MAX);
@@ -193,7 +193,7 @@ fn health_request(service: &str) -> Vec<u8> {
     [&[0, 0, 0, 0, length(&message)], message.as_slice()].concat()
 }
 
-/// The state that an answer tells, the field 1; 0 if it tells none.
+/// Returns the status in field 1 of a response, or 0 if it has none.
 fn health_answer(bytes: &[u8]) -> u8 {
     match bytes {
         [0, _, _, _, _, 0x08, state, ..] => *state,
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_the_health_protocol() {
+    fn grpc_health_messages_are_encoded_and_decoded() {
         assert_eq!(health_request(""), [0, 0, 0, 0, 0]);
         assert_eq!(health_request("ab"), [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
         assert_eq!(health_answer(&[0, 0, 0, 0, 2, 0x08, 1]), SERVING);

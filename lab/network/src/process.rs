@@ -17,9 +17,9 @@ use crate::{
 };
 
 const CHUNK: usize = 16 * 1024;
-/// What a kubelet has for a command that cannot be started.
+/// The exit code that the kubelet reports for a command that cannot be started.
 pub(crate) const NOT_STARTED: i64 = 128;
-/// How often it is looked how much has been written.
+/// How often storage usage is checked.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Runs the command and reports how it terminated.
@@ -43,7 +43,7 @@ pub(crate) async fn run(of: Served, program: Program) {
     of.tell(ended);
 }
 
-/// Writes what it prints to the log until it has ended; its exit code.
+/// Writes the command's output to the log until it exits, and returns its exit code.
 async fn attend(mut child: Child, sandbox: &Sandbox, log: &Log) -> i64 {
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let exited = async {
@@ -65,7 +65,7 @@ async fn note(from: Option<impl AsyncRead + Unpin>, log: &Log) {
     lines.end().into_iter().for_each(|line| log.write(line));
 }
 
-/// Bytes as they come, in lines; one that is very long is cut.
+/// Splits a byte stream into lines. A very long line is split into several.
 #[derive(Debug, Default)]
 struct Lines(Vec<u8>);
 
@@ -88,7 +88,7 @@ impl Lines {
     }
 }
 
-/// Waits until more was written than may be; what a kubelet says then.
+/// Waits until storage usage exceeds the limit, and returns the kubelet's eviction message.
 async fn outgrown(sandbox: &Sandbox, limit: Option<Limit>) -> String {
     let Some(limit) = limit else { return std::future::pending().await };
     let mut looks = interval(LOOK);
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_become_lines() {
+    fn output_is_split_into_lines() {
         let mut lines = Lines::default();
         assert_eq!(lines.push(b"one\ntw"), ["one"]);
         assert_eq!(lines.push(b"o\n\nthree"), ["two", ""]);

@@ -1,13 +1,13 @@
-//! What of a container's command line really runs. Pure.
+//! Decides whether a container's command really runs. Pure.
 //!
-//! The programs of most images are not on the machine, so nothing of them runs. Of two images the machine, or this program, has what they
-//! offer: `busybox` and `agnhost`; and a pod may say by an annotation that its commands are on the machine.
+//! The host does not have the programs of most images, so their commands do not run. The exceptions are `busybox` and `agnhost`, whose
+//! programs come from the host or from this binary. A pod can also declare with an annotation that its commands exist on the host.
 
 use serde_json::Value;
 
 use crate::agnhost;
 
-/// The annotation by which a pod has its commands run, whatever its images are called.
+/// The annotation that makes a pod's commands run regardless of its images.
 const RUN: &str = "/metadata/annotations/lab.service-controller-manager.io~1run-commands";
 
 /// A command to run.
@@ -17,27 +17,27 @@ pub(crate) struct Program {
     pub command: String,
     /// Its arguments.
     pub arguments: Vec<String>,
-    /// How much it may write.
+    /// The container's ephemeral storage limit.
     pub limit: Option<Limit>,
 }
 
 /// How much local storage a container may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Limit {
-    /// In bytes.
+    /// The limit in bytes.
     pub bytes: u64,
-    /// As it is written.
+    /// The limit as written in the spec.
     text: String,
 }
 
 impl Limit {
-    /// What a kubelet says of a pod that has used more.
+    /// Returns the kubelet's message for a pod that has exceeded the limit.
     pub(crate) fn exceeded(&self) -> String {
         format!("Pod ephemeral local storage usage exceeds the total limit of containers {}. ", self.text)
     }
 }
 
-/// The command of a pod's container that runs, if one does.
+/// Returns the command that the lab runs for a container, if any.
 pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
     let text = |of: &Value| of.as_str().map(str::to_owned);
     let words =
@@ -51,7 +51,7 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
                 words.insert(0, agnhost::NAME.to_owned());
             }
             let own = words.first().is_some_and(|word| matches!(word.as_str(), "/agnhost" | agnhost::NAME));
-            // The others are served by the lab.
+            // The other subcommands are servers, which the lab runs itself.
             if own && !words.get(1).is_some_and(|word| agnhost::ends_by_itself(word)) {
                 return None;
             }
@@ -96,7 +96,7 @@ fn limit(container: &Value) -> Option<Limit> {
     Some(Limit { bytes: bytes(text)?, text: text.to_owned() })
 }
 
-/// A quantity of bytes, as the API server has written it: a whole number with or without a unit.
+/// Parses a quantity of bytes in the API server's canonical form: an integer with an optional unit.
 fn bytes(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -130,7 +130,10 @@ mod tests {
     #[case(json!({"image": "agnhost", "command": ["/agnhost", "pause"]}), None)]
     #[case(json!({"image": "agnhost", "args": ["dns-suffix"]}), Some("/agnhost dns-suffix"))]
     #[case(json!({"image": "agnhost", "command": ["agnhost"], "args": ["entrypoint-tester", "a"]}), Some("/agnhost entrypoint-tester a"))]
-    fn what_runs(#[case] container: Value, #[case] expected: Option<&str>) {
+    fn only_busybox_and_agnhost_commands_run_by_default(
+        #[case] container: Value,
+        #[case] expected: Option<&str>,
+    ) {
         let line = |program: Program| [&[program.command], program.arguments.as_slice()].concat().join(" ");
         assert_eq!(program(&json!({}), &container).map(line).as_deref(), expected);
     }
@@ -141,12 +144,12 @@ mod tests {
     #[case("r.example:5000/e2e/agnhost:2.53", "agnhost")]
     #[case("agnhost@sha256:00", "agnhost")]
     #[case("", "")]
-    fn images(#[case] image: &str, #[case] name: &str) {
+    fn the_image_name_excludes_registry_tag_and_digest(#[case] image: &str, #[case] name: &str) {
         assert_eq!(name_of_image(image), name);
     }
 
     #[test]
-    fn a_pod_may_have_all_its_commands_run() {
+    fn an_annotation_makes_the_commands_of_any_image_run() {
         let pod =
             json!({"metadata": {"annotations": {"lab.service-controller-manager.io/run-commands": "true"}}});
         let container = json!({"image": "x", "command": ["nc", "-l", "80"], "env": [{"name": "A", "value": "1"}, {"name": "B"}],
@@ -166,7 +169,7 @@ mod tests {
     #[case("2G", Some(2_000_000_000))]
     #[case("5m", None)]
     #[case("", None)]
-    fn quantities(#[case] text: &str, #[case] expected: Option<u64>) {
+    fn byte_quantities_are_parsed(#[case] text: &str, #[case] expected: Option<u64>) {
         assert_eq!(bytes(text), expected);
     }
 }

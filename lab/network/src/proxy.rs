@@ -1,7 +1,7 @@
-//! `pods/proxy` and `services/proxy`: a request over HTTP that the API server sends on to a pod.
+//! `pods/proxy` and `services/proxy`: HTTP requests that the API server forwards to a pod.
 //!
-//! Which address is asked is decided by pure functions on the objects; the request goes out from the machine, which reaches every pod.
-//! Pages are passed on as they are: links in them are not rewritten.
+//! Pure functions choose the target address from the objects. The request is sent from the host, which can reach every pod. Response bodies
+//! are forwarded unchanged, so links in them are not rewritten.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -23,9 +23,9 @@ use tokio::{net::TcpStream, time::timeout};
 use crate::{parameters::refuse, tls};
 
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
-/// How long a pod may take to take a connection.
+/// The timeout for connecting to a pod.
 const CONNECT: Duration = Duration::from_secs(30);
-/// What is between two ends alone (RFC 9110, section 7.6.1), and what is the API server's own.
+/// The hop-by-hop headers (RFC 9110, section 7.6.1), and those that are meant for the API server.
 const NOT_PASSED_ON: [HeaderName; 8] = [
     header::AUTHORIZATION,
     header::CONNECTION,
@@ -37,19 +37,19 @@ const NOT_PASSED_ON: [HeaderName; 8] = [
     header::UPGRADE,
 ];
 
-/// Where a request is sent.
+/// The address and port to which a request is forwarded.
 pub(crate) type Target = (IpAddr, u16);
 
-/// Why it is sent nowhere.
+/// The reason why a request has no target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Nowhere {
-    /// The request is wrong.
+    /// The request is invalid.
     Wrong(String),
-    /// Nobody is there who could answer.
+    /// The Service has no such port or no ready endpoint.
     Nobody(String),
 }
 
-/// Finds out where a request goes. Of a Service's endpoints one is taken by `choice`, any number.
+/// Returns the target of a request. `choice` is an arbitrary number that selects one of a Service's endpoints.
 pub(crate) fn target(local: &Local, asked: &PodRequest<'_>, choice: usize) -> Result<Target, Nowhere> {
     match asked.whose {
         Whose::Pod => of_pod(&local.get(PODS, asked.namespace, asked.name).unwrap_or_default(), asked.port),
@@ -79,7 +79,7 @@ fn of_pod(pod: &Value, port: &str) -> Result<Target, Nowhere> {
     Ok((ip, port))
 }
 
-/// A ready endpoint behind the port of the Service that is named by name or number.
+/// Returns a ready endpoint for a Service port, which is specified by name or number.
 fn of_service(
     service: &Value,
     name: &str,
@@ -117,7 +117,7 @@ fn of_service(
     }
 }
 
-/// Sends the request on, in TLS if that is wanted, and its answer back.
+/// Forwards the request, over TLS if `secure` is set, and returns the response.
 pub(crate) async fn pass_on(
     request: Request,
     to: Result<Target, Nowhere>,
@@ -130,7 +130,7 @@ pub(crate) async fn pass_on(
         Err(Nowhere::Nobody(why)) => return refuse(StatusCode::SERVICE_UNAVAILABLE, &why),
     };
     let (parts, body) = request.into_parts();
-    // Relative links of a page would lead elsewhere.
+    // Without a trailing slash, the relative links in a page would resolve to the wrong path.
     if rest.is_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
         let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         let to = [(header::LOCATION, format!("{}/{query}", parts.uri.path()))];
@@ -173,7 +173,7 @@ fn in_words(error: &std::io::Error) -> String {
     }
 }
 
-/// The request as the pod sees it.
+/// Builds the request that the pod receives.
 fn passed_on(parts: Parts, body: Body, host: &str, rest: &str) -> Result<Request, axum::http::Error> {
     let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let slash = if rest.starts_with('/') { "" } else { "/" };
@@ -196,7 +196,7 @@ fn passed_on(parts: Parts, body: Body, host: &str, rest: &str) -> Result<Request
     Ok(request)
 }
 
-/// A pod that sends its client elsewhere on itself means a path behind the proxy's.
+/// Prefixes a redirect to an absolute path with the proxy's path, so that it still leads to the pod.
 fn relocate(headers: &mut HeaderMap, base: &str) {
     let to =
         headers.get(header::LOCATION).and_then(|to| to.to_str().ok()).and_then(|to| to.parse::<Uri>().ok());
@@ -221,7 +221,7 @@ mod tests {
     #[case("", Ok(at("10.244.1.2", 8080)))]
     #[case("81", Ok(at("10.244.1.2", 81)))]
     #[case("http", Err(Nowhere::Wrong("invalid pod port \"http\": must be a number".to_owned())))]
-    fn a_pod_is_asked_at_its_first_port_or_another(
+    fn a_pod_proxy_uses_the_given_port_or_the_first(
         #[case] port: &str,
         #[case] expected: Result<Target, Nowhere>,
     ) {
@@ -237,7 +237,7 @@ mod tests {
     #[case("http", 3, Ok(at("10.244.2.2", 8080)))]
     #[case("80", 0, Ok(at("10.244.1.2", 8080)))]
     #[case("81", 0, Err(Nowhere::Nobody("no service port 81 found for service \"web\"".to_owned())))]
-    fn a_service_is_asked_by_one_of_its_ready_endpoints(
+    fn a_service_proxy_uses_a_ready_endpoint(
         #[case] port: &str,
         #[case] choice: usize,
         #[case] expected: Result<Target, Nowhere>,
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_sees_the_path_behind_the_proxys_and_no_token() {
+    fn the_pod_receives_neither_the_proxy_prefix_nor_the_token() {
         let asked = Request::builder()
             .uri("/api/v1/namespaces/a/pods/b/proxy/x%20y?z=1")
             .header(header::AUTHORIZATION, "Bearer secret")
@@ -278,7 +278,7 @@ mod tests {
     #[rstest]
     #[case("/next?a=b", "/base/next?a=b")]
     #[case("http://elsewhere.example/x", "http://elsewhere.example/x")]
-    fn a_redirection_stays_behind_the_proxy(#[case] to: &str, #[case] expected: &str) {
+    fn a_redirect_to_a_path_gets_the_proxy_prefix(#[case] to: &str, #[case] expected: &str) {
         let mut headers = HeaderMap::new();
         headers.insert(header::LOCATION, HeaderValue::from_str(to).unwrap());
         relocate(&mut headers, "/base");

@@ -1,5 +1,5 @@
-//! `kubectl logs`, `exec`, `attach` and `port-forward`, and `kubectl get --raw .../proxy`: what the API server hands on for a pod of this
-//! network.
+//! Serves the pod subresource requests that the API server delegates to this network: `kubectl logs`, `exec`, `attach`, `port-forward` and
+//! `kubectl get --raw .../proxy`.
 
 use std::sync::Arc;
 
@@ -103,7 +103,7 @@ impl PodServer for Pods {
     }
 }
 
-/// Which lines of a log are wanted.
+/// The options of a log request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Choice {
     since: Option<Timestamp>,
@@ -132,7 +132,7 @@ impl Choice {
         })
     }
 
-    /// The text of lines that are there already.
+    /// Selects and formats the existing lines.
     fn text(&self, lines: &[(Timestamp, String)]) -> String {
         let chosen: Vec<_> =
             lines.iter().filter(|(time, _)| self.since.is_none_or(|since| *time >= since)).collect();
@@ -151,7 +151,7 @@ impl Choice {
 }
 
 fn lines(log: &Arc<Log>, choice: Choice) -> Response {
-    // Before the lines are read, so that none is missed.
+    // Subscribe before reading the lines, so that none is missed.
     let watched = log.watch();
     let (there, written) = log.after(0);
     let first = choice.text(&there);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_chosen_as_kubectl_asks() {
+    fn log_options_select_and_format_the_lines() {
         let lines: Vec<_> = [70, 85, 99]
             .map(|second| (Timestamp::from_second(second).unwrap(), format!("at {second}")))
             .into();

@@ -1,6 +1,6 @@
-//! SCTP in the one-to-one style, which a listener and a stream of TCP can be used for once they are made. Blocking.
+//! Blocking one-to-one style SCTP sockets. Once created, they can be used through the TCP listener and stream types.
 //!
-//! Many kernels have no SCTP, or only once its module is loaded: then every call says so.
+//! Many kernels have no SCTP, or only after its module is loaded. Every call then returns an error that explains this.
 
 use std::{
     io,
@@ -17,12 +17,12 @@ use rustix::net::{
 
 const BACKLOG: i32 = 128;
 
-/// Listens at an address.
+/// Listens on an address.
 pub(crate) fn listen(at: SocketAddr) -> io::Result<TcpListener> {
     listen_by(ipproto::SCTP, at)
 }
 
-/// Connects to an address, within some time.
+/// Connects to an address, with a timeout.
 pub(crate) fn connect(to: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
     connect_by(ipproto::SCTP, to, patience)
 }
@@ -52,7 +52,7 @@ fn connect_by(protocol: Protocol, to: SocketAddr, patience: Duration) -> io::Res
     set_socket_timeout(&socket, Timeout::Send, Some(patience))?;
     match connect_socket(&socket, &to) {
         Ok(()) => Ok(socket.into()),
-        // What a timeout of a socket is told by.
+        // These errors mean that the socket's send timeout expired.
         Err(rustix::io::Errno::INPROGRESS | rustix::io::Errno::AGAIN) => Err(io::ErrorKind::TimedOut.into()),
         Err(errno) => Err(errno.into()),
     }

@@ -10,7 +10,7 @@ use crate::program::{name_of_image, program};
 
 const HTTPS_PORT: u16 = 443;
 
-/// What a port answers.
+/// The way in which a port responds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Answers {
     /// `hello from <pod>`.
@@ -19,17 +19,17 @@ pub(crate) enum Answers {
     ClientAddress,
     /// The pod's host name and a newline.
     HostnameLine,
-    /// The pod's name alone.
+    /// The pod's hostname without a newline.
     Hostname,
-    /// What `agnhost netexec` offers.
+    /// The endpoints of `agnhost netexec`.
     Netexec,
-    /// Always this.
+    /// A fixed text.
     Text(String),
-    /// What `agnhost liveness` says: well for ten seconds, then not.
+    /// The behavior of `agnhost liveness`: healthy for ten seconds, then unhealthy.
     Liveness,
-    /// What `agnhost no-snat-test` serves: who asks, and whether others see this pod ask with its own address.
+    /// The endpoints of `agnhost no-snat-test`, which return the client's address and check that other pods see this pod's own address.
     NoSnat,
-    /// Nothing: one byte is read, then the connection is closed, which is a reset if more came.
+    /// No response. One byte is read and the connection is closed, which causes a reset if the client sent more.
     Reset,
 }
 
@@ -38,18 +38,18 @@ pub(crate) enum Answers {
 pub(crate) enum Protocol {
     /// HTTP over TCP.
     Http,
-    /// HTTP in TLS.
+    /// HTTP over TLS.
     Https,
-    /// TCP alone: who connects is told, and that is all.
+    /// Plain TCP. The server responds to the connection itself, and then closes it.
     Tcp,
-    /// Datagrams.
+    /// UDP datagrams.
     Udp,
-    /// Messages of SCTP, as datagrams are answered.
+    /// SCTP messages, which get the same responses as datagrams.
     Sctp,
 }
 
 impl Protocol {
-    /// Ports of different transports have nothing to do with each other.
+    /// Identifies the transport protocol. Each transport has its own port space.
     const fn transport(self) -> u8 {
         match self {
             Self::Http | Self::Https | Self::Tcp => 0,
@@ -62,13 +62,13 @@ impl Protocol {
 /// A port of a container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Listen {
-    /// Its protocol.
+    /// The protocol.
     pub protocol: Protocol,
-    /// Its number.
+    /// The port number.
     pub port: u16,
-    /// What it answers.
+    /// How the port responds.
     pub answers: Answers,
-    /// The path and parameters that are answered whatever is asked: `--http-override`.
+    /// The path and query that replace those of every request (`--http-override`).
     pub instead: Option<String>,
 }
 
@@ -83,7 +83,7 @@ impl Listen {
     }
 }
 
-/// The ports at which a container listens, each once.
+/// Returns the ports on which a container listens, without duplicates.
 pub(crate) fn listens(container: &Value) -> Vec<Listen> {
     let mut seen = BTreeSet::new();
     let mut all = agnhost(container).unwrap_or_else(|| named(container));
@@ -91,7 +91,7 @@ pub(crate) fn listens(container: &Value) -> Vec<Listen> {
     all
 }
 
-/// The number of a port that is given by number or by the name that the container has for it.
+/// Resolves a port that is specified by number or by the name of a container port.
 pub(crate) fn container_port(container: &Value, port: &Value) -> Option<u16> {
     let number = match port.as_str() {
         None => port.as_u64()?,
@@ -176,7 +176,7 @@ fn probes<'a>(container: &'a Value, handler: &'a str) -> impl Iterator<Item = &'
     names.into_iter().filter_map(move |name| container[name].get(handler))
 }
 
-/// The words of a command line, and what its flags say.
+/// The arguments of a command line, with methods that read its flags.
 struct Words<'a>(Vec<&'a str>);
 
 impl<'a> Words<'a> {
@@ -197,7 +197,7 @@ impl<'a> Words<'a> {
         self.0.iter().find_map(joined).or_else(|| alone(place?))
     }
 
-    /// A port; none for one that is switched off.
+    /// Returns the value of a port flag, or `None` if the port is disabled.
     fn port(&self, name: &str, default: u16) -> Option<u16> {
         match self.flag(name) {
             None => Some(default),
@@ -213,7 +213,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// The ports of an `agnhost` by its arguments; none if it is another image.
+/// Returns the ports that the arguments of an `agnhost` container select, or `None` for another image.
 fn agnhost(container: &Value) -> Option<Vec<Listen>> {
     let image = container.get("image").and_then(Value::as_str)?;
     if name_of_image(image) != "agnhost" {
@@ -253,7 +253,7 @@ fn agnhost(container: &Value) -> Option<Vec<Listen>> {
     })
 }
 
-/// The ports that `agnhost porter` is told by its environment.
+/// Returns the ports that the environment variables of `agnhost porter` specify.
 fn porter(container: &Value) -> Vec<Listen> {
     const KINDS: [(&str, Protocol); 3] = [
         ("SERVE_PORT_", Protocol::Http),
@@ -307,7 +307,10 @@ mod tests {
         {"name": "SERVE_TLS_PORT_443", "value": "x"}, {"name": "SERVE_SCTP_PORT_7", "value": "y"}]}),
         &[(HTTP, 80, Answers::Text("eighty".to_owned())), (HTTPS, 443, Answers::Text("x".to_owned())),
         (SCTP, 7, Answers::Text("y".to_owned()))])]
-    fn ports_by_spec(#[case] container: Value, #[case] expected: &[(Protocol, u16, Answers)]) {
+    fn ports_follow_the_container_spec(
+        #[case] container: Value,
+        #[case] expected: &[(Protocol, u16, Answers)],
+    ) {
         let found: Vec<_> =
             listens(&container).into_iter().map(|of| (of.protocol, of.port, of.answers)).collect();
         assert_eq!(found, expected);
@@ -339,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_may_stand_for_all() {
+    fn http_override_is_parsed() {
         let container = json!({"image": "agnhost", "args": ["netexec", "--http-override=/echo?msg=x"]});
         assert_eq!(listens(&container)[0].instead.as_deref(), Some("/echo?msg=x"));
     }
@@ -350,7 +353,7 @@ mod tests {
     #[case(json!("9090"), Some(9090))]
     #[case(json!("smtp"), None)]
     #[case(json!(70000), None)]
-    fn ports_by_name(#[case] port: Value, #[case] expected: Option<u16>) {
+    fn a_port_is_resolved_by_number_or_name(#[case] port: Value, #[case] expected: Option<u16>) {
         let container = json!({"ports": [{"name": "http", "containerPort": 80}]});
         assert_eq!(container_port(&container, &port), expected);
     }

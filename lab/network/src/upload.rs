@@ -1,22 +1,22 @@
-//! Files that are sent to a pod by a form (`/upload` of `agnhost netexec`). Pure, but for the files that are kept.
+//! Files that are uploaded to a pod with a multipart form (`/upload` of `agnhost netexec`). Pure, except for the stored files.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// How much the files of a pod may be together.
+/// The maximum total size of a pod's files, in bytes.
 pub(crate) const MOST: usize = 32 << 20;
 
-/// The files of a pod, by their names.
+/// The files of a pod, by name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Uploads(Arc<Mutex<BTreeMap<String, Bytes>>>);
 
 impl Uploads {
-    /// Keeps a file; its name.
+    /// Stores a file and returns its name.
     ///
     /// # Errors
-    /// When there is no room for it.
+    /// Fails if the pod's files would exceed the size limit.
     pub(crate) fn keep(&self, file: Bytes) -> Result<String, String> {
         let mut files = self.0.lock();
         let there: usize = files.values().map(Bytes::len).sum();
@@ -28,13 +28,13 @@ impl Uploads {
         Ok(name)
     }
 
-    /// All of them.
+    /// Returns all files.
     pub(crate) fn all(&self) -> Vec<(String, Bytes)> {
         self.0.lock().iter().map(|(name, file)| (name.clone(), file.clone())).collect()
     }
 }
 
-/// The boundary that a content type names (RFC 2046, section 5.1.1).
+/// Returns the multipart boundary of a content type (RFC 2046, section 5.1.1).
 pub(crate) fn boundary(content_type: &str) -> Option<&str> {
     let mut parts = content_type.split(';').map(str::trim);
     parts.next().filter(|kind| kind.eq_ignore_ascii_case("multipart/form-data"))?;
@@ -75,7 +75,10 @@ mod tests {
     #[case("multipart/form-data; charset=utf-8; Boundary=\"a b\"", Some("a b"))]
     #[case("multipart/form-data", None)]
     #[case("text/plain; boundary=abc", None)]
-    fn boundaries(#[case] content_type: &str, #[case] expected: Option<&str>) {
+    fn the_boundary_is_read_from_the_content_type(
+        #[case] content_type: &str,
+        #[case] expected: Option<&str>,
+    ) {
         assert_eq!(boundary(content_type), expected);
     }
 
@@ -83,7 +86,7 @@ mod tests {
     #[case("file", Some("a--x\r\nend"))]
     #[case("other", Some("1"))]
     #[case("fil", None)]
-    fn fields_of_a_form(#[case] name: &str, #[case] expected: Option<&str>) {
+    fn a_form_field_is_found_by_name(#[case] name: &str, #[case] expected: Option<&str>) {
         let form = "--x\r\nContent-Disposition: form-data; name=\"other\"\r\n\r\n1\r\n--x\r\nContent-Disposition: form-data; \
             name=\"file\"; filename=\"a.txt\"\r\nContent-Type: text/plain\r\n\r\na--x\r\nend\r\n--x--\r\n";
         let found = field(&Bytes::from(form), "x", name);

@@ -1,6 +1,6 @@
-//! A small `wget` for commands in pods whose image is named `busybox`: GET over HTTP, with the flags and the words of busybox's.
+//! A small `wget` for commands in pods whose image is named `busybox`. It sends a GET over HTTP, with the flags and messages of busybox.
 //!
-//! busybox's own is not on every machine, and some builds of it end with a segmentation fault where `-T` is given.
+//! Not every host has busybox, and some builds of its `wget` crash with a segmentation fault when `-T` is given.
 
 use std::{
     fs,
@@ -11,16 +11,16 @@ use std::{
 
 use axum::http::Uri;
 
-/// What the program is called to be this.
+/// The program name that selects this emulation.
 pub const NAME: &str = "wget";
-/// As busybox waits if nothing is said.
+/// The default timeout in seconds, as in busybox.
 const PATIENCE: u64 = 900;
 const LARGEST: u64 = 64 << 20;
 
-/// Fetches what the words behind the program's name say; what it prints.
+/// Fetches the URL in the arguments and returns the output.
 ///
 /// # Errors
-/// What it complains of.
+/// Returns the error output.
 pub fn run(words: &[String]) -> Result<String, String> {
     let wanted = Wanted::of(words)?;
     let body = fetch(&wanted)?;
@@ -111,7 +111,7 @@ fn ask(wanted: &Wanted, host: &str, to: SocketAddr) -> io::Result<Vec<u8>> {
     stream.set_read_timeout(Some(wanted.patience))?;
     let path = wanted.url.path_and_query().map_or("/", |path| path.as_str());
     let named = if to.port() == 80 { host.to_owned() } else { format!("{host}:{}", to.port()) };
-    // An answer of HTTP/1.0 ends with the connection.
+    // An HTTP/1.0 response ends when the connection closes.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {named}\r\nUser-Agent: Wget\r\nConnection: close\r\n\r\n")?;
     let mut answer = Vec::new();
     stream.take(LARGEST).read_to_end(&mut answer)?;
@@ -138,7 +138,7 @@ mod tests {
     #[case("-Z http://hello", None)]
     #[case("https://hello/", None)]
     #[case("-q", None)]
-    fn flags(#[case] line: &str, #[case] expected: Option<(&str, Option<&str>, u64, bool)>) {
+    fn flags_are_parsed(#[case] line: &str, #[case] expected: Option<(&str, Option<&str>, u64, bool)>) {
         let found = Wanted::of(&words(line)).ok();
         let expected = expected.map(|(url, file, seconds, quiet)| Wanted {
             url: url.parse().unwrap(),
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(found, expected);
     }
 
-    /// A server that answers once.
+    /// Starts a server that responds to one request.
     fn serve(answer: &'static str) -> SocketAddr {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap();
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_and_refusals_are_told_in_busyboxs_words() {
+    fn responses_and_errors_are_printed_like_busybox() {
         let good = serve("HTTP/1.0 200 OK\r\nA: b\r\n\r\nhello from one\n");
         assert_eq!(run(&words(&format!("-qO- http://{good}/"))), Ok("hello from one\n".to_owned()));
         let bad = serve("HTTP/1.1 404 Not Found\r\n\r\nno\n");

@@ -1,7 +1,8 @@
-//! A small cluster DNS: the names of Services and headless pods from the API server's objects, all others from the machine's resolver.
+//! A small cluster DNS server. It resolves Services and the pods of headless Services from the API server's objects, and forwards all other
+//! names to the host's resolver.
 //!
-//! It listens on the machine's addresses of the nodes' network; pods reach it by the Service `kube-system/kube-dns`, as in any
-//! cluster. It keeps nothing: each question looks at the objects as they are.
+//! It listens on the host's addresses in the node network. Pods reach it through the Service `kube-system/kube-dns`, as in any cluster. It
+//! has no cache: each query reads the current objects.
 
 mod names;
 
@@ -36,17 +37,17 @@ const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 const PORT: u16 = 53;
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "kube-dns";
-/// Which address of the Service range it asks for, as kubeadm does.
+/// The index of the DNS Service's cluster IP in the Service range. It is the tenth address, as with kubeadm.
 const PLACE: usize = 9;
-/// Seconds that an answer may be kept.
+/// The TTL of a record, in seconds.
 const TTL: u32 = 5;
-/// How long the machine's resolver may take.
+/// The timeout for a query to the host's resolver.
 const UPSTREAM: Duration = Duration::from_secs(3);
-/// The longest message over UDP, and how long a client may take over TCP.
+/// The maximum size of a UDP message. `IDLE` is the read timeout for TCP clients.
 const DATAGRAM: usize = 4096;
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Creates the Service by which pods reach the DNS at these addresses; its cluster IP.
+/// Creates the Service and EndpointSlices through which pods reach the DNS server at `addresses`. Returns the cluster IP.
 pub(crate) fn publish(
     local: &Local,
     addresses: &[IpAddr],
@@ -82,7 +83,7 @@ fn unless_there<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
     }
 }
 
-/// Listens at these addresses, until the set is dropped.
+/// Serves DNS on these addresses until the returned set is dropped.
 pub(crate) async fn serve(local: &Local, addresses: &[IpAddr]) -> io::Result<JoinSet<()>> {
     let resolver = Arc::new(Resolver { local: local.clone(), upstream: upstream() });
     let mut tasks = JoinSet::new();
@@ -95,7 +96,7 @@ pub(crate) async fn serve(local: &Local, addresses: &[IpAddr]) -> io::Result<Joi
     Ok(tasks)
 }
 
-/// The first resolver of the machine.
+/// Returns the host's first nameserver.
 fn upstream() -> Option<SocketAddr> {
     let text = std::fs::read_to_string("/etc/resolv.conf").ok()?;
     let mut servers =
@@ -134,7 +135,7 @@ impl Resolver {
         }
     }
 
-    /// Messages over TCP begin with their length.
+    /// Serves one TCP connection, on which each message is prefixed with its length.
     async fn converse(&self, mut stream: TcpStream) -> io::Result<()> {
         loop {
             let length = timeout(IDLE, stream.read_u16()).await??;
@@ -147,7 +148,7 @@ impl Resolver {
         }
     }
 
-    /// The answer to a message; none to what is no question.
+    /// Returns the response to a message, or `None` if the message is not a valid query.
     async fn answer(&self, asked: &[u8]) -> Option<Vec<u8>> {
         let request = Message::from_vec(asked).ok()?;
         let query = request.queries.first()?.clone();
@@ -189,7 +190,7 @@ impl Resolver {
         names::of_service(&service, &slices, host)
     }
 
-    /// What the machine's resolver says of the name that an alias leads to.
+    /// Resolves the target of a CNAME with the host's resolver.
     async fn follow(&self, id: u16, name: Name, kind: RecordType) -> Vec<Record> {
         let mut request = Message::query();
         request.metadata.id = id;

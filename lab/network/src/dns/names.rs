@@ -1,4 +1,4 @@
-//! What the names of a cluster stand for, by its Services and slices. Pure.
+//! Resolves cluster DNS names from Services and EndpointSlices. Pure.
 
 use std::net::IpAddr;
 
@@ -7,10 +7,10 @@ use serde_json::Value;
 /// The cluster's domain.
 pub(super) const DOMAIN: &str = "cluster.local";
 
-/// What a name asks for.
+/// The object that a queried name refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Asked {
-    /// A Service, or one pod of it by its host name.
+    /// A Service, or one of its pods by hostname.
     Service {
         /// The Service's name.
         service: String,
@@ -19,24 +19,24 @@ pub(super) enum Asked {
         /// The host name of a pod.
         host: Option<String>,
     },
-    /// A name of the cluster that stands for nothing.
+    /// A name in the cluster domain that does not have the form of a Service or pod name.
     Nothing,
-    /// A name of somebody else's.
+    /// A name outside the cluster domain.
     Foreign,
 }
 
-/// What is said of a name.
+/// The result of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Said {
-    /// It has these addresses, of both families; perhaps none.
+    /// The addresses of the name, in both IP families. There may be none.
     Addresses(Vec<IpAddr>),
-    /// It stands for another name.
+    /// The name is an alias (CNAME) for another name.
     Alias(String),
     /// There is no such name.
     Unknown,
 }
 
-/// Reads a name; a dot at its end does not matter, nor does its case.
+/// Parses a name. Case and a trailing dot are ignored.
 pub(super) fn asked(name: &str) -> Asked {
     let name = name.trim_end_matches('.').to_lowercase();
     let Some(rest) = name.strip_suffix(DOMAIN) else { return Asked::Foreign };
@@ -57,7 +57,7 @@ pub(super) fn asked(name: &str) -> Asked {
     }
 }
 
-/// What a Service's name stands for, or that of a pod of it.
+/// Resolves the name of a Service, or of its pod with the hostname `host`.
 pub(super) fn of_service(service: &Value, slices: &[Value], host: Option<&str>) -> Said {
     let spec = &service["spec"];
     let text = |field: &str| spec.get(field).and_then(Value::as_str).unwrap_or_default();
@@ -79,7 +79,7 @@ pub(super) fn of_service(service: &Value, slices: &[Value], host: Option<&str>) 
     if ips.is_empty() && host.is_some() { Said::Unknown } else { Said::Addresses(ips) }
 }
 
-/// What a pod of a namespace has in `/etc/resolv.conf`.
+/// Returns the `/etc/resolv.conf` of a pod in this namespace.
 pub(crate) fn resolver_file(server: IpAddr, namespace: &str) -> String {
     format!("search {namespace}.svc.{DOMAIN} svc.{DOMAIN} {DOMAIN}\nnameserver {server}\noptions ndots:5\n")
 }
@@ -107,12 +107,12 @@ mod tests {
     #[case("cluster.local.", Asked::Nothing)]
     #[case("notcluster.local.", Asked::Foreign)]
     #[case("ghcr.io.", Asked::Foreign)]
-    fn names(#[case] name: &str, #[case] expected: Asked) {
+    fn names_are_parsed(#[case] name: &str, #[case] expected: Asked) {
         assert_eq!(asked(name), expected);
     }
 
     #[test]
-    fn services_of_each_kind() {
+    fn cluster_ip_external_name_and_headless_services_resolve() {
         let ips = |texts: &[&str]| Said::Addresses(texts.iter().map(|ip| ip.parse().unwrap()).collect());
         let cluster = json!({"spec": {"clusterIP": "10.96.0.1", "clusterIPs": ["10.96.0.1", "fd00::1"]}});
         assert_eq!(of_service(&cluster, &[], None), ips(&["10.96.0.1", "fd00::1"]));

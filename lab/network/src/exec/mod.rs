@@ -26,33 +26,33 @@ use crate::{
 };
 
 const CHUNK: usize = 16 * 1024;
-/// Pieces of input or output that wait for who reads them.
+/// The capacity of the input and output channels, in chunks.
 const WAITING: usize = 4;
 
-/// An output of a command.
+/// An output stream of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Output {
     Stdout,
     Stderr,
 }
 
-/// Where pieces of output go.
+/// The sender for chunks of output.
 type Outputs = mpsc::Sender<(Output, Vec<u8>)>;
-/// Pieces of input; it ends when the client says so.
+/// The receiver for chunks of input. It closes when the client closes its standard input.
 type Input = mpsc::Receiver<Vec<u8>>;
 
-/// A command that is asked for.
+/// The command that a client requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Wanted {
     program: String,
     arguments: Vec<String>,
     stdin: bool,
-    /// Follows the standard error of a command that fails.
+    /// Text that is appended to standard error if the command fails.
     pub hint: Option<String>,
 }
 
 impl Wanted {
-    /// Reads the parameters of a request.
+    /// Parses the query parameters of a request.
     pub(crate) fn of(query: &Parameters) -> Result<Self, String> {
         let mut words = query.all("command").map(str::to_owned);
         let program = words.next().filter(|word| !word.is_empty());
@@ -61,12 +61,12 @@ impl Wanted {
     }
 }
 
-/// What a client is connected with.
+/// The work that a session does for its client.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// A command that runs in a pod.
+    /// Runs a command in a pod (`kubectl exec`).
     Command(Box<Place>, Wanted),
-    /// What a pod writes from now on.
+    /// Streams a pod's new log lines (`kubectl attach`).
     Follow(Arc<Log>),
 }
 
@@ -77,7 +77,7 @@ impl Job {
     }
 }
 
-/// Takes the connection over and does the job.
+/// Upgrades the connection and runs the job.
 pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
     if spdy::is_asked_for(request.headers()) {
         return spdy::upgrade(request, job);
@@ -85,7 +85,7 @@ pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
     websocket::upgrade(request, job).await
 }
 
-/// Does the job; how it ended, for the client. Dropped before, it ends the command.
+/// Runs the job and returns the final `Status` for the client. Dropping the future kills the command.
 async fn work(job: Job, input: Input, outputs: Outputs) -> Value {
     match job {
         Job::Follow(log) => tell(&log, &outputs).await,
@@ -102,7 +102,7 @@ async fn work(job: Job, input: Input, outputs: Outputs) -> Value {
     }
 }
 
-/// Sends each line of a log from now on, until it is at its end or nobody listens.
+/// Sends each new line of a log until the log closes or the client disconnects.
 async fn tell(log: &Log, outputs: &Outputs) -> Value {
     let mut watched = log.watch();
     let mut last = log.after(0).1.last;
@@ -131,12 +131,12 @@ fn command(wanted: &Wanted) -> Command {
     command
 }
 
-/// Carries input and output until the command has ended; how it did.
+/// Relays input and output until the command exits, and returns its `Status`.
 async fn attend(mut child: Child, input: Input, outputs: Outputs) -> Value {
     let (stdout, stderr, stdin) = (child.stdout.take(), child.stderr.take(), child.stdin.take());
     let out = async { carry(Output::Stdout, stdout, &outputs).await };
     let err = async { carry(Output::Stderr, stderr, &outputs).await };
-    // A command that ends before its input has done so needs no more of it.
+    // If the command exits before its input ends, the remaining input is discarded.
     tokio::select! {
         _ = async { tokio::join!(out, err) } => {}
         () = async { feed(stdin, input).await; std::future::pending().await } => {}
@@ -150,7 +150,7 @@ async fn attend(mut child: Child, input: Input, outputs: Outputs) -> Value {
     }
 }
 
-/// Gives a command its input, and its end.
+/// Writes the input to the command's standard input, and then closes it.
 async fn feed(stdin: Option<ChildStdin>, mut input: Input) {
     let Some(mut stdin) = stdin else { return };
     while let Some(bytes) = input.recv().await {
@@ -176,7 +176,7 @@ async fn carry(output: Output, from: Option<impl AsyncRead + Unpin>, to: &Output
     }
 }
 
-/// How a program ended, as shells count it: one that a signal ended has 128 and its number.
+/// Returns the exit code as shells report it. For a process that a signal killed, it is 128 plus the signal number.
 pub(crate) fn code(status: ExitStatus) -> i32 {
     status.code().or_else(|| Some(128 + status.signal()?)).unwrap_or(-1)
 }
@@ -185,7 +185,7 @@ fn succeeded() -> Value {
     json!({"metadata": {}, "status": "Success"})
 }
 
-/// How a command failed, as kubectl reads it.
+/// Returns the failure `Status` in the format that kubectl expects.
 fn failure(message: &str, code: Option<i32>) -> Value {
     match code {
         Some(code) => {
@@ -212,13 +212,13 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_is_a_code_too() {
+    fn a_signal_is_converted_to_an_exit_code() {
         assert_eq!(code(ExitStatus::from_raw(3 << 8)), 3);
         assert_eq!(code(ExitStatus::from_raw(15)), 143);
     }
 
     #[test]
-    fn an_exit_code_is_told_as_kubectl_reads_it() {
+    fn an_exit_code_is_reported_in_the_format_of_kubectl() {
         let told = failure("x", Some(3));
         assert_eq!(told["details"]["causes"][0]["message"], "3");
         assert_eq!(told["reason"], "NonZeroExitCode");
@@ -246,11 +246,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn input_goes_in_and_outputs_come_out() {
+    async fn stdin_stdout_and_stderr_are_relayed() {
         let (ended, said) = run("cat; echo no >&2; exit 3", &["as it", " came"]).await;
         assert_eq!(ended["details"]["causes"][0]["message"], "3");
         assert_eq!(said, "as it came|no\n");
-        // One that does not read its input ends all the same.
+        // A command that does not read its input still exits.
         assert_eq!(run("exit 0", &["x"]).await, (succeeded(), "|".to_owned()));
     }
 }

@@ -1,7 +1,7 @@
-//! Commands over SPDY/3.1, as kubectl asks before 1.31, and when something on the way takes no WebSockets.
+//! Exec and attach over SPDY/3.1. kubectl uses it before 1.31, and when a proxy on the path does not support WebSockets.
 //!
-//! The client opens a stream for each of what it has or wants, told apart by their header `streamType`: `stdin`, `stdout`, `stderr`, and
-//! `error`, on which it is told how it ended (protocol `v4.channel.k8s.io`).
+//! The client opens the streams that it needs, and identifies each with the header `streamType`: `stdin`, `stdout`, `stderr` or `error`.
+//! The `error` stream carries the final status (protocol `v4.channel.k8s.io`).
 
 use std::{collections::HashMap, io, time::Duration};
 
@@ -27,12 +27,12 @@ const PROTOCOL: &str = "v4.channel.k8s.io";
 /// How long a client may take to open its streams.
 const OPENING: Duration = Duration::from_secs(30);
 
-/// Whether a request wants to go on in SPDY.
+/// Returns whether a request asks for an upgrade to SPDY.
 pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
     headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(SPDY.as_bytes()))
 }
 
-/// Takes the connection over and does the job.
+/// Upgrades the connection and runs the job.
 pub(super) fn upgrade(mut request: Request, job: Job) -> Response {
     let offered = request.headers().get_all(VERSION_HEADER).into_iter();
     let offered: Vec<&str> =
@@ -75,7 +75,7 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
     let (outputs, said) = mpsc::channel(WAITING);
     let ended = tokio::select! {
         (ended, ()) = async { tokio::join!(work(job, input, outputs), say(to, said)) } => ended,
-        // Nobody listens any more.
+        // The client has disconnected.
         () = gone(&mut session) => return Ok(()),
     };
     errors.outgoing.send(ended.to_string().into_bytes()).await;
@@ -85,7 +85,7 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
     Ok(())
 }
 
-/// Takes in streams until all of these are there.
+/// Accepts streams until all of the `wanted` types are open.
 async fn open<T: AsyncRead + AsyncWrite + Send + 'static>(
     session: &mut Session<T>,
     wanted: &[&str],
@@ -99,15 +99,15 @@ async fn open<T: AsyncRead + AsyncWrite + Send + 'static>(
     Ok(streams)
 }
 
-/// Has what the client sends read, until it has gone.
+/// Keeps reading the client's frames until it disconnects.
 async fn gone<T: AsyncRead + AsyncWrite + Send + 'static>(session: &mut Session<T>) {
-    // Streams that come late are for sizes of a terminal, which there is not.
+    // A stream that opens later is for terminal resizing, and the lab has no terminals.
     while let Ok(Some(stream)) = session.next().await {
         drop(stream);
     }
 }
 
-/// Sends the outputs, and that they are at their end.
+/// Sends the output, and then closes the output streams.
 async fn say([stdout, stderr]: [Option<Outgoing>; 2], mut outputs: mpsc::Receiver<(Output, Vec<u8>)>) {
     while let Some((output, bytes)) = outputs.recv().await {
         let to = if output == Output::Stdout { &stdout } else { &stderr };
@@ -135,7 +135,7 @@ mod tests {
             tokio::spawn(serve(server, &["stdout", "error"], Job::Follow(std::sync::Arc::clone(&log))));
         client.open(1, "error").await;
         client.open(3, "stdout").await;
-        // Lines count from when the client is there.
+        // Only lines that are written after the client has attached are sent.
         while log.listeners() == 0 {
             tokio::task::yield_now().await;
         }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_goes_ends_the_job() {
+    async fn a_client_disconnect_stops_the_job() {
         let (mut client, server) = Client::new();
         let log = std::sync::Arc::new(Log::default());
         let serving = tokio::spawn(serve(server, &["error"], Job::Follow(log)));

@@ -1,7 +1,7 @@
-//! Commands over a WebSocket, as kubectl asks since 1.31.
+//! Exec and attach over a WebSocket, which kubectl uses since 1.31.
 //!
-//! A message begins with the number of its channel: 0 is the input, 1 and 2 are the outputs, 3 says how it ended, 255 closes a
-//! channel (protocol `v5.channel.k8s.io`).
+//! Each message starts with a channel number: 0 is standard input, 1 and 2 are standard output and error, 3 carries the final status, and
+//! 255 closes a channel (protocol `v5.channel.k8s.io`).
 
 use axum::{
     extract::{
@@ -24,7 +24,7 @@ const STDERR: u8 = 2;
 const ENDED: u8 = 3;
 const CLOSE: u8 = 255;
 
-/// Takes the connection over and does the job.
+/// Upgrades the connection and runs the job.
 pub(super) async fn upgrade(request: Request, job: Job) -> Response {
     let (mut parts, _) = request.into_parts();
     match WebSocketUpgrade::from_request_parts(&mut parts, &()).await {
@@ -44,11 +44,11 @@ async fn serve(socket: WebSocket, job: Job) {
     let done = async { tokio::join!(work(job, heard, outputs), say(&mut to, said)).0 };
     let ended = tokio::select! {
         ended = done => ended,
-        // Nobody listens any more.
+        // The client has disconnected.
         () = hear(from, input) => return,
     };
     let _ = to.send(message(ENDED, ended.to_string().as_bytes())).await;
-    // Without a code clients take the end for a failure.
+    // Clients treat a close frame without a code as a failure.
     let normal = CloseFrame { code: close_code::NORMAL, reason: "".into() };
     let _ = to.send(Message::Close(Some(normal))).await;
 }
@@ -63,7 +63,7 @@ async fn say(to: &mut (impl Sink<Message> + Unpin), mut outputs: mpsc::Receiver<
     }
 }
 
-/// Takes in what the client says, until it has gone.
+/// Reads the client's messages until it disconnects.
 async fn hear(
     mut from: impl Stream<Item = Result<Message, axum::Error>> + Unpin,
     input: mpsc::Sender<Vec<u8>>,
@@ -75,7 +75,7 @@ async fn hear(
             Message::Binary(bytes) => match bytes.split_first() {
                 Some((&STDIN, bytes)) => {
                     if let Some(input) = &input {
-                        // What the command does not read any more is of no use.
+                        // If the command no longer reads its input, the bytes are discarded.
                         let _ = input.send(bytes.to_vec()).await;
                     }
                 }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_client_sends_input_and_its_end() {
+    async fn stdin_is_relayed_until_the_client_closes_it() {
         let binary = |bytes: &[u8]| Ok(Message::Binary(bytes.to_vec().into()));
         let said =
             [binary(&[STDIN, b'a']), binary(&[9, b'x']), binary(&[CLOSE, STDIN]), binary(&[STDIN, b'b'])];

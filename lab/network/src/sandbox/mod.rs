@@ -44,11 +44,11 @@ const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
 /// Where a command runs.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
-    /// The pod's namespace.
+    /// The pod's network namespace.
     pub namespace: Namespace,
     /// The pod's host name.
     pub host: String,
-    /// What it has as `/etc/resolv.conf`; none for the machine's.
+    /// The content of `/etc/resolv.conf`, or `None` to use the host's.
     pub resolver: Option<String>,
     /// The image of the container.
     pub image: String,
@@ -56,7 +56,7 @@ pub(crate) struct Place {
     pub environment: Vec<(String, String)>,
     /// The container's files and processes.
     pub sandbox: Arc<Sandbox>,
-    /// The files that were sent to the pod.
+    /// The files that were uploaded to the pod.
     pub uploads: Uploads,
 }
 

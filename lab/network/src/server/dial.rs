@@ -1,4 +1,5 @@
-//! `/dial` of `agnhost netexec`: one pod asks another, and tells what it said. Blocking: for threads of its own.
+//! `/dial` of `agnhost netexec`: one pod sends requests to another and reports the responses. The functions block, so they need their own
+//! thread.
 
 use std::{
     collections::HashMap,
@@ -13,12 +14,12 @@ use serde_json::{Value, json};
 use super::{DATAGRAM, OUTPUT};
 use crate::{namespace::Namespace, sctp};
 
-/// How long a dialed pod may take.
+/// The timeout for connecting to the target, and for reading its response.
 const DIAL: Duration = Duration::from_secs(5);
-/// How often one request may have another asked.
+/// The maximum value of the parameter `tries`.
 const TRIES: usize = 100;
 
-/// What is to be dialed.
+/// The parameters of a `/dial` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Wanted {
     host: String,
@@ -28,7 +29,7 @@ struct Wanted {
     tries: usize,
 }
 
-/// What a dialed pod is asked by.
+/// The protocol that is used to reach the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Over {
     Http,
@@ -64,7 +65,7 @@ impl Wanted {
     }
 }
 
-/// Asks another pod, as often as is said; what it answered, and whether the last answer was one.
+/// Sends a request to another pod `tries` times. Returns the responses and errors, with a status that shows whether the last try succeeded.
 pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (StatusCode, Value) {
     let wanted = match Wanted::of(query) {
         Ok(wanted) => wanted,
@@ -93,7 +94,7 @@ pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (S
     (last, answer)
 }
 
-/// Whether pods at these addresses, between commas, see this one ask with one of its own.
+/// Checks that the pods in the comma-separated list `ips` see one of this pod's addresses as the source of its requests.
 pub(super) fn seen_with_own_address(
     namespace: &Namespace,
     own: &[IpAddr],
@@ -174,7 +175,7 @@ mod tests {
     #[case("host=10.0.0.1&port=80&request=hostname&protocol=smtp", None)]
     #[case("host=10.0.0.1&port=80&request=hostname&tries=0", None)]
     #[case("host=10.0.0.1&port=80&request=hostname&tries=101", None)]
-    fn parameters(#[case] text: &str, #[case] expected: Option<(Over, usize)>) {
+    fn dial_parameters_are_parsed(#[case] text: &str, #[case] expected: Option<(Over, usize)>) {
         assert_eq!(Wanted::of(&query(text)).ok().map(|wanted| (wanted.over, wanted.tries)), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! The built-in server of a container: says who answers and notes who asked.
+//! The built-in server of a container. Its responses identify the pod, and it logs each client.
 
 mod dial;
 mod netexec;
@@ -36,63 +36,63 @@ use crate::{
     upload::Uploads,
 };
 
-/// Paths that no pod serves, so that a probe can fail; those of the simulated nodes.
+/// Paths that return 404 on every pod, so that a probe can be made to fail. Simulated nodes use the same paths.
 const ABSENT: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
-/// How much of what is asked or run is read.
+/// The maximum number of bytes read from a dialed pod's response or a command's output.
 const OUTPUT: usize = 1 << 20;
 const DATAGRAM: usize = 2048;
-/// How long `agnhost liveness` is well.
+/// How long `agnhost liveness` reports healthy.
 const WELL: Duration = Duration::from_secs(10);
 
-/// What has come to an end in a pod.
+/// A termination in a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
-    /// A container, by itself.
+    /// A container exited by itself.
     Container {
-        /// Its name.
+        /// The container's name.
         name: String,
-        /// Its exit code.
+        /// The exit code.
         code: i64,
     },
-    /// The whole pod: it used more than it may. What is said of it.
+    /// The pod was evicted with this message, because it exceeded a limit.
     Evicted(String),
 }
 
-/// Namespace and name of a pod, and what has ended there.
+/// The namespace and name of a pod, and a termination in it.
 pub(crate) type EndedIn = (String, String, Ended);
 
-/// A container, as its servers know it.
+/// The data about a container that its servers need.
 #[derive(Debug, Clone)]
 pub(crate) struct Served {
-    /// Where its commands run.
+    /// The environment in which the container's commands run.
     pub place: Place,
     /// The pod's namespace in the API.
     pub namespace: Arc<str>,
     /// The pod's name.
     pub name: Arc<str>,
-    /// Its own.
+    /// The container's name.
     pub container: Arc<str>,
-    /// What the pod writes.
+    /// The pod's log.
     pub log: Arc<Log>,
-    /// The pod has been told to end.
+    /// Whether the pod is being deleted.
     pub ending: Arc<AtomicBool>,
-    /// Who is told when it ends.
+    /// The channel on which terminations are reported.
     pub exits: mpsc::UnboundedSender<EndedIn>,
     /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
-    /// The files that were sent to it.
+    /// The files that were uploaded to the pod.
     pub uploads: Uploads,
 }
 
-/// The server of one of its ports.
+/// The server on one port of a container.
 #[derive(Debug, Clone)]
 struct ContainerServer {
     of: Served,
     listen: Arc<Listen>,
     begun: Instant,
-    /// All of the container's ports are listened at.
+    /// Whether all of the container's ports could be opened.
     whole: Arc<AtomicBool>,
-    /// No more connections are taken, and then: all of them have ended.
+    /// Cancelled to stop accepting connections. `closed` is cancelled once all connections have finished.
     closing: CancellationToken,
     closed: CancellationToken,
 }
@@ -106,25 +106,25 @@ impl std::ops::Deref for ContainerServer {
 }
 
 impl Served {
-    /// The container's end.
+    /// Returns the termination of this container with an exit code.
     pub(crate) fn ended(&self, code: i64) -> Ended {
         Ended::Container { name: self.container.to_string(), code }
     }
 
-    /// Tells of an end; ports are closed when it is known.
+    /// Reports a termination. The ports are closed when the pod's status shows it.
     pub(crate) fn tell(&self, ended: Ended) {
         let _ = self.exits.send((self.namespace.to_string(), self.name.to_string(), ended));
     }
 }
 
 impl ContainerServer {
-    /// Ends the container.
+    /// Terminates the container.
     fn exit(&self, code: i64) {
         self.tell(self.ended(code));
     }
 }
 
-/// Listens at a container's ports, until the set is dropped.
+/// Serves a container's ports until the returned set is dropped.
 pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let (whole, begun) = (Arc::new(AtomicBool::new(true)), Instant::now());
@@ -187,7 +187,7 @@ fn http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer)
     });
 }
 
-/// Who connects is told the host name, or cut off after a byte.
+/// Sends each client the hostname, or closes its connection after reading one byte.
 async fn tcp(listener: TcpListener, server: ContainerServer) {
     loop {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
@@ -199,12 +199,12 @@ async fn tcp(listener: TcpListener, server: ContainerServer) {
     }
 }
 
-/// What is unread when a connection is closed makes the kernel reset it.
+/// Reads one byte and closes the connection. The kernel resets a connection that is closed with unread data.
 async fn cut_off(mut stream: TcpStream) {
     let _ = tokio::time::timeout(WELL, stream.read(&mut [0])).await;
 }
 
-/// Each message of an association is answered as a datagram is.
+/// Responds to each message of an SCTP association as to a UDP datagram.
 async fn sctp(listener: TcpListener, server: ContainerServer) {
     loop {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
@@ -240,14 +240,14 @@ fn udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()> {
     Ok(())
 }
 
-/// The answer to a message, which is noted.
+/// Logs a message and returns the response to it.
 fn said_to(server: &ContainerServer, asked: &[u8], peer: SocketAddr, transport: &str) -> String {
     let asked = String::from_utf8_lossy(asked).trim().to_owned();
     server.log.write(format!("{} {peer} {asked:?} over {transport}", when()));
     to_datagram(&server.listen.answers, (&server.name, &server.place.host), &asked, peer)
 }
 
-/// The answer to a datagram, of a pod with this name and this host name.
+/// Returns the response to a datagram, for a pod with this name and hostname.
 fn to_datagram(answers: &Answers, (name, host): (&str, &str), asked: &str, peer: SocketAddr) -> String {
     match (answers, asked.split_once(' ')) {
         (Answers::Netexec, Some((command, text))) if command.eq_ignore_ascii_case("echo") => text.to_owned(),
@@ -258,12 +258,12 @@ fn to_datagram(answers: &Answers, (name, host): (&str, &str), asked: &str, peer:
     }
 }
 
-/// An address as it is on the wire, not as a socket for both families has it.
+/// Converts the IPv4-mapped address that a dual-stack socket reports to plain IPv4.
 fn canonical(peer: SocketAddr) -> SocketAddr {
     SocketAddr::new(peer.ip().to_canonical(), peer.port())
 }
 
-/// The time at the beginning of a line.
+/// Returns the timestamp that starts a log line.
 fn when() -> String {
     jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string()
 }
@@ -294,7 +294,7 @@ async fn answer(
     }
 }
 
-/// What `agnhost no-snat-test` answers.
+/// Handles a request to `agnhost no-snat-test`.
 async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Response {
     match to.path() {
         "/whoami" => peer.ip().to_string().into_response(),
@@ -313,7 +313,7 @@ async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Respon
     }
 }
 
-/// What `agnhost liveness` answers to `/healthz`, or to anything, after so long.
+/// Returns the response of `agnhost liveness`, on `/healthz` or any other path, when it has run for `after`.
 fn liveness(after: Duration) -> (StatusCode, String) {
     if after > WELL {
         (StatusCode::INTERNAL_SERVER_ERROR, format!("error: {}", after.as_secs_f64()))
@@ -336,12 +336,16 @@ mod tests {
     #[case(Answers::Hostname, "whatever", "h")]
     #[case(Answers::Hello, "whatever", "hello from p\n")]
     #[case(Answers::Text("always".to_owned()), "whatever", "always")]
-    fn datagrams(#[case] answers: Answers, #[case] asked: &str, #[case] said: &str) {
+    fn a_datagram_gets_the_response_of_its_server_type(
+        #[case] answers: Answers,
+        #[case] asked: &str,
+        #[case] said: &str,
+    ) {
         assert_eq!(to_datagram(&answers, ("p", "h"), asked, "10.0.0.1:9".parse().unwrap()), said);
     }
 
     #[test]
-    fn liveness_ends_after_ten_seconds() {
+    fn liveness_fails_after_ten_seconds() {
         assert_eq!(liveness(WELL).0, StatusCode::OK);
         assert_eq!(liveness(WELL + Duration::from_millis(1)).0, StatusCode::INTERNAL_SERVER_ERROR);
     }

@@ -1,4 +1,4 @@
-//! The paths of `agnhost netexec`, as its documentation has them.
+//! The HTTP endpoints of `agnhost netexec`, as described in its documentation.
 
 use std::{collections::HashMap, net::SocketAddr, process::Stdio, sync::atomic::Ordering, time::Duration};
 
@@ -17,7 +17,7 @@ use service_api::duration;
 
 use crate::{exec, sandbox, upload};
 
-/// Answers a request.
+/// Handles a request.
 pub(super) async fn answer(server: &ContainerServer, peer: SocketAddr, request: Request) -> Response {
     if let Some(to) = &server.listen.instead
         && let Ok(to) = to.parse()
@@ -39,7 +39,7 @@ async fn at(server: &ContainerServer, peer: SocketAddr, request: Request, to: &U
         "/hostname" | "/hostName" => server.place.host.clone().into_response(),
         "/clientip" => peer.to_string().into_response(),
         "/serverport" => server.listen.port.to_string().into_response(),
-        // Whether new connections should come.
+        // A terminating pod should get no new connections.
         "/readyz" if server.ending.load(Ordering::Relaxed) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
         "/healthz" if !server.whole.load(Ordering::Relaxed) => {
             StatusCode::PRECONDITION_FAILED.into_response()
@@ -81,13 +81,13 @@ fn failed(why: &str) -> (StatusCode, Value) {
     (StatusCode::EXPECTATION_FAILED, json!({"error": why}))
 }
 
-/// How a container is to end that was asked to.
+/// The parameters of an `/exit` request.
 #[derive(Debug, PartialEq, Eq)]
 struct Exit {
     code: u8,
-    /// How long it goes on first.
+    /// The delay before the shutdown starts.
     wait: Duration,
-    /// How long connections may then take to end.
+    /// How long open connections may then take to finish.
     timeout: Duration,
 }
 
@@ -105,7 +105,7 @@ impl Exit {
     }
 }
 
-/// Ends the container with a code, after a while.
+/// Terminates the container with the requested exit code, after the requested delay.
 fn exit(server: &ContainerServer, query: &HashMap<String, String>) -> Response {
     let Some(Exit { code, wait, timeout }) = Exit::of(query) else {
         let why = "code must be from 0 to 127; wait and timeout must be durations such as 500ms or 2s\n";
@@ -123,7 +123,7 @@ fn exit(server: &ContainerServer, query: &HashMap<String, String>) -> Response {
     StatusCode::OK.into_response()
 }
 
-/// Keeps the file of a form.
+/// Stores the file of a multipart form.
 async fn upload(server: &ContainerServer, request: Request) -> Response {
     let kind = request
         .headers()
@@ -143,7 +143,7 @@ async fn upload(server: &ContainerServer, request: Request) -> Response {
     }
 }
 
-/// Runs a command in the pod; its output and how it ended.
+/// Runs a command in the pod, and returns its output and exit status.
 async fn shell(server: &ContainerServer, command: &str) -> (StatusCode, Value) {
     let mut start = Command::new("/bin/sh");
     start.args(["-c", command]).kill_on_drop(true).stdin(Stdio::null());
@@ -180,7 +180,7 @@ mod tests {
     #[case(&[("code", "-1")], None)]
     #[case(&[("timeout", "soon")], None)]
     #[case(&[("wait", "3")], None)]
-    fn ends(#[case] query: &[(&str, &str)], #[case] expected: Option<(u8, u64, u64)>) {
+    fn exit_parameters_are_parsed(#[case] query: &[(&str, &str)], #[case] expected: Option<(u8, u64, u64)>) {
         let query = query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let expected = expected.map(|(code, wait, timeout)| Exit {
             code,

@@ -1,4 +1,4 @@
-//! What a container's servers listen at: TCP as it is, TLS over it, SCTP where the kernel has it.
+//! The listeners of a container's servers: plain TCP, TLS, and SCTP if the kernel supports it.
 
 use std::{
     io,
@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 
 use crate::{namespace::Namespace, sctp};
 
-/// Both families by one socket, or IPv4 where there is nothing else.
+/// Binds one dual-stack socket, or an IPv4 socket if IPv6 is unavailable.
 pub(super) fn bind<T: Send>(
     namespace: &Namespace,
     port: u16,
@@ -28,17 +28,17 @@ fn ready(listener: std::net::TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener)
 }
 
-/// A listener of TCP.
+/// Opens a TCP listener.
 pub(super) fn tcp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
     bind(namespace, port, std::net::TcpListener::bind::<SocketAddr>).and_then(ready)
 }
 
-/// A listener of SCTP.
+/// Opens an SCTP listener.
 pub(super) fn sctp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
     bind(namespace, port, sctp::listen).and_then(ready)
 }
 
-/// What signs the certificates of pods, which no client knows.
+/// Returns the CA that signs the pods' certificates. No client trusts it.
 fn authority() -> Option<&'static Authority> {
     static AUTHORITY: OnceLock<Option<Authority>> = OnceLock::new();
     AUTHORITY.get_or_init(|| Authority::generate().ok()).as_ref()

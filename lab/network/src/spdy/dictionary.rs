@@ -1,5 +1,5 @@
-//! The dictionary that both ends compress headers with, as section 2.6.10.1 of the draft of SPDY/3 gives it: words with their length before
-//! them, then text.
+//! The dictionary with which both ends compress headers, from section 2.6.10.1 of the SPDY/3 draft. It consists of length-prefixed words,
+//! followed by plain text.
 
 const WORDS: [&str; 65] = [
     "options",

@@ -13,27 +13,27 @@ const GO_AWAY: u16 = 7;
 const CONTROL: u8 = 0x80;
 const FIN: u8 = 0x01;
 const STREAM: u32 = 0x7fff_ffff;
-/// What a stream that nobody wants is refused with.
+/// The status code that rejects a stream.
 const REFUSED_STREAM: u32 = 3;
-/// Larger frames than any client sends are not taken.
+/// The maximum frame size. No client sends larger frames.
 const LARGEST: usize = 1 << 20;
 
-/// A frame, its headers still compressed.
+/// A frame. Its headers are still compressed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Frame {
     /// The other side opens a stream.
     SynStream { stream: u32, fin: bool, headers: Vec<u8> },
-    /// A stream is taken.
+    /// Accepts a stream.
     SynReply { stream: u32, headers: Vec<u8> },
-    /// A stream is broken off.
+    /// Aborts a stream.
     RstStream { stream: u32 },
-    /// Wants the same back.
+    /// A ping, which the receiver must echo.
     Ping(u32),
     /// No streams will follow.
     GoAway,
-    /// Bytes of a stream; `fin`: the last.
+    /// The data of a stream. `fin` marks the last frame.
     Data { stream: u32, fin: bool, bytes: Vec<u8> },
-    /// Nothing to heed here: settings, windows, more headers.
+    /// A frame that is ignored: settings, window updates or additional headers.
     Other,
 }
 
@@ -41,7 +41,7 @@ fn malformed(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("SPDY: {what}"))
 }
 
-/// Reads one; none at the end of the connection.
+/// Reads one frame. Returns `None` at the end of the connection.
 pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
     let mut head = [0; 8];
     match from.read_exact(&mut head).await {
@@ -74,7 +74,7 @@ fn control(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> {
         Ok::<_, io::Error>(u32::from_be_bytes(*bytes))
     };
     Ok(match kind {
-        // The number of another stream, a priority and a slot stand before the headers.
+        // The stream ID, an associated stream ID, a priority and a slot precede the headers.
         SYN_STREAM => {
             let headers = body.get(10..).ok_or_else(|| malformed("truncated stream frame"))?.to_vec();
             Frame::SynStream { stream: number()? & STREAM, fin, headers }
@@ -91,7 +91,7 @@ fn control(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> {
 }
 
 impl Frame {
-    /// As it goes over the wire; nothing for what this side never sends.
+    /// Encodes the frame. The result is empty for `Other`, which this side never sends.
     pub(super) fn bytes(&self) -> Vec<u8> {
         match self {
             Self::SynStream { stream, fin, headers } => {
@@ -140,7 +140,7 @@ mod tests {
     #[case(Frame::GoAway)]
     #[case(Frame::Data { stream: 5, fin: true, bytes: b"hello".to_vec() })]
     #[tokio::test]
-    async fn frames_come_back_as_they_went(#[case] frame: Frame) {
+    async fn frames_survive_a_round_trip(#[case] frame: Frame) {
         let bytes = frame.bytes();
         let mut from = bytes.as_slice();
         assert_eq!(read(&mut from).await.unwrap(), Some(frame));
@@ -154,7 +154,7 @@ mod tests {
     #[case::short_stream(&[0x80, 3, 0, 1, 0, 0, 0, 4, 0, 0, 0, 1])]
     #[case::short_reply(&[0x80, 3, 0, 2, 0, 0, 0, 1, 0])]
     #[tokio::test]
-    async fn what_is_no_frame_is_an_error(#[case] mut bytes: &[u8]) {
+    async fn a_malformed_frame_is_an_error(#[case] mut bytes: &[u8]) {
         assert!(read(&mut bytes).await.is_err());
     }
 }

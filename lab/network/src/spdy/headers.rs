@@ -1,4 +1,4 @@
-//! The headers of streams: compressed, by one compressor for the whole connection in each direction.
+//! Stream headers. Each direction of a connection uses one compression context for all of them.
 
 use std::io;
 
@@ -6,18 +6,18 @@ use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, 
 
 use super::dictionary::dictionary;
 
-/// Headers of one stream take at most so many bytes.
+/// The maximum decompressed size of one stream's headers, in bytes.
 const LARGEST: usize = 64 * 1024;
 const CHUNK: usize = 4096;
 
-/// Names in small letters, and their values.
+/// Lowercase header names and their values.
 pub(crate) type Headers = Vec<(String, String)>;
 
 fn malformed(what: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("SPDY headers: {what}"))
 }
 
-/// Reads the headers of streams, in the order in which they came.
+/// Decompresses stream headers. They must be read in the order in which they arrived.
 pub(super) struct Reader(Decompress);
 
 impl Reader {
@@ -51,7 +51,7 @@ impl Reader {
     }
 }
 
-/// Numbers of four bytes, and what they count.
+/// Parses a header block: a four-byte count, followed by names and values that each have a four-byte length.
 fn parse(mut plain: &[u8]) -> io::Result<Headers> {
     let count = number(&mut plain)?;
     (0..count).map(|_| Ok((text(&mut plain)?, text(&mut plain)?))).collect()
@@ -70,7 +70,7 @@ fn text(from: &mut &[u8]) -> io::Result<String> {
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// Writes the headers of streams, in the order in which they go.
+/// Compresses stream headers. They must be sent in the order in which they were compressed.
 pub(super) struct Writer(Compress);
 
 impl Writer {
@@ -114,12 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn the_dictionary_is_the_one_of_the_draft() {
+    fn the_dictionary_has_the_standard_length() {
         assert_eq!(dictionary().len(), 1423);
     }
 
     #[test]
-    fn one_stream_after_another_is_read() {
+    fn headers_of_successive_streams_survive_a_round_trip() {
         let (mut writer, mut reader) = (Writer::new().unwrap(), Reader::new());
         let long = "x".repeat(10_000);
         for of in [&[("streamtype", "error"), ("port", "8080")][..], &[], &[("streamtype", &long)]] {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_another_dictionary_or_without_end_are_refused() {
+    fn malformed_or_oversized_headers_are_rejected() {
         assert!(Reader::new().read(&[0x78, 0xbb, 1, 2, 3, 4, 0]).is_err());
         assert!(Reader::new().read(b"no headers at all").is_err());
         let mut writer = Writer::new().unwrap();

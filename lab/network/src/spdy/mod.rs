@@ -1,7 +1,8 @@
-//! The server's side of SPDY/3.1, as much of it as clients of Kubernetes speak: streams that they open, with headers and bytes both ways.
+//! The server side of SPDY/3.1, limited to what Kubernetes clients use: streams that the client opens, with headers and data in both
+//! directions.
 //!
-//! Owns one connection and its streams; what a stream is for is not its business. Windows are not kept: the clients do not either, and a
-//! stream that nobody reads holds up the connection.
+//! A session owns one connection and its streams, and does not interpret their content. There is no flow control, because the clients have
+//! none either. A stream that is not read therefore blocks the whole connection.
 
 mod dictionary;
 mod frame;
@@ -25,14 +26,14 @@ use headers::Reader;
 
 /// The protocol in a request's `Upgrade`.
 pub(crate) const SPDY: &str = "SPDY/3.1";
-/// The header by which client and server agree on what the streams are for.
+/// The header with which client and server negotiate the subprotocol.
 pub(crate) const VERSION_HEADER: &str = "x-stream-protocol-version";
-/// Frames that wait to be read from a stream, and to be written to the connection.
+/// The number of frames that are buffered for each stream's reader, and for the connection's writer.
 const WAITING: usize = 8;
-/// Streams that may be open at once.
+/// The maximum number of concurrently open streams.
 const STREAMS: usize = 256;
 
-/// The answer after which the connection goes on in SPDY, its streams for what `protocol` says.
+/// Returns the response that switches the connection to SPDY with the subprotocol `protocol`.
 pub(crate) fn switching(protocol: &'static str) -> Response {
     let answer = Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
@@ -52,13 +53,13 @@ pub(crate) struct Session<T> {
     writing: JoinHandle<io::Result<()>>,
 }
 
-/// A stream that the client has opened and that was taken.
+/// A stream that the client opened and the server accepted.
 #[derive(Debug)]
 pub(crate) struct Stream {
     headers: headers::Headers,
-    /// What the client sends.
+    /// The data from the client.
     pub incoming: mpsc::Receiver<Vec<u8>>,
-    /// What it is sent.
+    /// The sender for data to the client.
     pub outgoing: Outgoing,
 }
 
@@ -76,7 +77,7 @@ enum Out {
 }
 
 impl Stream {
-    /// A header, by its name in any letters.
+    /// Returns the value of a header. The name is case-insensitive.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(of, _)| of.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.as_str())
@@ -84,12 +85,12 @@ impl Stream {
 }
 
 impl Outgoing {
-    /// Sends bytes; false if the connection is gone.
+    /// Sends bytes. Returns `false` if the connection is closed.
     pub(crate) async fn send(&self, bytes: Vec<u8>) -> bool {
         self.data(bytes, false).await
     }
 
-    /// Says that no more will come.
+    /// Closes this direction of the stream.
     pub(crate) async fn finish(self) {
         self.data(Vec::new(), true).await;
     }
@@ -101,7 +102,7 @@ impl Outgoing {
 }
 
 impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
-    /// Takes a connection over that was agreed to be SPDY.
+    /// Starts a session on a connection that has been upgraded to SPDY.
     pub(crate) fn new(io: T) -> io::Result<Self> {
         let (from, to) = tokio::io::split(io);
         let (out, queue) = mpsc::channel(WAITING);
@@ -110,8 +111,8 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         Ok(Self { from, headers: Reader::new(), open: HashMap::new(), out, writing })
     }
 
-    /// The next stream that the client opens; none when it has gone. The bytes of all streams are read by this, so it is to be called
-    /// again while there are any.
+    /// Returns the next stream that the client opens, or `None` once it has disconnected. This method also reads the data of all streams,
+    /// so the caller must keep calling it while any stream is open.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Stream>> {
         while let Some(frame) = frame::read(&mut self.from).await? {
             match frame {
@@ -146,7 +147,7 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         if let Some(reader) = self.open.get(&stream)
             && !bytes.is_empty()
         {
-            // Nobody reads it any more: its bytes are of no use.
+            // If the stream's receiver was dropped, the bytes are discarded.
             let _ = reader.send(bytes).await;
         }
         if fin {
@@ -158,9 +159,9 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         let _ = self.out.send(out).await;
     }
 
-    /// Ends the connection once everything has been sent; all streams must be finished or dropped.
+    /// Closes the connection once everything has been sent. All streams must be finished or dropped first.
     pub(crate) async fn close(mut self) {
-        // The writer ends with the last who has something to say.
+        // The writer task exits when the last sender is dropped, so drop the session's own.
         self.out = mpsc::channel(1).0;
         let _ = (&mut self.writing).await;
     }
@@ -201,7 +202,7 @@ pub(crate) mod testing {
     }
 
     impl Client {
-        /// A client, and its server's side.
+        /// Returns a client and the server's end of its connection.
         pub(crate) fn new() -> (Self, DuplexStream) {
             let (io, server) = tokio::io::duplex(1 << 20);
             (Self { io, headers: headers::Writer::new().unwrap() }, server)
@@ -212,7 +213,7 @@ pub(crate) mod testing {
             self.io.write_all(&Frame::SynStream { stream, fin: false, headers }.bytes()).await.unwrap();
         }
 
-        /// What comes on which stream until the end of the connection; an end of a stream is nothing.
+        /// Returns the stream ID and text of each data frame until the connection closes. The end of a stream appears as an empty string.
         pub(crate) async fn all(&mut self) -> Vec<(u32, String)> {
             let mut all = Vec::new();
             while let Some(frame) = frame::read(&mut self.io).await.unwrap() {
@@ -229,7 +230,7 @@ pub(crate) mod testing {
 mod tests {
     use super::*;
 
-    /// A client that has written these frames.
+    /// Returns a session, and the connection of a client that has opened these streams and then sent these frames.
     async fn opened(
         streams: &[(u32, &str)],
         after: &[Frame],
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn streams_are_told_apart_and_answered() {
+    async fn streams_are_demultiplexed_and_acknowledged() {
         let frames = [
             data(3, false, b"to three"),
             data(1, true, b""),
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_opens_so_many_streams_and_no_more() {
+    async fn a_stream_over_the_limit_is_rejected() {
         let streams: Vec<(u32, &str)> =
             (0..=u32::try_from(STREAMS).unwrap()).map(|n| (2 * n + 1, "data")).collect();
         let (mut session, mut client) = opened(&streams, &[Frame::GoAway]).await;
