@@ -1,4 +1,4 @@
-//! Events of the lab's own components, on the objects that a person would look at.
+//! Emits the Events of the lab's simulated components, on the objects that a user would inspect.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -6,30 +6,30 @@ use serde_json::{Value, json};
 use crate::local::{EVENTS, Local};
 use crate::registry::object::meta;
 
-/// What an Event is about and who says it.
+/// The involved object and the source of an Event.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct About<'a> {
     /// The object.
     pub(crate) object: &'a Value,
     /// The component, such as `kubelet`.
     pub(crate) component: &'a str,
-    /// Its host; may be empty.
+    /// The component's host. It may be empty.
     pub(crate) host: &'a str,
 }
 
-/// What can happen again and is then counted in the same Event.
+/// A recurring occurrence, which is counted in a single Event.
 #[derive(Clone, Debug)]
 pub(crate) struct Repeated<'a> {
-    /// Where in the object, for `fieldPath`; null: the object as a whole.
+    /// The `fieldPath` within the object, or null for the whole object.
     pub(crate) path: Value,
-    /// What tells it from the object's other Events: part of the Event's name.
+    /// The part of the Event's name that distinguishes it from the object's other Events.
     pub(crate) key: &'a str,
-    /// How often it happened so far.
+    /// The number of occurrences so far.
     pub(crate) count: i64,
 }
 
-/// Writes an Event of that type and reason; what is `repeated` is counted up in the Event that is there instead of
-/// written anew. An Event that can not be written is told in the log only.
+/// Emits an Event with this type and reason. A `repeated` occurrence updates the count of the existing Event instead of creating another. A
+/// failure to create the Event is only logged.
 pub(crate) fn tell(
     local: &Local,
     about: &About<'_>,
@@ -45,7 +45,7 @@ pub(crate) fn tell(
     let now = Timestamp::now();
     let time = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let uid = meta(object, "uid");
-    // The name of a repeated Event says what happened and to which object; that of another one has the time in it.
+    // A repeated Event needs a stable name, so it is named after the object and the key. Other Events have the time in their name.
     let suffix = repeated.as_ref().map_or_else(
         || format!("{:x}", now.as_nanosecond()),
         |repeated| format!("{}.{}", uid.split('-').next().unwrap_or_default(), repeated.key),

@@ -24,8 +24,8 @@ pub mod workloads;
 #[cfg(test)]
 mod testing;
 
-/// Runs the simulated nodes, and what makes pods of Deployments, until `closing`; without a node, nothing.
-/// With a prober, whoever it speaks for runs the pods, and their probes are asked.
+/// Runs the simulated nodes and the workload controllers until `closing` is cancelled. Without nodes, it returns immediately. With a
+/// prober, the pods really run and the prober executes their probes.
 pub async fn run(
     api: Arc<Api>,
     simulated_nodes: Vec<SimulatedNode>,

@@ -1,8 +1,8 @@
-//! The kubelets of the simulated nodes: they give pods their addresses, report what [`super::lifecycle`] says of them,
-//! and finish their deletion.
+//! The kubelets of the simulated nodes. They assign pod addresses, report the status that [`super::lifecycle`] computes, and complete the
+//! deletion of pods.
 //!
-//! A kubelet whose node is not ready by its own word reports no pod and still finishes deletions; one that nobody hears of
-//! (`Ready` is `Unknown`) does neither. It never places a pod.
+//! If a node's `Ready` condition is `False`, its kubelet stops reporting pod status but still completes deletions. If it is `Unknown`, the
+//! kubelet does neither. Kubelets never schedule pods.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -20,18 +20,18 @@ use crate::local::{Local, PODS};
 use crate::registry::error::ApiError;
 use crate::registry::object::{meta, meta_list};
 
-/// What is known of a pod on one of the nodes.
+/// A kubelet's state for one pod.
 struct Known {
     uid: String,
     node: usize,
     addresses: Vec<IpAddr>,
     start: Timestamp,
     told: HashMap<String, i64>,
-    /// What its probes found, if they are asked.
+    /// The probe results, if the pod's probes really run.
     probing: Option<Probing>,
-    /// When it is looked at again, as was said last.
+    /// The time of the next sync that was last returned to the caller.
     wake: Option<Timestamp>,
-    /// It has not ended, so it takes room on its node.
+    /// Whether the pod has not terminated, and therefore counts against its node's capacity.
     active: bool,
 }
 
@@ -41,26 +41,26 @@ pub(super) struct Kubelets {
     pub(super) simulated_nodes: Vec<SimulatedNode>,
     pods: HashMap<Key, Known>,
     used: BTreeSet<IpAddr>,
-    /// The place of the last address that was given away on each node, so that one that is free again is not given at once.
+    /// For each node, the offset at which the search for a free address resumes, so that a released address is not reused immediately.
     last: Vec<u32>,
     load: Vec<usize>,
-    /// Whether probes are asked, and those that are to be asked now.
+    /// Whether probes really run. `asked` holds the probes that are due.
     asks: bool,
     asked: Vec<Ask>,
 }
 
-/// A probe that somebody is to ask now.
+/// A probe that is due to run.
 #[derive(Debug)]
 pub(super) struct Ask {
     /// The pod.
     pub key: Key,
-    /// Which of that name.
+    /// The pod's UID, which distinguishes pods with the same name.
     pub uid: String,
-    /// What is asked.
+    /// Identifies the container, the probe and the run.
     pub due: Due,
     /// The container in the pod's spec.
     pub container: Value,
-    /// The probe in it.
+    /// The probe in the container's spec.
     pub probe: Value,
 }
 
@@ -68,19 +68,19 @@ pub(super) struct Ask {
 pub(super) struct Full;
 
 impl Kubelets {
-    /// The kubelets of these nodes; `asks`: their pods run and can be asked.
+    /// Creates the kubelets of these nodes. `asks` is true if the pods really run and can be probed.
     pub(super) fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, asks: bool) -> Self {
         let (last, load) = (vec![0; simulated_nodes.len()], vec![0; simulated_nodes.len()]);
         let (pods, used, asked) = (HashMap::new(), BTreeSet::new(), Vec::new());
         Self { local, simulated_nodes, pods, used, last, load, asks, asked }
     }
 
-    /// The probes that are to be asked now, each once.
+    /// Takes the probes that are due. Each is returned only once.
     pub(super) fn asked(&mut self) -> Vec<Ask> {
         std::mem::take(&mut self.asked)
     }
 
-    /// Takes in what a probe found; the pod is then to be looked at.
+    /// Records a probe result. The caller must then sync the pod.
     pub(super) fn found(&mut self, ask: &Ask, found: &Found, now: Timestamp) {
         let known = self.pods.get_mut(&ask.key).filter(|known| known.uid == ask.uid);
         if let Some(probing) = known.and_then(|known| known.probing.as_mut()) {
@@ -88,7 +88,7 @@ impl Kubelets {
         }
     }
 
-    /// Takes in what has ended by itself; the pod is then to be looked at.
+    /// Records a container exit or an eviction. The caller must then sync the pod.
     pub(super) fn ended(&mut self, key: &Key, what: &Ended, now: Timestamp) {
         if let Some(probing) = self.pods.get_mut(key).and_then(|known| known.probing.as_mut()) {
             match what {
@@ -105,12 +105,12 @@ impl Kubelets {
         self.load.fill(0);
     }
 
-    /// The number of the node of that name.
+    /// Returns the index of the node with this name.
     pub(super) fn number(&self, node: &str) -> Option<usize> {
         self.simulated_nodes.iter().position(|simulated| simulated.name == node)
     }
 
-    /// How many pods that have not ended are on the node.
+    /// Returns the number of non-terminated pods on the node.
     pub(super) fn load(&self, node: usize) -> usize {
         self.load.get(node).copied().unwrap_or_default()
     }
@@ -129,7 +129,7 @@ impl Kubelets {
         self.load[known.node] -= usize::from(known.active);
     }
 
-    /// Brings a pod on a node forward to `now`; gives when to look again.
+    /// Syncs a pod on a node to its state at `now`. Returns the time of the next sync.
     pub(super) fn see(
         &mut self,
         key: &Key,
@@ -163,7 +163,7 @@ impl Kubelets {
         Ok(None)
     }
 
-    /// When to look at the pod again, unless that was said before.
+    /// Returns the time of the pod's next sync, unless the same time was already returned.
     fn news(&mut self, key: &Key, next: Option<Timestamp>) -> Option<Timestamp> {
         let known = self.pods.get_mut(key)?;
         if known.wake == next {
@@ -181,7 +181,7 @@ impl Kubelets {
         known.active = active;
     }
 
-    /// Takes a pod in: with the addresses it has, or new ones. False when there are none left.
+    /// Admits a pod with its existing addresses or with new ones. Returns `false` if the node has no address left.
     fn admit(&mut self, key: &Key, pod: &Value, node: usize, now: Timestamp) -> bool {
         let host_network = pod.pointer("/spec/hostNetwork").and_then(Value::as_bool).unwrap_or_default();
         let has: Vec<IpAddr> = pod
@@ -229,7 +229,7 @@ impl Kubelets {
             self.asked.extend(ask(probing, (key, pod), &moment, now));
             moment.next = [moment.next, probing.next()].into_iter().flatten().min();
         }
-        // What holds the object shows that its containers are gone.
+        // A pod that a finalizer keeps must first get a status that shows its containers as terminated. Other pods are deleted directly.
         if moment.ended && meta_list(pod, "finalizers").is_empty() || has_ended(pod) {
             if moment.ended {
                 self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&known.uid))?;
@@ -262,7 +262,7 @@ impl Kubelets {
     }
 }
 
-/// What is to be asked of a pod now.
+/// Returns the probes of a pod that are due.
 fn ask(probing: &mut Probing, (key, pod): (&Key, &Value), moment: &Moment, now: Timestamp) -> Vec<Ask> {
     let deleted = !meta(pod, "deletionTimestamp").is_empty();
     probing.run(moment.running.iter().map(|(name, begun)| (name.as_str(), *begun)), deleted, now);
@@ -299,7 +299,8 @@ fn differs(pod: &Value, moment: &Moment) -> bool {
     new != *pod
 }
 
-/// Takes the kubelet's part of the status over; conditions of others stay, and so does the time of one that says the same.
+/// Merges the kubelet's part of the status into the pod. It keeps other components' conditions, and the transition time of a condition
+/// whose status is unchanged.
 fn merge(pod: &mut Value, moment: &Moment) {
     let Value::Object(fields) = &moment.status else { return };
     for (field, value) in fields {
@@ -320,7 +321,7 @@ fn merge(pod: &mut Value, moment: &Moment) {
             None => all.push(condition),
         }
     }
-    // A pod that was created on its node never saw a scheduler.
+    // A pod that was created with `nodeName` never passed through a scheduler.
     if all.iter().all(|known| known["type"] != "PodScheduled") {
         all.push(json!({
             "type": "PodScheduled", "status": "True", "lastProbeTime": null,

@@ -1,9 +1,8 @@
-//! What happens to a node's pods when the node is lost: stand-ins for upstream's node lifecycle controller, taint eviction
-//! controller and pod garbage collector.
+//! Handles the pods of a lost node. It replaces upstream's node lifecycle controller, taint eviction controller and pod garbage collector.
 //!
-//! A node whose condition `Ready` is not `True` is tainted and its pods are no longer ready; pods that do not tolerate a
-//! taint `NoExecute` (or no longer) are deleted; pods of a node that is gone are removed after a while. What is due is
-//! decided by a pure function ([`judge`]). Heartbeats are not watched: a node is lost when somebody says so.
+//! A node whose `Ready` condition is not `True` is tainted, and its pods are marked unready. A pod is deleted if it does not tolerate a
+//! `NoExecute` taint or its toleration has expired. The pods of a deleted node are removed after a delay. A pure function ([`judge`]) makes
+//! these decisions. Heartbeats are not monitored: a node is lost only when a client changes its `Ready` condition or deletes it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
@@ -21,24 +20,24 @@ use crate::registry::error::ApiError;
 use crate::registry::object::{meta, parse, time_text};
 use crate::store::{Event, EventType};
 
-/// How long things take.
+/// The delays in handling a lost node.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
-    /// How long a node must be gone before its pods are removed.
+    /// How long a node must be missing before its pods are removed.
     pub quarantine: SignedDuration,
 }
 
 impl Default for Times {
-    /// As upstream.
+    /// Returns upstream's values.
     fn default() -> Self {
         Self { quarantine: SignedDuration::from_secs(40) }
     }
 }
 
-/// Watches over nodes and their pods until `stop` comes about.
+/// Watches nodes and their pods until `stop` completes.
 ///
 /// # Errors
-/// When the lab does not serve pods and nodes.
+/// Fails if the API server does not serve pods and nodes.
 pub async fn run(local: &Local, times: Times, stop: impl Future<Output = ()>) -> Result<(), ApiError> {
     let mut stop = pin!(stop);
     loop {
@@ -70,7 +69,7 @@ pub async fn run(local: &Local, times: Times, stop: impl Future<Output = ()>) ->
                     Ok(())
                 }
             };
-            // Too far behind: look at everything again.
+            // A watch has fallen too far behind, so relist.
             if followed.is_err() {
                 break;
             }
@@ -78,32 +77,32 @@ pub async fn run(local: &Local, times: Times, stop: impl Future<Output = ()>) ->
     }
 }
 
-/// A node, or the place where one was.
+/// The last observed state of a node.
 #[derive(Clone, Debug)]
 enum Seen {
-    /// The Node object, and since when it has its taints.
+    /// The Node object, and the time at which its current taints were first seen.
     Here(Value, Timestamp),
-    /// There is none since then.
+    /// The Node has been missing since this time.
     Gone(Timestamp),
 }
 
-/// What becomes of a pod.
+/// The action to take for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// It stays; it is looked at again then.
+    /// The pod stays, and is checked again at this time, if any.
     Stays(Option<Timestamp>),
-    /// Its node is gone: the object is removed.
+    /// Its Node no longer exists, so the pod is force-deleted.
     Orphaned,
-    /// Its node was given up and it is being deleted: the object is removed.
+    /// Its node is out of service and the pod is already being deleted, so it is force-deleted.
     GivenUp,
-    /// It does not tolerate its node's taints: it is deleted.
+    /// It does not tolerate its node's taints, so it is deleted gracefully.
     Evicted,
 }
 
-/// What is due for a pod because of its node.
+/// The actions that the state of its node requires for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Judgement {
-    /// It is said to be ready and can not be.
+    /// Whether the pod must be marked unready, because it reports ready on a lost node.
     unready: bool,
     fate: Fate,
 }
@@ -132,9 +131,9 @@ struct Keeper {
     local: Local,
     times: Times,
     nodes: HashMap<String, Seen>,
-    /// The pods of each node, whether there is one or not.
+    /// The pods by node name, whether or not that Node exists.
     pods: HashMap<String, BTreeSet<Key>>,
-    /// When pods are looked at again. One is looked at for each of its events; one wake for one moment is enough.
+    /// The scheduled checks of pods. Every watch event checks its pod, so this is a set that keeps one entry for each time and pod.
     wakes: BTreeSet<(Timestamp, Key)>,
 }
 
@@ -227,7 +226,7 @@ impl Keeper {
         }
     }
 
-    /// Does what is due for a pod.
+    /// Checks a pod and takes the actions that are due.
     fn look(&mut self, key: &Key, now: Timestamp) {
         let Some(pod) = self.local.get(PODS, &key.0, &key.1) else { return };
         let name = node_of(&pod);
@@ -247,7 +246,7 @@ impl Keeper {
             Fate::Stays(Some(again)) => {
                 self.wakes.insert((again, key.clone()));
             }
-            // A pod's event may overtake its node's, as a node is made again: the store knows.
+            // When a Node is recreated, a pod's watch event may arrive before the Node's, so check the store.
             Fate::Orphaned if self.local.get(NODES, "", name).is_some() => {}
             Fate::Orphaned => {
                 let why = ("DeletionByPodGC", "PodGC: node no longer exists");
@@ -258,7 +257,7 @@ impl Keeper {
         }
     }
 
-    /// Removes the object of a pod that no kubelet will report on any more.
+    /// Force-deletes a pod whose status no kubelet will report again.
     fn remove(&self, key: &Key, pod: &Value, why: Option<(&str, &str)>, now: Timestamp) {
         let place = (&*key.0, &*key.1);
         let ended = matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded"));
@@ -285,7 +284,7 @@ impl Keeper {
     }
 }
 
-/// What is gone meanwhile needs nothing any more; other refusals are told.
+/// Logs a failed write, unless the object has been deleted in the meantime.
 fn told<T>(name: &str, done: Result<T, ApiError>) {
     if let Err(error) = done
         && error.code() != 404
@@ -343,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_whose_node_is_there_stays_though_the_node_was_not_heard_of() {
+    fn a_pod_is_kept_if_its_node_exists_but_was_not_observed_yet() {
         let local = Local::new(testing::api(), "keeper");
         local.create(NODES, "", &json!({"metadata": {"name": "back"}})).unwrap();
         for (name, node) in [("kept", "back"), ("orphan", "gone")] {
@@ -391,7 +390,7 @@ mod tests {
     #[case::gone_a_moment_ago(Seen::Gone(at(100)), false, 139, (false, Fate::Stays(Some(at(140)))))]
     #[case::gone(Seen::Gone(at(100)), false, 140, (false, Fate::Orphaned))]
     #[case::gone_while_it_ended(Seen::Gone(at(100)), true, 140, (false, Fate::Orphaned))]
-    fn a_pod_shares_its_nodes_fate(
+    fn node_state_decides_readiness_eviction_and_removal(
         #[case] node: Seen,
         #[case] deleted: bool,
         #[case] now: i64,

@@ -1,10 +1,9 @@
-//! Simulated nodes: Node objects, a trivial scheduler, kubelets without containers, and what happens to the pods of a node
-//! that is lost.
+//! Simulated nodes: Node objects, a trivial scheduler, kubelets without containers, and the handling of pods on lost nodes.
 //!
-//! Pods bound to a simulated node get an address from its pod range, start, become ready, fail, flap and end as their
-//! annotations say, all by the clock; nothing runs and nothing listens. What a pod looks like at a moment is a pure
-//! function ([`lifecycle`]); this module only asks it when an event or a moment comes, and writes the answer through
-//! the same verbs that HTTP uses. Where pods do run, somebody asks their probes ([`Prober`]), and what they find counts.
+//! A pod that is bound to a simulated node gets an address from the node's pod range. It starts, becomes ready, fails, flaps and terminates
+//! on a timeline that its annotations specify. No process runs and no port is open. A pure function ([`lifecycle`]) computes the pod's
+//! state at any time. This module calls it on each watch event or timer, and writes the result through the same verbs that HTTP requests
+//! use. If pods really run, a [`Prober`] executes their probes, and its results take precedence.
 
 use std::sync::Arc;
 

@@ -1,30 +1,30 @@
-//! What a simulated kubelet's probes find, without asking anything. Pure.
+//! Predicts the results of a simulated pod's probes without running them. Pure.
 
 use serde_json::{Value, json};
 
-/// Paths that no simulated container serves; all others answer 200.
+/// The paths that no simulated container serves. All other paths return 200.
 const ABSENT: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
 
-/// How long a container that ended waits for its next start, in milliseconds.
+/// The restart backoff of a terminated container, in milliseconds.
 pub(super) const BACK_OFF: i64 = 10_000;
-/// How long the first restart of a container that a probe killed takes.
+/// The delay before the first restart of a container that a probe killed, in milliseconds.
 pub(super) const RESTART: i64 = 1_000;
 /// The exit code of a container that is killed.
 pub(super) const KILLED: i64 = 137;
 
-/// A probe of a container.
+/// The type of a container probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ProbeKind {
-    /// Has the container come up?
+    /// Checks whether the container has started.
     Startup,
-    /// Is it alive?
+    /// Checks whether the container is alive.
     Liveness,
-    /// May it be sent traffic?
+    /// Checks whether the container can receive traffic.
     Readiness,
 }
 
 impl ProbeKind {
-    /// The member of the container.
+    /// Returns the name of the probe's field in the container spec.
     pub(super) fn field(self) -> &'static str {
         match self {
             Self::Startup => "startupProbe",
@@ -33,7 +33,7 @@ impl ProbeKind {
         }
     }
 
-    /// As Events begin with it.
+    /// Returns the name with which Event messages start.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
@@ -43,10 +43,10 @@ impl ProbeKind {
     }
 }
 
-/// What a probe comes to. Times are milliseconds from when it may begin.
+/// The predicted outcome of a probe. Times are in milliseconds from when the probe is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
-    /// There is none, or it passes after so long.
+    /// The probe passes after this time. A missing probe passes immediately.
     PassesAfter(i64),
     /// It can never pass.
     NeverPasses(Failing),
@@ -55,38 +55,38 @@ pub(super) enum Probe {
 /// A probe that can never pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Failing {
-    /// When it is tried first.
+    /// The time of the first attempt.
     pub first: i64,
-    /// How often it is tried.
+    /// The interval between attempts.
     pub period: i64,
-    /// So many failures in a row are a verdict.
+    /// The number of consecutive failures after which the probe counts as failed.
     pub threshold: i64,
-    /// What it finds.
+    /// The way in which each attempt fails.
     pub finds: Finding,
 }
 
-/// What a failed probe finds.
+/// The way in which a probe fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// An answer 404.
+    /// A 404 response.
     NotFound,
-    /// A command that ends with a code other than 0 and prints nothing.
+    /// A command that exits with a non-zero status and prints nothing.
     CommandFailed,
 }
 
 impl Failing {
-    /// How often it has failed `age` after it began.
+    /// Returns the number of failures `age` milliseconds after the probe was enabled.
     pub(super) fn failures(self, age: i64) -> i64 {
         if age < self.first { 0 } else { (age - self.first) / self.period + 1 }
     }
 
-    /// When it has failed as often as its threshold says.
+    /// Returns the time at which the probe reaches its failure threshold.
     pub(super) fn verdict(self) -> i64 {
         self.first.saturating_add(self.period.saturating_mul(self.threshold - 1))
     }
 }
 
-/// A probe of one container of a pod's spec.
+/// Predicts the outcome of one probe in a container's spec.
 pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
     let Some(probe) = container.get(kind.field()).filter(|probe| probe.is_object()) else {
         return Probe::PassesAfter(0);
@@ -118,7 +118,7 @@ fn fails(probe: &Value) -> Option<Finding> {
     (exits || matches!(word, "false" | "/bin/false" | "/usr/bin/false")).then_some(Finding::CommandFailed)
 }
 
-/// What a probe finds, in a kubelet's words.
+/// Returns the kubelet's message for a probe failure.
 pub(super) fn words(finds: Finding) -> &'static str {
     match finds {
         Finding::NotFound => "HTTP probe failed with statuscode: 404",
@@ -126,12 +126,12 @@ pub(super) fn words(finds: Finding) -> &'static str {
     }
 }
 
-/// The text of the Event of a failed probe.
+/// Returns the Event message for a failed probe.
 pub(super) fn failed(kind: ProbeKind, found: &str) -> String {
     format!("{} probe failed: {found}", kind.name())
 }
 
-/// Where in the pod a container is, for an Event's `fieldPath`.
+/// Returns a container's path within its pod, for an Event's `fieldPath`.
 pub(super) fn field_path(list: &str, container: &str) -> Value {
     json!(format!("spec.{list}{{{container}}}"))
 }
@@ -158,13 +158,13 @@ mod tests {
         never(1000, 1000, 1, Finding::CommandFailed))]
     #[case(json!({"readinessProbe": {"exec": {"command": ["sh", "-c", "exit 0"]}}}), Probe::PassesAfter(0))]
     #[case(json!({"readinessProbe": {"tcpSocket": {"port": 80}}}), Probe::PassesAfter(0))]
-    fn probes(#[case] container: Value, #[case] comes_to: Probe) {
+    fn probe_outcomes_are_predicted_from_the_spec(#[case] container: Value, #[case] comes_to: Probe) {
         assert_eq!(probe(&container, ProbeKind::Readiness), comes_to);
         assert_eq!(probe(&container, ProbeKind::Liveness), Probe::PassesAfter(0));
     }
 
     #[test]
-    fn failures_are_counted_to_a_verdict() {
+    fn failures_are_counted_up_to_the_threshold() {
         let failing = Failing { first: 1000, period: 5000, threshold: 3, finds: Finding::NotFound };
         let counts: Vec<i64> =
             [999, 1000, 5999, 6000, 11_000].iter().map(|age| failing.failures(*age)).collect();

@@ -1,87 +1,87 @@
-//! The probes of a pod that really runs: when each is asked, and what the answers come to. Pure.
+//! Schedules the probes of a pod that really runs, and evaluates their results. Pure.
 //!
-//! A container is probed from when it runs: first by its startup probe, and once that has passed by the others. A liveness or a startup
-//! probe that fails has it killed and begun anew. Nothing is asked here.
+//! A container is probed once it runs: first by its startup probe, and by the other probes after that has passed. A failed liveness or
+//! startup probe kills and restarts the container. This module does not execute the probes.
 
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::probes::{BACK_OFF, KILLED, ProbeKind, RESTART};
 
-/// What an asked probe has found.
+/// The result of one probe attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// All is well.
+    /// The probe passed.
     Passed,
-    /// It is not, and why, as Events have it.
+    /// The probe failed, with this message for the Event.
     Failed(String),
 }
 
-/// What has come to an end in a pod that runs.
+/// A termination in a pod that really runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// A container, by itself.
+    /// A container exited by itself.
     Container {
-        /// Its name.
+        /// The container's name.
         name: String,
-        /// Its exit code.
+        /// The exit code.
         code: i64,
     },
-    /// The whole pod, which used more than it may: what is said of it.
+    /// The pod was evicted with this message, because it exceeded a limit.
     Evicted(String),
 }
 
-/// A probe that is to be asked now.
+/// A probe that is due to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Due {
-    /// The container's place among those of the pod.
+    /// The index of the container among the pod's sidecars and main containers.
     pub container: usize,
-    /// Which of its probes.
+    /// The type of the probe.
     pub kind: ProbeKind,
-    /// The run of the container that is asked about.
+    /// The run of the container that is probed.
     pub run: i64,
 }
 
-/// How a run of a container ended that a probe, or the container itself, ended.
+/// The end of a run, either because a probe killed the container or because it exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stop {
     /// When the run began.
     pub begun: Timestamp,
     /// When it ended.
     pub ended: Timestamp,
-    /// With which code.
+    /// The exit code.
     pub exit_code: i64,
-    /// When the next begins; none: never.
+    /// When the next run begins, or `None` if the container is not restarted.
     pub resumes: Option<Timestamp>,
 }
 
-/// What is known of a container by its probes.
+/// The state of a container according to its probes and exits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Observed {
-    /// How often it was ended.
+    /// How often the container has terminated.
     pub stops: i64,
-    /// The last time.
+    /// The most recent termination.
     pub stop: Option<Stop>,
-    /// Its startup probe has passed.
+    /// Whether the startup probe has passed.
     pub started: bool,
-    /// Its readiness probe passes.
+    /// Whether the readiness probe passes.
     pub ready: bool,
-    /// Since when it does, or does not; none if that follows from the container's begin.
+    /// When readiness last changed, or `None` if it has not changed since the container started.
     pub since: Option<Timestamp>,
-    /// How often each of its probes failed, how often that had it killed, and what was found last.
+    /// For each probe: its type, the number of failures, the number of kills that it caused, and the last failure message.
     pub failures: Vec<(ProbeKind, i64, i64, String)>,
 }
 
 #[derive(Debug)]
 struct Watched {
     kind: ProbeKind,
-    /// Milliseconds.
+    /// The initial delay in milliseconds. `period` has the same unit.
     delay: i64,
     period: i64,
-    /// So many answers of one kind in a row are a verdict.
+    /// The number of consecutive successes that the probe needs to pass. `failures` is the threshold for failing.
     successes: i64,
     failures: i64,
-    /// When it is asked next; none while it is not to be asked, or was.
+    /// When the probe runs next, or `None` while it is disabled or in flight.
     next: Option<Timestamp>,
     streak: i64,
     passing: bool,
@@ -92,7 +92,7 @@ struct Watched {
     found: String,
 }
 
-/// Which ended runs are followed by another.
+/// The restart policy of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Restart {
     Always,
@@ -146,7 +146,7 @@ impl Watched {
         (self.next, self.streak, self.passes, self.since) = (None, 0, None, None);
     }
 
-    /// Counts an answer; the verdict if it is a new one.
+    /// Counts a result. If it changes whether the probe passes, returns the new state.
     fn count(&mut self, found: &Found, now: Timestamp) -> Option<bool> {
         let passed = *found == Found::Passed;
         if let Found::Failed(why) = found {
@@ -182,7 +182,7 @@ impl Container {
         self.probes.iter().all(|probe| probe.kind != ProbeKind::Startup || probe.passes == Some(true))
     }
 
-    /// Sets when the probes are first asked that may be asked now.
+    /// Schedules the first attempt of each probe that is now enabled.
     fn begin(&mut self, now: Timestamp) {
         let (started, begun) = (self.started(), self.begun);
         for probe in self.probes.iter_mut().filter(|probe| (probe.kind == ProbeKind::Startup) != started) {
@@ -203,7 +203,7 @@ impl Container {
 }
 
 impl Probing {
-    /// The probes of a pod's containers, none of which has been asked.
+    /// Creates the state for a pod's probes, none of which has run yet.
     pub(super) fn of(pod: &Value) -> Self {
         let list = |name: &str| {
             let all = pod.pointer(&format!("/spec/{name}")).and_then(Value::as_array);
@@ -220,7 +220,7 @@ impl Probing {
         Self { containers: sidecars.chain(mains).collect(), deleted: false, eviction: None }
     }
 
-    /// The containers that run now, and since when; those of a pod that was `deleted` are not killed any more.
+    /// Records the running containers and their start times. If the pod is being `deleted`, failed probes no longer kill containers.
     pub(super) fn run<'a>(
         &mut self,
         running: impl Iterator<Item = (&'a str, Timestamp)>,
@@ -240,7 +240,7 @@ impl Probing {
         }
     }
 
-    /// The probes that are to be asked now; each is due again once its answer is in.
+    /// Returns the probes that are due. Each is scheduled again when its result is recorded.
     pub(super) fn due(&mut self, now: Timestamp) -> Vec<Due> {
         let mut all = Vec::new();
         for (number, container) in self.containers.iter_mut().enumerate() {
@@ -260,7 +260,7 @@ impl Probing {
         self.containers.iter().flat_map(|container| &container.probes).filter_map(|probe| probe.next).min()
     }
 
-    /// Takes an answer in.
+    /// Records the result of a probe.
     pub(super) fn found(&mut self, asked: &Due, found: &Found, now: Timestamp) {
         let deleted = self.deleted;
         let Some(container) = self.containers.get_mut(asked.container) else { return };
@@ -281,14 +281,14 @@ impl Probing {
         }
     }
 
-    /// A container has ended by itself.
+    /// Records that a container exited by itself.
     pub(super) fn exited(&mut self, name: &str, exit_code: i64, now: Timestamp) {
         if let Some(container) = self.containers.iter_mut().find(|container| container.name == name) {
             container.end(exit_code, false, now);
         }
     }
 
-    /// The pod has used more than it may; the first time counts.
+    /// Records that the pod was evicted. Only the first eviction is kept.
     pub(super) fn evicted(&mut self, why: &str, now: Timestamp) {
         self.eviction.get_or_insert_with(|| (now, why.to_owned()));
     }
@@ -303,7 +303,7 @@ impl Probing {
         self.containers.get(container).map(|container| container.name.as_str()).unwrap_or_default()
     }
 
-    /// What is known of a container.
+    /// Returns the observed state of a container.
     pub(super) fn observed(&self, name: &str) -> Option<Observed> {
         let container = self.containers.iter().find(|container| container.name == name)?;
         let readiness = container.probes.iter().find(|probe| probe.kind == ProbeKind::Readiness);
@@ -342,7 +342,7 @@ mod tests {
         probing
     }
 
-    /// Answers whatever is due, from one moment to another; how often, and what is known then.
+    /// Gives the result `found` to every probe that is due up to `until`. Returns the number of attempts and the container's final state.
     fn answer(probing: &mut Probing, until: i64, found: &Found) -> (usize, Observed) {
         let mut asked = 0;
         while let Some(next) = probing.next().filter(|next| *next <= at(until)) {
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn readiness_follows_the_answers_by_their_thresholds() {
+    fn readiness_changes_at_the_success_and_failure_thresholds() {
         let mut probing = probing(json!({"readinessProbe": {"initialDelaySeconds": 2, "periodSeconds": 5,
             "successThreshold": 2, "failureThreshold": 3}}));
         assert_eq!(probing.next(), Some(at(3000)));
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_liveness_probe_has_the_container_begun_anew() {
+    fn a_failed_liveness_probe_restarts_the_container() {
         let mut probing = probing(json!({"livenessProbe": {"periodSeconds": 1, "failureThreshold": 2}}));
         let (_, seen) = answer(&mut probing, 1000, &Found::Passed);
         assert_eq!((seen.ready, seen.stops), (true, 0));
@@ -387,14 +387,14 @@ mod tests {
         let stop = Stop { begun: at(1000), ended: at(3000), exit_code: KILLED, resumes: Some(at(4000)) };
         assert_eq!((asked, seen.stops, seen.stop), (2, 1, Some(stop)));
         assert_eq!((seen.failures[0].1, seen.failures[0].2), (2, 1));
-        // Its next run is probed like the first; the pause after it is longer.
+        // The second run is probed like the first, but the pause after it is longer.
         probing.run([("c", at(4000))].into_iter(), false, at(4000));
         let (_, seen) = answer(&mut probing, 60_000, &failed());
         assert_eq!(seen.stop.and_then(|stop| stop.resumes), Some(at(5000 + BACK_OFF)));
     }
 
     #[test]
-    fn the_others_wait_for_the_startup_probe() {
+    fn other_probes_wait_for_the_startup_probe() {
         let mut probing = probing(json!({"startupProbe": {"periodSeconds": 1, "failureThreshold": 30},
             "readinessProbe": {"periodSeconds": 1}, "livenessProbe": {"periodSeconds": 1}}));
         let (asked, seen) = answer(&mut probing, 5000, &failed());
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_about_an_earlier_run_do_not_count() {
+    fn results_for_an_earlier_run_are_ignored() {
         let mut probing = probing(json!({"readinessProbe": {}}));
         let due = probing.due(at(1000)).remove(0);
         probing.exited("c", 3, at(2000));

@@ -1,8 +1,8 @@
-//! The Node objects of the simulated nodes: made at the start, brought in line with the flags of this start, and filled
-//! in when somebody makes one by hand.
+//! Manages the Node objects of the simulated nodes. It creates them at startup, updates existing ones to match the current flags, and
+//! completes a Node that a user creates manually.
 //!
-//! The flags of the last start count. A node that is no longer asked for is removed, as a cloud removes one; its pods
-//! follow it like those of any node that is lost. What people changed by hand stays.
+//! The flags of the latest start take precedence. A node that they no longer request is deleted, as a cloud provider would do, and its pods
+//! are handled like those of any lost node. Manual changes are preserved.
 
 use std::sync::Arc;
 
@@ -35,10 +35,10 @@ fn families_of(node: &Value) -> Option<Vec<Family>> {
     node["spec"]["podCIDRs"].as_array()?.iter().map(family).collect()
 }
 
-/// Makes the Node objects of the simulated nodes, and brings those that are there in line.
+/// Creates the Node objects of the simulated nodes, updates existing ones to match, and deletes surplus ones.
 ///
 /// # Errors
-/// When the lab refuses one.
+/// Fails if the API server rejects a write.
 pub(super) fn register(
     local: &Local,
     simulated_nodes: &[SimulatedNode],
@@ -62,7 +62,7 @@ pub(super) fn register(
 /// Sets or removes the label of nodes without a network. A data directory may be used with and without `--network`.
 ///
 /// # Errors
-/// When the lab rejects an update.
+/// Fails if the API server rejects an update.
 pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiError> {
     for node in local.list(NODES, None).iter().filter(|node| is_simulated(node)) {
         unless_gone(local.update(NODES, ("", meta(node, "name")), |node| {
@@ -76,10 +76,10 @@ pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiE
     Ok(())
 }
 
-/// Reports a Node that somebody made without saying what it is.
+/// Fills in the labels, annotations, pod CIDRs and status of a Node that a client created without a status.
 ///
 /// # Errors
-/// When the lab refuses it.
+/// Fails if the API server rejects an update.
 pub(super) fn report(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<(), ApiError> {
     let place = ("", simulated.name.as_str());
     unless_gone(local.update(NODES, place, |node| {
@@ -120,7 +120,7 @@ fn bring_in_line(
 ) -> Result<(), ApiError> {
     let name = simulated.name.as_str();
     if node.pointer("/spec/podCIDRs") != Some(&simulated.shown_ranges()) {
-        // Ranges of a Node can not be changed.
+        // The pod CIDRs of a Node are immutable.
         tracing::warn!(
             node = name,
             "recreating a node whose pod CIDRs do not match the cluster's IP families"
@@ -140,14 +140,14 @@ fn bring_in_line(
     Ok(())
 }
 
-/// From one zone to another; empty: none.
+/// A move from one zone to another. An empty string means no zone.
 #[derive(Debug, PartialEq, Eq)]
 struct ZoneChange {
     from: String,
     to: String,
 }
 
-/// Does the flag say another zone than it said when the node got its zone? A zone that people gave by hand stays.
+/// Returns the zone change if `--zones` now assigns a different zone than it did before. Otherwise, a manually set zone is kept.
 fn zone_change(simulated: &SimulatedNode, node: &Value) -> Option<ZoneChange> {
     let value = |map: &str, key: &str| {
         node.pointer(map).and_then(|map| map.get(key)).and_then(Value::as_str).unwrap_or_default().to_owned()
@@ -181,7 +181,7 @@ fn is_simulated(node: &Value) -> bool {
     node.pointer("/metadata/annotations").is_some_and(|annotations| annotations[SIMULATED] == "true")
 }
 
-/// What is gone meanwhile needs nothing any more.
+/// Ignores the error for an object that has been deleted in the meantime.
 fn unless_gone<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
     match done {
         Err(error) if error.code() == 404 => Ok(()),
@@ -212,7 +212,7 @@ mod tests {
     #[case::the_same(&["a", "b"], &["a", "b", "a"])]
     #[case::others(&["x", "y"], &["x", "y", "x"])]
     #[case::none(&[], &["-", "-", "-"])]
-    fn the_flags_of_the_last_start_count(#[case] later: &[&str], #[case] expected: &[&str]) {
+    fn zones_follow_the_flags_of_the_latest_start(#[case] later: &[&str], #[case] expected: &[&str]) {
         let local = Local::new(testing::api(), "kubelet");
         let now = Timestamp::UNIX_EPOCH;
         register(&local, &asked(3, &["a", "b"], &[Family::V4]), now).unwrap();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_that_was_given_by_hand_stays() {
+    fn a_manually_set_zone_is_kept() {
         let local = Local::new(testing::api(), "kubelet");
         let simulated_nodes = asked(2, &["a"], &[Family::V4]);
         register(&local, &simulated_nodes, Timestamp::UNIX_EPOCH).unwrap();
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_are_not_asked_for_go_and_other_families_make_them_anew() {
+    fn surplus_nodes_are_deleted_and_new_ip_families_recreate_the_others() {
         let local = Local::new(testing::api(), "kubelet");
         register(&local, &asked(3, &[], &[Family::V4]), Timestamp::UNIX_EPOCH).unwrap();
         local.create(NODES, "", &json!({"metadata": {"name": "mine"}})).unwrap();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_made_by_hand_is_filled_in() {
+    fn a_manually_created_node_is_filled_in() {
         let local = Local::new(testing::api(), "kubelet");
         local
             .create(NODES, "", &json!({"metadata": {"name": "k8s-node-1", "labels": {ZONE: "mine"}}}))

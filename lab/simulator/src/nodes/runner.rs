@@ -1,4 +1,4 @@
-//! The one task behind all simulated nodes: it follows nodes, pods and the clock, places pods and wakes their kubelets.
+//! The single task that runs all simulated nodes. It watches nodes and pods, schedules pods, and syncs them on watch events and timers.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -22,10 +22,10 @@ use crate::registry::error::ApiError;
 use crate::registry::object::{meta, parse, time_text};
 use crate::store::{Event, EventType};
 
-/// How long a pod that fits nowhere waits before the scheduler looks again, in milliseconds.
+/// The interval at which the scheduler retries an unschedulable pod, in milliseconds.
 const RETRY: i64 = 2_000;
 
-/// A probe of a container, to be asked of a pod that runs.
+/// A request to run a container's probe in a pod that really runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeRequest {
     /// The pod's namespace.
@@ -38,19 +38,20 @@ pub struct ProbeRequest {
     pub probe: Value,
 }
 
-/// What asks the probes of pods that run, and knows what ends in them by itself.
+/// Executes the probes of pods that really run, and reports their container exits and evictions.
 pub trait Prober: Send + Sync {
-    /// Asks a probe, within its own timeout.
+    /// Runs a probe once, within the probe's own timeout.
     fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found>;
 
-    /// The next end: namespace and name of a pod, and what has ended there.
+    /// Waits for the next termination, and returns it with the pod's namespace and name.
     fn ended(&self) -> BoxFuture<'_, (String, String, Ended)>;
 }
 
-/// Runs the nodes until `stop` comes about. With a prober pods run, and their probes are asked; without one they go by the clock.
+/// Runs the nodes until `stop` completes. With a prober, pods really run and their probes are executed. Without one, they follow a
+/// simulated timeline.
 ///
 /// # Errors
-/// When the lab does not serve pods and nodes, or refuses the Node objects.
+/// Fails if the API server does not serve pods and nodes, or rejects the Node objects.
 pub async fn run(
     local: &Local,
     simulated_nodes: Vec<SimulatedNode>,
@@ -99,7 +100,7 @@ pub async fn run(
                         simulation.follow_node(&event);
                     }
                 }),
-                // A pod is placed by the nodes as they are when it is there: what came of them goes first.
+                // Handle pending Node events first, so that a pod is scheduled on the nodes' current state.
                 batch = pod_watch.next_batch() => batch.and_then(|events| {
                     for event in node_watch.poll()? {
                         simulation.follow_node(&event);
@@ -114,7 +115,7 @@ pub async fn run(
                     Ok(())
                 }
             };
-            // Too far behind: look at everything again.
+            // A watch has fallen too far behind, so relist.
             if followed.is_err() {
                 break;
             }
@@ -122,7 +123,7 @@ pub async fn run(
     }
 }
 
-/// Asks a probe.
+/// Runs a probe.
 async fn answer(prober: Arc<dyn Prober>, ask: Ask) -> (Ask, Found) {
     let (namespace, pod) = (ask.key.0.to_string(), ask.key.1.to_string());
     let request = ProbeRequest { namespace, pod, container: ask.container.clone(), probe: ask.probe.clone() };
@@ -130,7 +131,7 @@ async fn answer(prober: Arc<dyn Prober>, ask: Ask) -> (Ask, Found) {
     (ask, found)
 }
 
-/// What ends next; nothing of pods that do not run.
+/// Waits for the next termination. Without a prober, it never completes.
 async fn ended(prober: Option<&dyn Prober>) -> (String, String, Ended) {
     match prober {
         Some(prober) => prober.ended().await,
@@ -141,11 +142,11 @@ async fn ended(prober: Option<&dyn Prober>) -> (String, String, Ended) {
 struct Simulation {
     local: Local,
     kubelets: Kubelets,
-    /// The Node object of each node, while there is one.
+    /// The Node object of each simulated node, if it exists.
     nodes: Vec<Option<Value>>,
-    /// Pods that fit nowhere: what their Events said last, and when they are looked at again.
+    /// The unschedulable pods, each with the message of its last Event and the time of its next retry.
     pending: HashMap<Key, (String, Timestamp)>,
-    /// The node that the last pod went to.
+    /// The node to which the last pod was bound.
     last: Option<usize>,
     wakes: BinaryHeap<Reverse<(Timestamp, Key)>>,
 }
@@ -169,7 +170,7 @@ impl Simulation {
         if event.ty == EventType::Deleted {
             self.forget(&key);
         } else {
-            // Several events of one pod may have come; only its latest version counts.
+            // The pod may have changed again since this event, so sync its latest version.
             self.look(&key, Timestamp::now());
         }
     }
@@ -195,11 +196,11 @@ impl Simulation {
         }
     }
 
-    /// Takes a Node in. What its pods do may depend on it, and pods that wait may fit now.
+    /// Records a Node. Its readiness may affect its pods, and pending pods may now fit.
     fn see_node(&mut self, node: Value, now: Timestamp) {
         let Some(number) = self.kubelets.number(meta(&node, "name")) else { return };
         if taints::readiness(&node) == Readiness::Unsaid {
-            // Somebody made it anew: its kubelet says what it is.
+            // A client recreated the Node without a status, so its kubelet reports one.
             let simulated = &self.kubelets.simulated_nodes[number];
             if let Err(error) = registration::report(&self.local, simulated, now) {
                 tracing::warn!(node = simulated.name, %error, "failed to update the status of a simulated node");
@@ -217,7 +218,7 @@ impl Simulation {
         }
     }
 
-    /// What is heard of a node; the kubelet of one without a Node runs on.
+    /// Returns a node's readiness. The kubelet keeps running if its Node object is missing.
     fn readiness(&self, number: usize) -> Readiness {
         self.nodes[number].as_ref().map_or(Readiness::Unsaid, taints::readiness)
     }
@@ -248,7 +249,7 @@ impl Simulation {
         self.pending.remove(key);
     }
 
-    /// Brings one pod forward to `now`.
+    /// Schedules one pod, or syncs it to its state at `now`.
     fn see(&mut self, pod: &Value, now: Timestamp) {
         let key: Key = (meta(pod, "namespace").into(), meta(pod, "name").into());
         if scheduler::waits(pod) {
@@ -287,14 +288,14 @@ impl Simulation {
                 let text = format!("Successfully assigned {}/{} to {node}", key.0, key.1);
                 let about = About { object: pod, component: "default-scheduler", host: "" };
                 events::tell(&self.local, &about, ("Normal", "Scheduled"), &text, None);
-                // It takes its room at once, not when its event comes.
+                // Count the pod against the node's capacity immediately, without waiting for its watch event.
                 self.look(key, now);
             }
             Err(error) => tracing::debug!(pod = %key.1, %error, "failed to bind a pod"),
         }
     }
 
-    /// Says why a pod fits nowhere, once for each reason, and has it looked at again.
+    /// Reports why a pod is unschedulable, once for each reason, and schedules a retry.
     fn wait(&mut self, pod: &Value, key: &Key, reason: &Unschedulable, now: Timestamp) {
         let message = &reason.0;
         let (told, again) = self.pending.get(key).cloned().unwrap_or_default();

@@ -1,7 +1,7 @@
-//! The trivial scheduler: which node an unbound pod goes to, and why it goes to none. Pure.
+//! A trivial scheduler. It chooses the node for an unbound pod, or explains why there is none. Pure.
 //!
-//! Pods go round the nodes that are ready, schedulable, not full, allowed by the pod's node selector and the node affinity that it
-//! requires, and whose taints it tolerates. It looks at no other resources, no preferences, and no affinities of pods.
+//! Pods are assigned round-robin to the nodes that are ready, schedulable and not full, that match the pod's node selector and required
+//! node affinity, and whose taints the pod tolerates. Other resources, preferences and pod affinities are ignored.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,22 @@ use super::taints::{self, Readiness};
 /// A node that exists, as the scheduler sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate<'a> {
-    /// The number of its node; the round goes by it, so that it does not matter which nodes are there.
+    /// The index of the simulated node. The round-robin order uses it, so that it stays the same when Nodes are added or deleted.
     pub number: usize,
     /// The Node object.
     pub node: &'a Value,
-    /// How many pods are on it that have not ended.
+    /// The number of non-terminated pods on the node.
     pub pods: usize,
 }
 
-/// Why a pod stays unbound: as upstream says it in the Event `FailedScheduling`.
+/// The reason why a pod stays unbound, as in upstream's `FailedScheduling` Event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Unschedulable(pub String);
 
-/// The number of the node for a pod: the next after `last` in the round that will do. Candidates are in the order of
-/// their numbers.
+/// Returns the index of the first suitable node after `last`, in round-robin order. The candidates must be sorted by index.
 ///
 /// # Errors
-/// When none will do: how many nodes there are, and why each is none.
+/// If no node is suitable, returns the number of nodes and the reasons why they were rejected.
 pub(super) fn choose(
     pod: &Value,
     candidates: &[Candidate<'_>],
@@ -51,7 +50,7 @@ pub(super) fn choose(
     Err(Unschedulable(format!("0/{} nodes are available: {}.", candidates.len(), listed.join(", "))))
 }
 
-/// Does the pod wait for this scheduler?
+/// Returns whether the pod is waiting for this scheduler.
 pub(super) fn waits(pod: &Value) -> bool {
     let text = |pointer: &str| pod.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let gated =
@@ -62,7 +61,7 @@ pub(super) fn waits(pod: &Value) -> bool {
         && !gated
 }
 
-/// What keeps the pod off the node, in upstream's words.
+/// Returns upstream's message for the reason why the pod cannot run on the node, if there is one.
 fn obstacle(pod: &Value, candidate: &Candidate<'_>) -> Option<String> {
     let node = candidate.node;
     if let Some(taint) = taints::repels(node, pod) {
@@ -87,7 +86,7 @@ pub(crate) fn selects(pod: &Value, node: &Value) -> bool {
     wanted.all(|(key, value)| node["metadata"]["labels"].get(key) == Some(value)) && affine(pod, node)
 }
 
-/// Is the node one of those that the pod requires by its node affinity? Of the terms one must hold, of a term all.
+/// Returns whether the node satisfies the pod's required node affinity. At least one term must match, with all of its requirements.
 fn affine(pod: &Value, node: &Value) -> bool {
     let terms =
         "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
@@ -98,7 +97,7 @@ fn affine(pod: &Value, node: &Value) -> bool {
             let label = wanted["key"].as_str().and_then(|key| node.pointer("/metadata/labels")?.get(key));
             holds(wanted, label.and_then(Value::as_str))
         });
-        // The name is the only field that can be asked for.
+        // `metadata.name` is the only field that `matchFields` supports.
         let fields = list("matchFields")
             .map(|wanted| holds(wanted, node.pointer("/metadata/name").and_then(Value::as_str)));
         let all: Vec<bool> = labels.chain(fields).collect();
@@ -106,7 +105,7 @@ fn affine(pod: &Value, node: &Value) -> bool {
     })
 }
 
-/// Does a value, or that there is none, satisfy a requirement of a node selector?
+/// Returns whether a value, or its absence, satisfies a node selector requirement.
 fn holds(wanted: &Value, value: Option<&str>) -> bool {
     let values: Vec<&str> =
         wanted["values"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -122,7 +121,7 @@ fn holds(wanted: &Value, value: Option<&str>) -> bool {
     }
 }
 
-/// How many pods the node takes: `status.allocatable.pods`.
+/// Returns the node's capacity for pods: `status.allocatable.pods`.
 fn room(node: &Value) -> usize {
     let room = node.pointer("/status/allocatable/pods");
     let text = room.and_then(Value::as_str).and_then(|text| text.parse().ok());
@@ -160,11 +159,11 @@ mod tests {
     }
 
     #[test]
-    fn pods_go_round_the_nodes_that_are_there() {
+    fn pods_are_assigned_round_robin_to_existing_nodes() {
         let nodes = [node("n1", "a"), node("n2", "b"), node("n3", "a")];
         let pod = json!({"spec": {}});
         assert_eq!(round(&pod, &with_numbers(&nodes, &[0, 1, 2]), None, 4), [0, 1, 2, 0]);
-        // Any one of them is gone, whichever came last.
+        // Both remaining nodes get a pod, regardless of which node is missing and which was chosen last.
         for (numbers, last) in [([1, 2], 0), ([1, 2], 2), ([0, 2], 1), ([0, 2], 2), ([0, 1], 2), ([0, 1], 0)]
         {
             let mut seen = round(&pod, &with_numbers(&nodes[..2], &numbers), Some(last), 2);
@@ -174,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_cordons_taints_and_room_are_heeded() {
+    fn selectors_cordons_taints_and_capacity_are_respected() {
         let mut nodes = [node("n1", "a"), node("n2", "b"), node("n3", "a")];
         let picky = json!({"spec": {"nodeSelector": {"zone": "b"}}});
         assert_eq!(choose(&picky, &with_numbers(&nodes, &[0, 1, 2]), Some(1)), Ok(1));
@@ -206,7 +205,7 @@ mod tests {
     #[case(json!([{"matchExpressions": [{"key": "disk", "operator": "DoesNotExist"}]}]), &[0, 1, 2])]
     #[case(json!([{"matchExpressions": [{"key": "zone", "operator": "Gt", "values": ["1"]}]}]), &[])]
     #[case(json!([{}]), &[])]
-    fn a_required_node_affinity_is_heeded(#[case] terms: Value, #[case] fits: &[usize]) {
+    fn a_required_node_affinity_is_respected(#[case] terms: Value, #[case] fits: &[usize]) {
         let nodes = [node("n1", "a"), node("n2", "b"), node("n3", "a")];
         let pod = json!({"spec": {"affinity": {"nodeAffinity":
             {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}});

@@ -1,7 +1,7 @@
-//! The Node objects of simulated nodes, and which addresses their pods get.
+//! The Node objects of simulated nodes, and the addresses of their pods.
 //!
-//! Addresses are of the cluster's families, in their order: the first family of the Service ranges comes first in a node's
-//! addresses, in its pod ranges and in its pods' addresses. Nothing is written here.
+//! Addresses follow the order of the cluster's IP families. The first family of the Service ranges comes first in a node's addresses, in
+//! its pod ranges and in its pods' addresses. This module does not write to the API server.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,39 +12,39 @@ use serde_json::{Value, json};
 use service_api::address::Family;
 use thiserror::Error;
 
-/// Most nodes that a lab can have: each needs a /24 of `10.244.0.0/16`.
+/// The maximum number of nodes in a lab. Each needs a /24 of `10.244.0.0/16`.
 pub(super) const MAX_NODES: u8 = 250;
-/// The address of the first node, of each family.
+/// The address of the first node in each IP family.
 const FIRST_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 20);
 const FIRST_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x20);
-/// What marks a Node as one of ours.
+/// The annotation that marks a Node as simulated.
 pub const SIMULATED: &str = "lab.service-controller-manager.io/simulated";
 /// The label of nodes that carry no traffic, because the lab runs without `--network`. The diagnostics read it.
 pub const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
-/// The zone that `--zones` gave the node, so that a change of the flag can be told from one by hand.
+/// The annotation with the zone that `--zones` assigned. It distinguishes a change of the flag from a manual change of the label.
 pub const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";
 /// The label with a node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
-/// Where a node's pods begin in each of its ranges, and how many there can be: the network's and the broadcast address
-/// are no pod's, nor is the gateway's, the first one.
+/// The offset of the first pod address in each of a node's ranges, and the number of pod addresses. They exclude the network address, the
+/// first address (the gateway) and the broadcast address.
 const PODS: (u32, u32) = (2, 253);
 
-/// How many nodes, and where.
+/// The number of nodes and their zones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `--nodes`.
     pub count: usize,
-    /// `--zones`; nodes are spread over them in turn. Empty: nodes without a zone.
+    /// `--zones`. Nodes are assigned to them round-robin. If it is empty, nodes have no zone.
     pub zones: Vec<String>,
 }
 
-/// Nodes that can not be simulated.
+/// The reason why the requested nodes cannot be simulated.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SettingsError {
-    /// More than there are pod ranges.
+    /// There are more nodes than pod ranges.
     #[error("--nodes {0}: at most {MAX_NODES} nodes can be simulated")]
     TooMany(usize),
-    /// A zone that can not be a label's value.
+    /// A zone is not a valid label value.
     #[error("--zones {0:?}: {1}")]
     BadZone(String, String),
 }
@@ -54,18 +54,18 @@ pub enum SettingsError {
 pub struct SimulatedNode {
     /// `k8s-node-1` and so on.
     pub name: String,
-    /// Its zone.
+    /// The node's zone.
     pub zone: Option<String>,
-    /// Its own addresses: one of each family of the cluster, the first family first.
+    /// The node's addresses, one for each IP family of the cluster, with the primary family first.
     pub addresses: Vec<IpAddr>,
-    /// Where its pods' addresses come from, in the same order.
+    /// The node's pod CIDRs, in the same order.
     pub pod_ranges: Vec<IpNet>,
 }
 
-/// The nodes that the settings ask for, in a cluster of these families, in the order of its Service ranges.
+/// Returns the nodes that the settings request. `families` has the cluster's IP families, in the order of its Service ranges.
 ///
 /// # Errors
-/// When there are too many or a zone's name is none.
+/// Fails if there are too many nodes, or a zone is not a valid label value.
 pub fn simulated_nodes(
     settings: &Settings,
     families: &[Family],
@@ -148,12 +148,12 @@ impl SimulatedNode {
         labels
     }
 
-    /// The pod ranges that the Node's spec shows.
+    /// Returns the value of the Node's `spec.podCIDRs`.
     pub fn shown_ranges(&self) -> Value {
         self.pod_ranges.iter().map(ToString::to_string).collect()
     }
 
-    /// The addresses that the Node's status shows.
+    /// Returns the value of the Node's `status.addresses`.
     pub fn shown_addresses(&self) -> Value {
         let own = self.addresses.iter().map(|address| json!({"type": "InternalIP", "address": address}));
         own.chain([json!({"type": "Hostname", "address": self.name})]).collect()
@@ -186,8 +186,8 @@ impl SimulatedNode {
         })
     }
 
-    /// Addresses for one more pod, the same place in each range: the first from `after` on of which none is in `used`,
-    /// and that place, for the next `after`. `None` when the ranges are full.
+    /// Finds addresses for a new pod, at the same offset in each range. It takes the first offset from `after` at which no address is in
+    /// `used`, and also returns the `after` for the next call. Returns `None` if the ranges are full.
     pub fn pod_addresses(&self, used: &BTreeSet<IpAddr>, after: u32) -> Option<(Vec<IpAddr>, u32)> {
         let (low, count) = PODS;
         (0..count).map(|step| (after + step) % count).find_map(|place| {
@@ -237,7 +237,7 @@ mod tests {
         &["10.244.2.9", "fd00:10:244:2::9"])]
     #[case::ipv6_first(&[Family::V6, Family::V4], &[V6, V4], &["fd00:192:168:10::21", "192.168.10.21"],
         &["fd00:10:244:2::9", "10.244.2.9"])]
-    fn addresses_are_of_the_clusters_families_in_their_order(
+    fn addresses_follow_the_order_of_the_ip_families(
         #[case] families: &[Family],
         #[case] ranges: &[&str],
         #[case] own: &[&str],
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_nodes_are_refused() {
+    fn too_many_nodes_are_rejected() {
         let both: &[Family] = &[Family::V4, Family::V6];
         let settings = Settings { count: 251, ..Settings::default() };
         assert_eq!(simulated_nodes(&settings, both), Err(SettingsError::TooMany(251)));

@@ -1,23 +1,23 @@
-//! Taints and tolerations, and the taints that a node's state calls for. Pure.
+//! Taints and tolerations, and the taints that a node's state requires. Pure.
 //!
-//! Source: the API reference of Node and Pod v1, "Taints and Tolerations" and "Taint based evictions" of the
-//! Kubernetes documentation.
+//! The sources are the API reference of Node and Pod v1, and "Taints and Tolerations" and "Taint based evictions" in the Kubernetes
+//! documentation.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-/// Pods are not placed on the node.
+/// The effect that keeps new pods off the node.
 pub(super) const NO_SCHEDULE: &str = "NoSchedule";
-/// Pods that are on the node go.
+/// The effect that also evicts the pods on the node.
 pub(super) const NO_EXECUTE: &str = "NoExecute";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The node is cordoned.
 pub(super) const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
-/// An administrator's word that the node is off and its pods can be given up.
+/// The taint with which an administrator declares that the node is shut down, so that its pods can be force-deleted.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// Conditions of a node that keep pods away: type, status, taint.
+/// The node conditions that cause a taint, as (type, status, taint key).
 const CONDITIONS: [(&str, &str, &str); 6] = [
     ("Ready", "False", NOT_READY),
     ("Ready", "Unknown", UNREACHABLE),
@@ -27,14 +27,14 @@ const CONDITIONS: [(&str, &str, &str); 6] = [
     ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),
 ];
 
-/// What a node's condition `Ready` says.
+/// The status of a node's `Ready` condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
     /// `True`.
     Ready,
-    /// `False`: its kubelet speaks and says so.
+    /// `False`: the kubelet is reachable and reports that the node is not ready.
     NotReady,
-    /// `Unknown`: nobody hears of it.
+    /// `Unknown`: the node is unreachable.
     Unknown,
     /// It has no such condition yet.
     Unsaid,
@@ -60,13 +60,13 @@ pub(super) fn of(node: &Value) -> &[Value] {
     node.pointer("/spec/taints").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Was the node said to be out of service, and is not ready?
+/// Returns whether the node has the out-of-service taint and is not ready.
 pub(super) fn is_given_up(node: &Value) -> bool {
     readiness(node) != Readiness::Ready && of(node).iter().any(|taint| taint["key"] == OUT_OF_SERVICE)
 }
 
-/// The taints that the node should have by its state: those it has, with what the state calls for added and what it no
-/// longer calls for taken away. `None`: it has them.
+/// Returns the node's taints after adding those that its state requires and removing those that it no longer requires. Returns `None` if
+/// they are already correct.
 pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     let mut wanted: Vec<(&str, &str)> = Vec::new();
     for (kind, status, key) in CONDITIONS {
@@ -84,7 +84,7 @@ pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
         taint["key"] == UNSCHEDULABLE || CONDITIONS.iter().any(|(_, _, key)| taint["key"] == *key)
     };
     let is = |taint: &Value, (key, effect): (&str, &str)| taint["key"] == key && taint["effect"] == effect;
-    // A node that has not said whether it is ready is left as whoever made it left it.
+    // A node without a `Ready` condition keeps the not-ready and unreachable taints with which it was created.
     let unsaid = readiness(node) == Readiness::Unsaid;
     let mut taints: Vec<Value> = of(node)
         .iter()
@@ -106,21 +106,21 @@ pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     (taints != of(node)).then_some(taints)
 }
 
-/// How long a pod stands a taint.
+/// How long a pod tolerates a taint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stay {
-    /// For so many seconds.
+    /// For this number of seconds.
     Seconds(i64),
-    /// For ever.
+    /// Indefinitely.
     ForEver,
 }
 
-/// How long the pod's tolerations let it stand the taint; `None`: not at all.
+/// Returns how long the pod tolerates the taint, or `None` if it does not tolerate it.
 fn tolerated(pod: &Value, taint: &Value) -> Option<Stay> {
     let tolerations = pod.pointer("/spec/tolerations").and_then(Value::as_array);
     let fitting = tolerations.into_iter().flatten().filter(|toleration| stands(toleration, taint));
     let stay = |toleration: &Value| toleration.get("tolerationSeconds").and_then(Value::as_i64);
-    // Of several that fit, the shortest counts.
+    // If several tolerations match, the shortest applies.
     fitting.map(|toleration| stay(toleration).map_or(Stay::ForEver, Stay::Seconds)).min()
 }
 
@@ -137,7 +137,7 @@ fn stands(toleration: &Value, taint: &Value) -> bool {
     }
 }
 
-/// The first taint that keeps the pod off the node, those included that the node should have and does not have yet.
+/// Returns the first taint that keeps the pod off the node. It includes taints that the node should have but does not have yet.
 pub(crate) fn repels(node: &Value, pod: &Value) -> Option<Value> {
     let keeps_off = |taint: &Value| taint["effect"] == NO_SCHEDULE || taint["effect"] == NO_EXECUTE;
     let repelling = |taint: &&Value| keeps_off(taint) && tolerated(pod, taint).is_none();
@@ -147,7 +147,7 @@ pub(crate) fn repels(node: &Value, pod: &Value) -> Option<Value> {
     }
 }
 
-/// When the pod has to leave the node because of its taints. `seen`: since when a taint is there that does not say so.
+/// Returns when the node's taints evict the pod. `seen` is used for a taint without `timeAdded`.
 pub(super) fn evicted_at(node: &Value, pod: &Value, seen: Timestamp) -> Option<Timestamp> {
     let drives_out = |taint: &&Value| taint["effect"] == NO_EXECUTE;
     of(node)
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cordoned_node_is_tainted_and_a_silent_one_is_left_alone() {
+    fn a_cordoned_node_is_tainted_and_one_without_conditions_is_unchanged() {
         let mut cordoned = node("True", &json!([]));
         cordoned["spec"]["unschedulable"] = json!(true);
         let taints = corrected(&cordoned, Timestamp::UNIX_EPOCH).unwrap();
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(evicted_at(&tainted, &pod, seen).map(Timestamp::as_second), Some(105));
         assert_eq!(repels(&tainted, &pod), None);
         assert_eq!(repels(&tainted, &json!({})), Some(tainted["spec"]["taints"][0].clone()));
-        // Its taint comes a moment after the condition.
+        // The taint is added shortly after the condition changes, but the node repels pods immediately.
         assert_eq!(repels(&node("Unknown", &json!([])), &json!({})).unwrap()["key"], json!(UNREACHABLE));
     }
 }

@@ -1,4 +1,4 @@
-//! Simulated nodes and workloads together, event by event.
+//! Tests simulated nodes and workload controllers together, driven by watch events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::registry::object::meta;
 use crate::testing;
 use crate::workloads;
 
-/// Nobody waits this long unless something is wrong.
+/// A timeout that only a failing test reaches.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 struct TestCluster {
@@ -122,7 +122,7 @@ async fn a_deployment_runs_scales_and_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_probe_that_can_not_pass_stops_the_rollout() {
+async fn a_failing_readiness_probe_stops_the_rollout() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &quick())).unwrap();
     cluster.until(PODS, "three ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 3).await;
@@ -199,7 +199,7 @@ fn on(node: &str) -> impl Fn(&&Value) -> bool {
 }
 
 #[tokio::test]
-async fn after_a_node_is_gone_pods_go_round_the_others() {
+async fn pods_are_spread_over_the_remaining_nodes_after_a_node_is_deleted() {
     for gone in ["k8s-node-1", "k8s-node-2", "k8s-node-3"] {
         let cluster = TestCluster::start(3);
         cluster.until(NODES, "three nodes", |nodes| nodes.len() == 3).await;
@@ -219,7 +219,7 @@ async fn after_a_node_is_gone_pods_go_round_the_others() {
 }
 
 #[tokio::test]
-async fn the_pods_of_a_node_that_is_gone_are_removed_and_replaced() {
+async fn the_pods_of_a_deleted_node_are_removed_and_replaced() {
     let cluster = TestCluster::start(3);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &quick())).unwrap();
     let all_ready = |pods: &[Value]| pods.len() == 3 && pods.iter().all(ready);
@@ -230,7 +230,7 @@ async fn the_pods_of_a_node_that_is_gone_are_removed_and_replaced() {
             all_ready(pods) && !pods.iter().any(|pod| on("k8s-node-1")(&pod))
         })
         .await;
-    // Somebody makes the node again: its kubelet says what it is, and it takes pods.
+    // When a client recreates the Node, its kubelet reports a status and it accepts pods again.
     cluster.user.create(NODES, "", &json!({"metadata": {"name": "k8s-node-1"}})).unwrap();
     let pinned = json!({"nodeSelector": {"kubernetes.io/hostname": "k8s-node-1"}});
     cluster.user.create(PODS, "default", &named("back", &json!({}), &pinned)).unwrap();
@@ -253,7 +253,7 @@ fn say_ready(cluster: &TestCluster, node: &str, status: &str) {
 }
 
 #[tokio::test]
-async fn the_pods_of_a_node_that_nobody_hears_of_are_not_ready() {
+async fn the_pods_of_an_unreachable_node_become_unready() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &quick())).unwrap();
     cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
@@ -266,7 +266,7 @@ async fn the_pods_of_a_node_that_nobody_hears_of_are_not_ready() {
     cluster
         .until(EVENTS, "NodeNotReady", |events| events.iter().any(|e| e["reason"] == "NodeNotReady"))
         .await;
-    // A pod that does not stand the taint for five minutes, as others do, is deleted, and stays until the kubelet is back.
+    // The default five-minute toleration does not cover this taint, so the pod is deleted. It stays terminating until the kubelet is back.
     let first = pods.iter().find(|pod| is_lost(pod)).unwrap();
     cluster
         .user
@@ -286,7 +286,7 @@ async fn the_pods_of_a_node_that_nobody_hears_of_are_not_ready() {
 }
 
 #[tokio::test]
-async fn a_pod_that_fits_nowhere_is_told_of_and_bound_when_there_is_room() {
+async fn an_unschedulable_pod_gets_an_event_and_is_bound_when_there_is_room() {
     let cluster = TestCluster::start(1);
     cluster.until(NODES, "a node", |nodes| nodes.len() == 1).await;
     cluster
@@ -315,7 +315,7 @@ async fn a_pod_that_fits_nowhere_is_told_of_and_bound_when_there_is_room() {
 }
 
 #[tokio::test]
-async fn a_gate_is_heeded_as_soon_as_it_opens() {
+async fn readiness_follows_a_readiness_gate() {
     let cluster = TestCluster::start(1);
     let gated = json!({"readinessGates": [{"conditionType": "example.com/attached"}]});
     cluster.user.create(PODS, "default", &named("gated", &json!({}), &gated)).unwrap();
@@ -348,7 +348,7 @@ async fn a_gate_is_heeded_as_soon_as_it_opens() {
 }
 
 #[tokio::test]
-async fn a_relabelled_pod_is_let_go_replaced_and_left_alone() {
+async fn a_relabelled_pod_is_released_and_replaced_but_not_deleted() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &quick())).unwrap();
     let pods =
@@ -372,13 +372,13 @@ async fn a_relabelled_pod_is_let_go_replaced_and_left_alone() {
     cluster
         .until(PODS, "only the one that was let go", |pods| pods.len() == 1 && meta(&pods[0], "name") == name)
         .await;
-    // With its labels back it is taken in again, and is one too many.
+    // With its original labels, the pod is adopted again and then deleted as surplus.
     relabel("hello");
     cluster.until(PODS, "no pod", <[Value]>::is_empty).await;
 }
 
 #[tokio::test]
-async fn pods_have_addresses_of_the_clusters_families_in_their_order() {
+async fn pod_addresses_follow_the_order_of_the_ip_families() {
     for (families, own, shown) in [
         (&[Family::V6][..], &["fd00:10:244:1::2"][..], &["fd00:192:168:10::20"][..]),
         (

@@ -1,7 +1,7 @@
-//! Who owns what: which objects a controller keeps, takes and lets go, by their labels. Pure.
+//! Decides which objects a controller keeps, adopts and releases, based on their labels. Pure.
 //!
-//! Source: "How a ReplicaSet works" in the Kubernetes documentation. An owner holds what it controls and its selector
-//! chooses, takes what nobody controls, and lets go what it controls and its selector no longer chooses.
+//! The source is "How a ReplicaSet works" in the Kubernetes documentation. An owner keeps the objects that it controls and its selector
+//! matches, adopts matching objects without a controller, and releases those that its selector no longer matches.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,13 @@ pub(super) type Key = (String, String);
 /// What an owner does with an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
-    /// It is its own.
+    /// The owner controls the object and keeps it.
     Keep,
-    /// It becomes its own: nobody controls it.
+    /// The object has no controller, and the owner adopts it.
     Take,
-    /// It is no longer its own.
+    /// The owner releases the object.
     Release,
-    /// It is none of its business.
+    /// The owner ignores the object.
     Leave,
 }
 
@@ -33,7 +33,7 @@ pub(super) fn claim(owner: &Value, object: &Value) -> Claim {
     match controller(object) {
         Some(uid) if uid != meta(owner, "uid") => Claim::Leave,
         Some(_) if chosen => Claim::Keep,
-        // What is deleted with its owner must be found by the garbage collector.
+        // The garbage collector needs the owner reference to delete the object along with its owner.
         Some(_) if deleted(owner) => Claim::Leave,
         Some(_) => Claim::Release,
         None if chosen && !deleted(owner) && !deleted(object) => Claim::Take,
@@ -47,7 +47,7 @@ pub(super) fn controller(object: &Value) -> Option<&str> {
     references.iter().find(|reference| reference["controller"] == true)?["uid"].as_str()
 }
 
-/// Makes `reference` one of the object's owners.
+/// Adds an owner reference to the object.
 pub(super) fn add_owner(object: &mut Value, reference: Value) {
     let references = &mut object["metadata"]["ownerReferences"];
     match references.as_array_mut() {
@@ -56,7 +56,7 @@ pub(super) fn add_owner(object: &mut Value, reference: Value) {
     }
 }
 
-/// Takes the owner with this uid off the object.
+/// Removes the owner reference with this UID from the object.
 pub(super) fn remove_owner(object: &mut Value, uid: &str) {
     let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
     let Some(Value::Array(list)) = metadata.get_mut("ownerReferences") else { return };
@@ -70,7 +70,7 @@ fn selector(owner: &Value) -> &Value {
     owner.pointer("/spec/selector").unwrap_or(&Value::Null)
 }
 
-/// Does the selector choose the object? An empty one chooses nothing.
+/// Returns whether the selector matches the object. An empty selector matches nothing.
 fn chooses(selector: &Value, object: &Value) -> bool {
     let empty = |field: &str| {
         selector.get(field).is_none_or(|part| {
@@ -82,7 +82,7 @@ fn chooses(selector: &Value, object: &Value) -> bool {
     !says_nothing && workload::matches(selector, object.pointer("/metadata/labels"))
 }
 
-/// Objects of a kind that nobody controls, and the owners of another kind that might take them.
+/// The orphaned objects of one kind, and the owners of another kind that might adopt them.
 #[derive(Debug, Default)]
 pub(super) struct Loose {
     objects: BTreeMap<Key, Value>,
@@ -90,7 +90,7 @@ pub(super) struct Loose {
 }
 
 impl Loose {
-    /// Notes an object as it is now (`None`: it is gone); gives the owners that might take it.
+    /// Records an object's current state, or its deletion if it is `None`. Returns the owners that might adopt it.
     pub(super) fn see(&mut self, key: &Key, object: Option<&Value>) -> Vec<Key> {
         let Some(object) = object.filter(|object| controller(object).is_none()) else {
             self.objects.remove(key);
@@ -102,7 +102,7 @@ impl Loose {
         near.filter(|(_, selector)| chooses(selector, object)).map(|(key, _)| key.clone()).collect()
     }
 
-    /// Notes an owner as it is now (`None`: it is gone).
+    /// Records an owner's current state, or its deletion if it is `None`.
     pub(super) fn see_owner(&mut self, key: &Key, owner: Option<&Value>) {
         match owner {
             Some(owner) => self.owners.insert(key.clone(), selector(owner).clone()),
@@ -110,7 +110,7 @@ impl Loose {
         };
     }
 
-    /// The names of what the owner might take.
+    /// Returns the names of the orphans that the owner might adopt.
     pub(super) fn chosen_by(&self, owner: &Value) -> Vec<String> {
         let wanted =
             |labels: &Value| chooses(selector(owner), &serde_json::json!({"metadata": {"labels": labels}}));
@@ -161,7 +161,11 @@ mod tests {
     #[case::of_nobody(false, pod("web", None), Claim::Take)]
     #[case::of_nobody_and_other_labels(false, pod("debug", None), Claim::Leave)]
     #[case::a_deleted_owner_takes_nothing(true, pod("web", None), Claim::Leave)]
-    fn claims(#[case] deleted: bool, #[case] object: Value, #[case] claimed: Claim) {
+    fn objects_are_kept_adopted_released_or_ignored(
+        #[case] deleted: bool,
+        #[case] object: Value,
+        #[case] claimed: Claim,
+    ) {
         assert_eq!(claim(&set(deleted), &object), claimed);
     }
 
@@ -176,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn loose_objects_find_owners_and_owners_loose_objects() {
+    fn orphans_and_owners_are_matched_in_both_directions() {
         let key = |namespace: &str, name: &str| (namespace.to_owned(), name.to_owned());
         let mut loose = Loose::default();
         loose.see_owner(&key("default", "web"), Some(&set(false)));

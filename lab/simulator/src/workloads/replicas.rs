@@ -1,4 +1,4 @@
-//! What one ReplicaSet does: pods to make, pods to delete, and the status it reports. Pure.
+//! Plans one ReplicaSet's reconcile: the pods to create, the pods to delete, and its status. Pure.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::registry::object::meta;
 
-/// What is to be done for a ReplicaSet.
+/// The actions for a ReplicaSet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// How many pods to make.
+    /// The number of pods to create.
     pub create: usize,
     /// Names of pods to delete.
     pub delete: Vec<String>,
@@ -18,8 +18,8 @@ pub struct Plan {
     pub status: Value,
 }
 
-/// Compares a ReplicaSet with the pods it owns. `near`: the pods of the other ReplicaSets of its Deployment, which count
-/// for how crowded a node is.
+/// Compares a ReplicaSet with the pods that it owns. `near` has the pods of its Deployment's other ReplicaSets, which count toward how
+/// crowded a node is.
 pub fn plan(set: &Value, pods: &[Value], near: &[Value]) -> Plan {
     let alive: Vec<&Value> = pods.iter().filter(|pod| is_active(pod)).collect();
     let deleting = !meta(set, "deletionTimestamp").is_empty();
@@ -30,7 +30,7 @@ pub fn plan(set: &Value, pods: &[Value], near: &[Value]) -> Plan {
     Plan { create, delete, status: status(set, &alive) }
 }
 
-/// Has the ReplicaSet more pods than it wants?
+/// Returns whether the ReplicaSet has more active pods than desired.
 pub fn is_too_large(set: &Value, pods: &[Value]) -> bool {
     pods.iter().filter(|pod| is_active(pod)).count() > wanted(set)
 }
@@ -39,8 +39,8 @@ fn wanted(set: &Value) -> usize {
     usize::try_from(number(set, "/spec/replicas")).unwrap_or_default()
 }
 
-/// The names of the `count` pods that are missed least, in the order of upstream's ReplicaSet controller: not bound, not
-/// running, not ready, cheap to delete, on a crowded node, ready since not long, restarted often, young.
+/// Returns the names of the `count` pods to delete first. As in upstream's ReplicaSet controller, the criteria are, in order: unbound, not
+/// running, not ready, lower deletion cost, on a more crowded node, ready more recently, more restarts, and newer.
 fn least_useful(alive: &[&Value], near: &[Value], count: usize) -> Vec<String> {
     let mut crowd: HashMap<&str, usize> = HashMap::new();
     for pod in alive.iter().copied().chain(near.iter().filter(|pod| is_active(pod))) {
@@ -62,14 +62,14 @@ fn least_useful(alive: &[&Value], near: &[Value], count: usize) -> Vec<String> {
     sorted.iter().take(count).map(|pod| meta(pod, "name").to_owned()).collect()
 }
 
-/// What `controller.kubernetes.io/pod-deletion-cost` says; 0 without it.
+/// Returns the value of `controller.kubernetes.io/pod-deletion-cost`, or 0 if it is not set.
 fn deletion_cost(pod: &Value) -> i64 {
     let annotations = pod.pointer("/metadata/annotations");
     let text = annotations.and_then(|map| map.get("controller.kubernetes.io/pod-deletion-cost"));
     text.and_then(Value::as_str).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-/// How often the most restarted container of the pod was started again.
+/// Returns the highest restart count among the pod's containers.
 pub(super) fn restarts(pod: &Value) -> i64 {
     let statuses = pod.pointer("/status/containerStatuses").and_then(Value::as_array);
     statuses.into_iter().flatten().map(|status| number(status, "/restartCount")).max().unwrap_or_default()
@@ -98,7 +98,7 @@ fn status(set: &Value, alive: &[&Value]) -> Value {
     out
 }
 
-/// The pod that a ReplicaSet makes.
+/// Returns a new pod from a ReplicaSet's template.
 pub fn pod(set: &Value) -> Value {
     let mut metadata = json!({});
     for field in ["labels", "annotations"] {
@@ -122,7 +122,7 @@ pub(super) fn owner(object: &Value, kind: &str) -> Value {
     })
 }
 
-/// Does the pod count: neither ended nor being deleted?
+/// Returns whether the pod is active: it has not terminated and is not being deleted.
 pub(super) fn is_active(pod: &Value) -> bool {
     let phase = pod.pointer("/status/phase").and_then(Value::as_str);
     meta(pod, "deletionTimestamp").is_empty() && !matches!(phase, Some("Succeeded" | "Failed"))
@@ -137,7 +137,7 @@ pub(super) fn is_ready(pod: &Value) -> bool {
     ready_condition(pod).is_some()
 }
 
-/// Since when the pod is ready; empty when it is not.
+/// Returns the time at which the pod became ready, or an empty string if it is not ready.
 fn ready_since(pod: &Value) -> &str {
     ready_condition(pod).and_then(|condition| condition["lastTransitionTime"].as_str()).unwrap_or_default()
 }
@@ -176,7 +176,11 @@ mod tests {
     #[case(3, 2, &[])]
     #[case(1, 0, &[])]
     #[case(0, 0, &["bb"])]
-    fn counts(#[case] replicas: i64, #[case] create: usize, #[case] delete: &[&str]) {
+    fn pods_are_created_or_deleted_to_match_the_replicas(
+        #[case] replicas: i64,
+        #[case] create: usize,
+        #[case] delete: &[&str],
+    ) {
         let plan = plan(&set(replicas), &[pod_of("bb", true, "n1")], &[]);
         assert_eq!(
             (plan.create, plan.delete),
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_useful_pods_go_first() {
+    fn unbound_and_unready_pods_are_deleted_first() {
         let pods = [
             pod_of("a", true, "n1"),
             pod_of("bb", true, "n1"),
@@ -199,7 +203,7 @@ mod tests {
         );
     }
 
-    /// A ready pod, made and ready in that second.
+    /// Returns a pod that was created and became ready at this second.
     fn ready_at(name: &str, node: &str, second: i64) -> Value {
         let mut pod = pod_of(name, true, node);
         let time = json!(format!("2026-01-01T00:00:0{second}Z"));
@@ -209,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn of_ready_pods_upstreams_order_decides() {
+    fn ready_pods_are_deleted_in_upstreams_order() {
         let mut cheap = ready_at("cheap", "n1", 1);
         cheap["metadata"]["annotations"] = json!({"controller.kubernetes.io/pod-deletion-cost": "-5"});
         let mut restarted = ready_at("restarted", "n2", 3);
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_end_are_replaced() {
+    fn failed_and_terminating_pods_are_replaced() {
         let mut ended = pod_of("a", false, "n1");
         ended["status"]["phase"] = json!("Failed");
         let mut going = pod_of("b", true, "n1");
@@ -243,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_made_pod_is_owned() {
+    fn a_new_pod_is_owned_by_its_replica_set() {
         let pod = pod(&set(1));
         assert_eq!(pod["metadata"]["generateName"], json!("web-abc-"));
         assert_eq!(controller(&pod), Some("rs"));

@@ -1,7 +1,7 @@
-//! What one Deployment does: which ReplicaSets it has and how large each is. Pure.
+//! Plans one Deployment's reconcile: which ReplicaSets it has, and their sizes. Pure.
 //!
-//! Old and new pods together never exceed the replicas by more than `maxSurge`, and never fewer than the replicas less
-//! `maxUnavailable` are available by its doing.
+//! Old and new pods together never exceed the replicas by more than `maxSurge`. The rollout never reduces the available pods below the
+//! replicas minus `maxUnavailable`.
 
 use serde_json::{Value, json};
 
@@ -9,22 +9,22 @@ use super::replicas::owner;
 use super::template::{self, HASH_LABEL};
 use crate::registry::object::meta;
 
-/// Where a Deployment counts the names that it found taken.
+/// The JSON pointer to a Deployment's count of ReplicaSet name collisions.
 pub(super) const COLLISIONS: &str = "/status/collisionCount";
 
 /// The annotation with the revision of a template.
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
 
-/// What is to be done for a Deployment.
+/// The actions for a Deployment.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// A ReplicaSet to make.
+    /// A ReplicaSet to create.
     pub create: Option<Value>,
     /// New sizes of ReplicaSets, by name.
     pub resize: Vec<(String, i64)>,
-    /// ReplicaSets to delete, by name: older than the history limit.
+    /// The names of the ReplicaSets to delete, because they exceed the history limit.
     pub delete: Vec<String>,
-    /// The revision to note on the Deployment and on its newest ReplicaSet (by name, if there is one already).
+    /// The revision to record on the Deployment, and the name of its current ReplicaSet, which also gets it, if that already exists.
     pub revision: Option<(i64, Option<String>)>,
     /// The status to report.
     pub status: Value,
@@ -61,7 +61,7 @@ pub fn plan(deployment: &Value, sets: &[Value], now: &str) -> Plan {
     out
 }
 
-/// The set with the Deployment's template, whatever it is called; the oldest if there are several.
+/// Returns the ReplicaSet with the Deployment's template, regardless of its name. If there are several, it returns the oldest.
 fn current<'a>(sets: &'a [Value], wanted: &Value) -> Option<&'a Value> {
     let wanted = template::without_hash(wanted);
     let same = |set: &&Value| {
@@ -71,14 +71,14 @@ fn current<'a>(sets: &'a [Value], wanted: &Value) -> Option<&'a Value> {
     sets.iter().filter(same).min_by_key(age)
 }
 
-/// How large things are and may be.
+/// The replica counts and limits of a rollout.
 struct Sizes {
     replicas: i64,
     surge: i64,
     unavailable: i64,
     recreate: bool,
     old_total: i64,
-    /// Pods of old sets that are still there, deleted or not.
+    /// The number of pods that the old ReplicaSets still report in their status, even if they are already scaled down.
     old_present: i64,
 }
 
@@ -103,7 +103,7 @@ impl Sizes {
         }
     }
 
-    /// The size of a ReplicaSet that is made now.
+    /// Returns the initial size of a new ReplicaSet.
     fn first(&self) -> i64 {
         if self.recreate {
             return if self.old_total == 0 && self.old_present == 0 { self.replicas } else { 0 };
@@ -133,14 +133,14 @@ impl Sizes {
         out
     }
 
-    /// Old sets lose what is not needed: unready pods at once, ready ones as new ones become available.
+    /// Scales down the old ReplicaSets. Unready pods are removed immediately, and ready ones as new pods become available.
     fn shrink(&self, current: &Value, old: &[&Value], grown: i64) -> Vec<(String, i64)> {
         let available =
             |set: &Value| number(set, "/status/availableReplicas").min(number(set, "/spec/replicas"));
         let least = self.replicas - self.unavailable;
         let fresh = available(current);
         let unready_new = grown - fresh;
-        // Pods that may go without the available ones falling below the least.
+        // The number of pods that can be removed without availability falling below the minimum.
         let mut budget = (self.old_total + grown - least - unready_new).clamp(0, self.old_total);
         let mut out = Vec::new();
         let mut sizes: Vec<(&Value, i64)> =
@@ -189,7 +189,7 @@ fn replica_set(deployment: &Value, hash: &str, revision: i64, size: i64) -> Valu
         REVISION: revision.to_string(),
         "deployment.kubernetes.io/desired-replicas": number(deployment, "/spec/replicas").to_string(),
     });
-    // What people wrote on the Deployment explains the revision (`kubectl rollout history`).
+    // The Deployment's change cause describes the revision in `kubectl rollout history`.
     if let Some(cause) =
         deployment.pointer("/metadata/annotations").and_then(|map| map.get("kubernetes.io/change-cause"))
     {
@@ -261,7 +261,7 @@ fn status(deployment: &Value, current: Option<&Value>, sets: &[Value], now: &str
     out
 }
 
-/// A condition; its times stay while it says the same.
+/// Builds a condition. Its timestamps are kept as long as it does not change.
 fn condition(deployment: &Value, kind: &str, holds: bool, reason: &str, message: &str, now: &str) -> Value {
     let status = if holds { "True" } else { "False" };
     let known = deployment.pointer("/status/conditions").and_then(Value::as_array);
@@ -306,7 +306,8 @@ mod tests {
         })
     }
 
-    /// A model of the cluster: sets change as planned, `unready` images never become available.
+    /// Simulates the cluster until the rollout settles. ReplicaSets change as planned, and pods with the `unready` image never become
+    /// available.
     fn settle(deployment: &mut Value, sets: &mut Vec<Value>, unready: &str) {
         for _ in 0..50 {
             let plan = plan(deployment, sets, "now");
@@ -383,7 +384,7 @@ mod tests {
     #[case(3, 0)]
     #[case(1, 5)]
     #[case(10, 3)]
-    fn scaling_changes_the_newest(#[case] from: i64, #[case] to: i64) {
+    fn scaling_resizes_the_newest_replica_set(#[case] from: i64, #[case] to: i64) {
         let (mut object, mut sets) = (deployment(from, "i:1"), Vec::new());
         settle(&mut object, &mut sets, "");
         object["spec"]["replicas"] = json!(to);
@@ -426,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_known_by_its_template_not_by_its_name() {
+    fn the_current_replica_set_is_found_by_template_not_by_name() {
         let (mut object, mut sets) = (deployment(2, "i:1"), Vec::new());
         settle(&mut object, &mut sets, "");
         sets[0]["metadata"]["name"] = json!("taken-over");
@@ -436,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_taken_is_counted_and_another_one_tried() {
+    fn the_collision_count_changes_the_replica_set_name() {
         let mut object = deployment(2, "i:1");
         let name = |object: &Value| meta(&plan(object, &[], "now").create.unwrap(), "name").to_owned();
         let first = name(&object);
@@ -450,7 +451,12 @@ mod tests {
     #[case(json!("25%"), 3, false, 0)]
     #[case(json!(2), 3, true, 2)]
     #[case(Value::Null, 3, true, 0)]
-    fn limits(#[case] value: Value, #[case] of: i64, #[case] up: bool, #[case] comes_to: i64) {
+    fn percentages_are_resolved_and_rounded(
+        #[case] value: Value,
+        #[case] of: i64,
+        #[case] up: bool,
+        #[case] comes_to: i64,
+    ) {
         assert_eq!(percentage(Some(&value), of, up), comes_to);
     }
 }

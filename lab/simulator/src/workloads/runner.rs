@@ -1,4 +1,4 @@
-//! The one task behind all workloads: it watches for changes and applies the plans.
+//! The single task that runs all workload controllers. It watches for changes and applies the plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -25,10 +25,10 @@ const VOLUME_CLAIMS: GroupResource = ("", "persistentvolumeclaims");
 /// More replicas than the largest lab can schedule: 250 nodes with 110 pods each.
 const MAX_REPLICAS: u64 = 30_000;
 
-/// Runs the stand-in until `stop` comes about.
+/// Runs the workload controllers until `stop` completes.
 ///
 /// # Errors
-/// When the lab does not serve the kinds it needs.
+/// Fails if the API server does not serve the kinds that they need.
 pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), ApiError> {
     let mut stop = pin!(stop);
     let runner = Runner { local };
@@ -65,7 +65,7 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
                 batch = job_watch.next_batch() => batch.map(|events| seen.follow(JOBS, &events)),
                 batch = node_watch.next_batch() => batch.map(|_| seen.enqueue_daemon_sets(local)),
             };
-            // Too far behind: look at everything again.
+            // A watch has fallen too far behind, so relist.
             if followed.is_err() {
                 break;
             }
@@ -73,7 +73,7 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
     }
 }
 
-/// What is to be looked at again, and what has no owner.
+/// The work queues, and the objects that have no controller.
 #[derive(Default)]
 struct Seen {
     deployments: BTreeSet<Key>,
@@ -98,7 +98,7 @@ impl Seen {
         }
     }
 
-    /// Takes an object in as it is now; not `there`: as it was last.
+    /// Records an object and enqueues the affected workloads. If `there` is false, the object was deleted and this is its last state.
     fn see(&mut self, kind: GroupResource, stored: &Stored, there: bool) {
         let object = parse(&stored.body);
         let namespace = meta(&object, "namespace");
@@ -125,7 +125,7 @@ impl Seen {
             self.deployments.extend(self.loose_sets.see(&own, now));
             self.sets.insert(own);
         } else {
-            // A pod that ends or has ended is nobody's to take.
+            // A pod that is terminating or has terminated cannot be adopted.
             let active = now.filter(|pod| replicas::is_active(pod));
             self.sets.extend(self.loose_pods.see(&own, active));
         }
@@ -255,7 +255,8 @@ impl Runner<'_> {
         self.report(DEPLOYMENTS, &deployment, &plan.status)
     }
 
-    /// Makes a ReplicaSet. A name that something else has is counted, so that another one is tried next.
+    /// Creates a ReplicaSet. If the name is taken by one that the Deployment does not control, it increments the collision count, so that
+    /// the next reconcile tries another name.
     fn make_set(&self, deployment: &Value, set: &Value) -> Result<(), ApiError> {
         let (namespace, name) = (meta(deployment, "namespace"), meta(set, "name"));
         match self.local.create(REPLICA_SETS, namespace, set) {
@@ -333,7 +334,8 @@ impl Runner<'_> {
         found(self.local.update_status(kind, place, |object| object["status"] = status.clone()))
     }
 
-    /// What is the owner's, after it took what nobody has and let go what its selector no longer chooses.
+    /// Adopts matching orphans, releases the objects that the owner's selector no longer matches, and returns the objects that it then
+    /// owns.
     fn claimed(
         &self,
         kind: GroupResource,
@@ -356,7 +358,7 @@ impl Runner<'_> {
             match claims::claim(owner, &object) {
                 Claim::Keep => own.push(object),
                 Claim::Leave => {}
-                // Upstream's controllers do not look at pods that have ended.
+                // Upstream's controllers ignore pods that are terminating or have terminated.
                 Claim::Take | Claim::Release if !active => {}
                 Claim::Take => own.extend(self.take(kind, place, owner, owner_kind)?),
                 Claim::Release => found(self.local.update(kind, place, |object| {
@@ -369,7 +371,7 @@ impl Runner<'_> {
         Ok(own)
     }
 
-    /// Makes the owner the object's controller, unless it is gone or somebody else's meanwhile.
+    /// Makes the owner the object's controller, unless the object has been deleted or adopted by another owner in the meantime.
     fn take(
         &self,
         kind: GroupResource,
@@ -390,7 +392,7 @@ impl Runner<'_> {
     }
 }
 
-/// What is gone meanwhile needs nothing any more.
+/// Ignores the error for an object that has been deleted in the meantime.
 fn found<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
     match done {
         Err(error) if error.code() == 404 => Ok(()),

@@ -1,5 +1,5 @@
-//! The life of one container of a simulated pod: when it runs, when it is started and ready, how often it was restarted
-//! and which of its probes failed how often. Pure.
+//! The lifecycle of one container in a simulated pod: when it runs, when it is started and ready, how often it restarted, and how often
+//! each probe failed. Pure.
 
 use jiff::Timestamp;
 
@@ -10,81 +10,81 @@ use serde_json::Value;
 /// How each run of a container ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ending {
-    /// After so many milliseconds.
+    /// The duration of the run, in milliseconds.
     pub after: i64,
-    /// With this code.
+    /// The exit code.
     pub exit_code: i64,
-    /// The probe that had it killed, if one did.
+    /// The probe whose failure killed the container, if any.
     pub killed_by: Option<ProbeKind>,
 }
 
-/// What a container does, run by run.
+/// The predetermined behavior of a container in each run.
 #[derive(Clone, Debug)]
 pub(super) struct Script {
-    /// When its first run begins; `None`: never.
+    /// When the first run begins, or `None` if it never does.
     pub begins: Option<Timestamp>,
-    /// How its runs end; `None`: they do not.
+    /// How each run ends, or `None` if the container keeps running.
     pub ending: Option<Ending>,
-    /// Whether another run follows.
+    /// Whether the container is restarted after a run.
     pub restarts: bool,
-    /// How long after the begin of a run it is started; `None`: never.
+    /// The milliseconds from the beginning of a run until the container counts as started, or `None` if it never does.
     pub started_after: Option<i64>,
-    /// How long after the begin of a run it is ready; `None`: never.
+    /// The milliseconds from the beginning of a run until the container is ready, or `None` if it never is.
     pub ready_after: Option<i64>,
     failing: Vec<(ProbeKind, Failing)>,
 }
 
-/// What a container is doing.
+/// The state of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     /// Its first run has not begun.
     Waiting,
-    /// It runs.
+    /// It is running.
     Running,
-    /// It waits for its next run.
+    /// It is waiting to be restarted.
     Paused,
-    /// It has ended for good.
+    /// It has terminated and will not be restarted.
     Ended,
 }
 
-/// A container at a moment.
+/// The state of a container at one point in time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
-    /// What it is doing.
+    /// The current state.
     pub state: State,
     /// When the latest run began.
     pub begun: Timestamp,
     /// When the latest run ended, if it has.
     pub ended: Option<Timestamp>,
-    /// Runs before the latest.
+    /// The number of runs before the latest.
     pub restarts: i64,
-    /// It runs and its startup probe has passed.
+    /// Whether the container is running and its startup probe has passed.
     pub started: bool,
-    /// It is started and its readiness probe passes.
+    /// Whether the container is started and its readiness probe passes.
     pub ready: bool,
-    /// Since when it is ready, or is not.
+    /// When its readiness last changed.
     pub since: Timestamp,
-    /// When it will be another.
+    /// When its state changes next.
     pub next: Option<Timestamp>,
 }
 
 /// How often a probe of a container failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failures {
-    /// Which probe.
+    /// The type of the probe.
     pub kind: ProbeKind,
-    /// What it found last.
+    /// The message of the last failure.
     pub found: String,
-    /// How often, over all runs.
+    /// The number of failures over all runs.
     pub count: i64,
-    /// How often that had the container killed.
+    /// How often these failures killed the container.
     pub kills: i64,
     /// When it fails next.
     pub next: Option<Timestamp>,
 }
 
 impl Script {
-    /// The script of a container that begins at `begins` and, unless a probe has it killed, lives as `ending` says.
+    /// Returns the script of a container that starts at `begins` and ends as `ending` specifies, unless a probe kills it earlier.
     pub(super) fn of(
         container: &Value,
         begins: Option<Timestamp>,
@@ -169,7 +169,7 @@ impl Script {
         }
     }
 
-    /// The number of the run at `now`, its begin, and how long the pause after it is.
+    /// Returns the index of the run at `now`, its start time, and the length of the pause after it.
     fn turn(&self, begins: Timestamp, now: Timestamp) -> (i64, Timestamp, i64) {
         let Some(ending) = self.ending.filter(|_| self.restarts) else { return (0, begins, 0) };
         let pause = self.pause(0);
@@ -183,20 +183,20 @@ impl Script {
         (more + 1, after(begins, first + more * later), self.pause(1))
     }
 
-    /// How long the pause after a run is: a container that a probe killed is first restarted without a back-off.
+    /// Returns the length of the pause after a run. If a probe killed the container, its first restart has no backoff.
     fn pause(&self, turn: i64) -> i64 {
         let killed = self.ending.is_some_and(|ending| ending.killed_by.is_some());
         if turn == 0 && killed { RESTART } else { BACK_OFF }
     }
 
-    /// Begin and end of the run before the latest.
+    /// Returns the start and end times of the run before the latest.
     pub(super) fn before(&self, run: &Run) -> Option<(Timestamp, Timestamp)> {
         let ending = self.ending.filter(|_| run.restarts > 0)?;
         let ended = after(run.begun, -self.pause(run.restarts - 1));
         Some((after(ended, -ending.after), ended))
     }
 
-    /// Does the container wait for its next run because it was restarted too often?
+    /// Returns whether the pause after this run is a restart backoff.
     pub(super) fn backs_off(&self, run: &Run) -> bool {
         self.pause(run.restarts) == BACK_OFF
     }
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_startup_probe_that_never_passes_holds_the_others_back_and_kills_in_the_end() {
+    fn a_failing_startup_probe_blocks_the_other_probes_and_kills_the_container() {
         let probed = json!({
             "startupProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 3},
             "livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 1},
@@ -284,7 +284,7 @@ mod tests {
     fn a_liveness_probe_that_never_passes_restarts_the_container() {
         let probed = json!({"livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 5, "failureThreshold": 2}});
         let script = script(&probed, true);
-        // It runs for 6 s, pauses for one, runs for six, pauses for ten, and so on.
+        // The container runs for 6 s, pauses for 1 s, runs for 6 s, pauses for 10 s, and so on.
         let states: Vec<_> = [1000, 6999, 7000, 8000, 14_000, 23_999, 24_000]
             .map(|millis| look(&script, millis))
             .iter()
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_restarted_ends() {
+    fn a_killed_container_without_restarts_stays_terminated() {
         let probed = json!({"livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 5, "failureThreshold": 2}});
         let ended = look(&script(&probed, false), 100_000);
         assert_eq!((ended.state, ended.restarts, ended.next), (State::Ended, 0, None));

@@ -1,18 +1,20 @@
-//! What a simulated pod looks like at a moment: a pure function of the pod, its start and the clock.
+//! Computes the state of a simulated pod as a pure function of the pod, its start time and the current time.
 //!
-//! Annotations below `lab.service-controller-manager.io/` say how it behaves; durations are such as `500ms`, `10s`, `2m`.
+//! Annotations with the prefix `lab.service-controller-manager.io/` control its behavior. Durations look like `500ms`, `10s` or `2m`.
 //!
 //! | annotation | meaning |
 //! | --- | --- |
 //! | `start-after` | how long the first containers take to start (1s) |
 //! | `init-takes` | how long each init container runs (500ms) |
-//! | `init-fails` | `true`: init containers end with exit code 1 |
-//! | `ready-after` | how long after its start a container is ready, beside what its probes ask for (0s) |
-//! | `never-ready` | `true`: it never gets ready |
-//! | `flap` | once ready, readiness changes every so often |
-//! | `fail` | the containers run so long, then end with exit code 1 |
-//! | `complete` | the containers run so long, then end with exit code 0 |
-//! | `ends-after` | how long they take to end once the pod is deleted (2s, or a `preStop` hook's sleep plus agnhost's `--delay-shutdown`), at most the grace period |
+//! | `init-fails` | `true`: init containers exit with status 1 |
+//! | `ready-after` | how long a started container takes to become ready, in addition to the delays of its probes (0s) |
+//! | `never-ready` | `true`: the pod never becomes ready |
+//! | `flap` | once the pod is ready, its readiness toggles at this interval |
+//! | `fail` | the containers run for this long, then exit with status 1 |
+//! | `complete` | the containers run for this long, then exit with status 0 |
+//! | `ends-after` | how long the containers take to terminate once the pod is deleted, at most the grace period |
+//!
+//! `ends-after` defaults to a `preStop` hook's sleep plus agnhost's `--delay-shutdown`, or to 2s if the pod has neither.
 
 mod containers;
 mod observed;
@@ -34,24 +36,24 @@ use super::simulated_node::SimulatedNode;
 const START_AFTER: i64 = 1_000;
 const INIT_TAKES: i64 = 500;
 const ENDS_AFTER: i64 = 2_000;
-/// What a kubelet says of a pod that was active for longer than it may be.
+/// The kubelet's reason and message for a pod that exceeded `activeDeadlineSeconds`.
 const DEADLINE: (&str, &str) =
     ("DeadlineExceeded", "Pod was active on the node longer than the specified deadline");
-/// The reason of a pod that used more than it may.
+/// The status reason of a pod that was evicted for exceeding a limit.
 const EVICTED: &str = "Evicted";
 
-/// A pod at a moment.
+/// The state of a pod at one point in time.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Moment {
-    /// What the kubelet reports; fields that are missing stay as they are.
+    /// The status that the kubelet reports. Fields that it omits stay unchanged.
     pub status: Value,
-    /// The pod's containers have ended after its deletion: the object may go.
+    /// Whether the pod is being deleted and its containers have terminated, so that the object can be removed.
     pub ended: bool,
-    /// What has happened so far that is worth an Event.
+    /// The occurrences so far that need an Event.
     pub happened: Vec<PodEvent>,
-    /// When it will look different.
+    /// When the state changes next.
     pub next: Option<Timestamp>,
-    /// The containers that run, and since when.
+    /// The running containers and their start times.
     pub running: Vec<(String, Timestamp)>,
 }
 
@@ -62,18 +64,18 @@ pub(super) struct PodEvent {
     pub kind: &'static str,
     /// The Event's reason.
     pub reason: &'static str,
-    /// The Event's text.
+    /// The Event's message.
     pub message: String,
-    /// Which of the pod's events it is: part of a name.
+    /// The part of the Event's name that distinguishes it from the pod's other Events.
     pub key: String,
-    /// Where in the pod.
+    /// The Event's `fieldPath`.
     pub path: Value,
-    /// How often so far, over the pod's whole life.
+    /// The number of occurrences since the pod started.
     pub count: i64,
 }
 
-/// Looks at a pod that was given its addresses at `start` on this node. Its probes find what `probing` says, or, without that, what the
-/// clock does.
+/// Returns the state at `now` of a pod that got its addresses on this node at `start`. Probe results come from `probing`. Without it, they
+/// are simulated from the elapsed time.
 pub(super) fn at(
     pod: &Value,
     simulated: &SimulatedNode,
@@ -97,7 +99,7 @@ pub(super) fn at(
     }
 }
 
-/// Failed probes, what became of them, and why the pod was ended from outside.
+/// Returns the Events for failed probes, for the kills that they caused, and for a deadline or eviction that terminated the pod.
 fn happened(members: &Members<'_>, now: Timestamp) -> Vec<PodEvent> {
     let mut out = Vec::new();
     for member in &members.all {
@@ -137,7 +139,7 @@ fn happened(members: &Members<'_>, now: Timestamp) -> Vec<PodEvent> {
     out
 }
 
-/// When the containers of a deleted pod have ended.
+/// Returns the time at which the containers of a deleted pod finish terminating.
 fn ends_at(pod: &Value) -> Option<Timestamp> {
     let until: Timestamp = pod.pointer("/metadata/deletionTimestamp")?.as_str()?.parse().ok()?;
     let grace =
@@ -148,7 +150,7 @@ fn ends_at(pod: &Value) -> Option<Timestamp> {
     Some(after(until, takes.min(grace) - grace))
 }
 
-/// How many milliseconds the slowest container takes to terminate, if its spec says so.
+/// Returns how many milliseconds the slowest container takes to terminate, if its spec specifies that.
 fn shutdown_time(pod: &Value) -> Option<i64> {
     let lists = ["containers", "initContainers"].into_iter().filter_map(|list| pod["spec"][list].as_array());
     let total = |container: &Value| {
@@ -193,7 +195,7 @@ fn between(from: Timestamp, to: Timestamp) -> i64 {
     to.as_millisecond().saturating_sub(from.as_millisecond())
 }
 
-/// A time as objects show it, to the second.
+/// Formats a time as in API objects, with whole seconds.
 fn time(at: Timestamp) -> String {
     at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }

@@ -1,4 +1,4 @@
-//! A container whose probes are asked: what they found goes over what the clock alone would say. Pure.
+//! The state of a container whose probes really run. Their results override the simulated timeline. Pure.
 
 use jiff::Timestamp;
 
@@ -8,7 +8,7 @@ use super::between;
 use super::containers::{Failures, Run, State};
 
 impl Observed {
-    /// The container at `now`, of which the clock says `run`.
+    /// Returns the container's state at `now`, given its simulated state `run`.
     pub(super) fn applied(&self, run: Run, now: Timestamp) -> Run {
         let run = match self.stop {
             None => run,
@@ -48,7 +48,7 @@ impl Observed {
         Run { started: run.started && self.started, ready, since, ..run }
     }
 
-    /// Whether the container waits for its next run because it ended too often.
+    /// Returns whether the pause before the container's next run is a restart backoff.
     pub(super) fn backs_off(&self) -> bool {
         let pause = self.stop.and_then(|stop| Some(between(stop.ended, stop.resumes?)));
         pause.is_some_and(|pause| pause >= BACK_OFF)

@@ -1,7 +1,7 @@
-//! The containers of a simulated pod together: who starts when, who is ready, and how the pod ends. Pure.
+//! Combines the containers of a simulated pod: when each starts, which are ready, and how the pod terminates. Pure.
 //!
-//! Init containers run one after another; those that are restarted always (sidecars) let the next one begin once they are
-//! started and run beside the others until those have ended.
+//! Init containers run in sequence. A sidecar (an init container with `restartPolicy: Always`) lets the next container begin once it has
+//! started, and runs alongside the main containers until they terminate.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -11,39 +11,39 @@ use super::super::probing::{Observed, Probing};
 use super::containers::{Ending, Failures, Run, Script, State};
 use super::{DEADLINE, EVICTED, INIT_TAKES, START_AFTER, after, annotation, between, ends_at, millis};
 
-/// What a container is in its pod.
+/// The role of a container in its pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// It ends before the main ones begin.
+    /// An init container that completes before the main containers begin.
     Init,
-    /// An init container that runs on.
+    /// An init container that keeps running.
     Sidecar,
     /// One of `spec.containers`.
     Main,
 }
 
-/// A container at a moment.
+/// A container and its state at one point in time.
 #[derive(Clone, Debug)]
 pub(super) struct Member<'a> {
     pub spec: &'a Value,
-    /// The list of the pod's spec that it is in.
+    /// The list in the pod's spec that contains the container.
     pub list: &'static str,
     pub role: Role,
     pub script: Script,
     pub run: Run,
-    /// The code it ended with, in the latest run that ended.
+    /// The exit code of the latest run that ended.
     pub exit_code: i64,
-    /// What its probes found, if they are asked.
+    /// The probe results, if the probes really run.
     observed: Option<Observed>,
 }
 
 impl Member<'_> {
-    /// Its name.
+    /// Returns the container's name.
     pub(super) fn name(&self) -> &str {
         name_of(self.spec)
     }
 
-    /// Begin, end and exit code of the run before the latest.
+    /// Returns the start time, end time and exit code of the run before the latest.
     pub(super) fn before(&self) -> Option<(Timestamp, Timestamp, i64)> {
         match self.observed.as_ref().and_then(|observed| observed.stop) {
             Some(stop) if self.run.state == State::Running => Some((stop.begun, stop.ended, stop.exit_code)),
@@ -55,7 +55,7 @@ impl Member<'_> {
         }
     }
 
-    /// Does the container wait for its next run because it was restarted too often?
+    /// Returns whether the pause before the container's next run is a restart backoff.
     pub(super) fn backs_off(&self) -> bool {
         match &self.observed {
             Some(observed) if observed.stop.is_some() => observed.backs_off(),
@@ -76,23 +76,23 @@ fn name_of(container: &Value) -> &str {
     container.get("name").and_then(Value::as_str).unwrap_or_default()
 }
 
-/// How a pod is doing.
+/// Whether, how and when a pod terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PodOutcome {
-    /// It has not ended.
+    /// The pod has not terminated.
     Open,
-    /// All its containers ended with code 0, the last at that time.
+    /// All containers exited with status 0, the last one at this time.
     Succeeded(Timestamp),
-    /// One of them did not.
+    /// A container exited with a non-zero status.
     Failed(Timestamp),
     /// It was active for longer than `activeDeadlineSeconds`.
     DeadlineExceeded(Timestamp),
-    /// It used more than it may.
+    /// It was evicted for exceeding a limit.
     Evicted(Timestamp),
 }
 
 impl PodOutcome {
-    /// When the pod ended.
+    /// Returns the time at which the pod terminated.
     pub(super) fn time(self) -> Option<Timestamp> {
         match self {
             Self::Open => None,
@@ -104,23 +104,23 @@ impl PodOutcome {
     }
 }
 
-/// The containers of a pod at a moment.
+/// The containers of a pod at one point in time.
 #[derive(Clone, Debug)]
 pub(super) struct Members<'a> {
     /// Init containers first, as in the spec.
     pub all: Vec<Member<'a>>,
-    /// When the init containers are done; `None`: not in sight.
+    /// When the init containers finish, or `None` if they never will.
     pub initialized: Option<Timestamp>,
-    /// How the pod is doing.
+    /// Whether and how the pod terminated.
     pub outcome: PodOutcome,
-    /// Why it was ended from outside: a reason and a message.
+    /// The reason and message, if a deadline or an eviction terminated the pod.
     pub ended_for: Option<(&'static str, String)>,
-    /// When one of them will be another.
+    /// When the state of any container changes next.
     pub next: Option<Timestamp>,
 }
 
 impl<'a> Members<'a> {
-    /// The containers of a pod whose sandbox was begun at `start`, and whose probes found what `probing` says, if they are asked.
+    /// Returns the containers of a pod whose sandbox was created at `start`. `probing` has the probe results, if the probes really run.
     pub(super) fn of(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
         let mut members = Self::undisturbed(pod, start, probing, now);
         let deadline = pod
@@ -158,7 +158,7 @@ impl<'a> Members<'a> {
         members
     }
 
-    /// The containers as their scripts have them, whatever may befall the pod.
+    /// Returns the containers as their scripts specify, ignoring deadlines, eviction and deletion.
     fn undisturbed(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
         let plan = Plan { pod, probing, now };
         let (mut all, initialized) = plan.init_containers(start);
@@ -168,7 +168,7 @@ impl<'a> Members<'a> {
         members
     }
 
-    /// How the pod is doing by its containers alone.
+    /// Returns the pod's outcome based only on its containers.
     fn own_outcome(&self) -> PodOutcome {
         let ended = |member: &Member<'_>| member.run.ended.filter(|_| member.run.state == State::Ended);
         let failed_init =
@@ -185,7 +185,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Ends what still runs.
+    /// Terminates the containers that are running or waiting to restart.
     fn stop(&mut self, time: Timestamp, exit_code: i64) {
         for member in &mut self.all {
             if matches!(member.run.state, State::Running | State::Paused) {
@@ -205,7 +205,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Are all containers that count for it ready?
+    /// Returns whether all containers that affect the pod's readiness are ready.
     pub(super) fn ready(&self) -> bool {
         self.counting().all(|member| member.run.ready)
     }
@@ -215,7 +215,7 @@ impl<'a> Members<'a> {
         self.all.iter().filter(|member| member.role != Role::Init)
     }
 
-    /// Turns the readiness of the main containers off and on once all are ready; gives when it turns next.
+    /// Toggles the readiness of the main containers periodically, once all are ready. Returns the time of the next change.
     fn flap(&mut self, period: i64, now: Timestamp) -> Option<Timestamp> {
         if !self.ready() {
             return None;
@@ -231,7 +231,7 @@ impl<'a> Members<'a> {
     }
 }
 
-/// Who does what in the pod.
+/// Builds the script and state of each container in a pod.
 struct Plan<'a, 'b> {
     pod: &'a Value,
     probing: Option<&'b Probing>,
@@ -256,7 +256,7 @@ impl<'a> Plan<'a, '_> {
         Member { spec, list, role, script, run, exit_code, observed }
     }
 
-    /// Where the clock finds the probes of a container: those that are asked it knows nothing of.
+    /// Returns the spec from which a container's probes are simulated. It is null if the probes really run, so that none is simulated.
     fn by_the_clock(&self, spec: &'a Value) -> &'a Value {
         if self.probing.is_some() { &Value::Null } else { spec }
     }

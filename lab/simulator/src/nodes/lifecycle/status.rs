@@ -1,4 +1,4 @@
-//! The status that a kubelet reports of a simulated pod. Pure.
+//! Builds the status that a kubelet reports for a simulated pod. Pure.
 
 use std::net::IpAddr;
 
@@ -62,7 +62,7 @@ fn is_initialized(members: &Members<'_>, now: Timestamp) -> bool {
     members.initialized.is_some_and(|time| time <= now)
 }
 
-/// What is not as it should be: reason and message.
+/// The reason and message of a condition that is `False`.
 struct Fault {
     reason: &'static str,
     message: Option<String>,
@@ -135,7 +135,7 @@ fn unready_message(members: &Members<'_>) -> String {
     format!("containers with unready status: [{}]", names.join(" "))
 }
 
-/// What is missing of the pod's init containers.
+/// Returns the reason why the pod is not initialized, or `None` if it is.
 fn initialized(members: &Members<'_>, now: Timestamp, ended: Option<&'static str>) -> Option<Fault> {
     if is_initialized(members, now) || !members.has_init() {
         return None;
@@ -150,7 +150,7 @@ fn initialized(members: &Members<'_>, now: Timestamp, ended: Option<&'static str
     Some(Fault { reason: ended.unwrap_or("ContainersNotInitialized"), message: Some(message) })
 }
 
-/// The readiness gates whose conditions are not `True`, in a kubelet's words.
+/// Returns the kubelet's message for each readiness gate whose condition is not `True`.
 fn unmet_gates(pod: &Value) -> Vec<String> {
     let gates = pod.pointer("/spec/readinessGates").and_then(Value::as_array);
     let conditions = pod.pointer("/status/conditions").and_then(Value::as_array);
@@ -191,7 +191,7 @@ fn container_status(pod: &Value, members: &Members<'_>, member: &Member<'_>, now
         (State::Waiting, _) | (_, None) => json!({}),
         (_, Some((begun, at, code))) => ended(begun, at, code),
     };
-    // An init container that has done its work counts as ready.
+    // An init container that has completed counts as ready.
     let done = member.role == Role::Init && run.state == State::Ended && member.exit_code == 0;
     let mut out = json!({
         "name": member.spec.get("name"), "image": member.spec.get("image"), "imageID": "",
@@ -205,7 +205,7 @@ fn container_status(pod: &Value, members: &Members<'_>, member: &Member<'_>, now
 }
 
 impl Members<'_> {
-    /// Has the pod init containers?
+    /// Returns whether the pod has init containers.
     fn has_init(&self) -> bool {
         self.all.iter().any(|member| member.role != Role::Main)
     }

@@ -1,4 +1,4 @@
-//! Simulated pods by the clock: containers, probes, gates, deadlines and deletion.
+//! Tests the timeline of simulated pods: containers, probes, readiness gates, deadlines and deletion.
 
 use rstest::rstest;
 use serde_json::json;
@@ -33,7 +33,7 @@ fn next(moment: &Moment) -> Option<i64> {
 }
 
 #[test]
-fn a_plain_pod_starts_and_is_ready_at_once() {
+fn a_plain_pod_is_ready_as_soon_as_it_starts() {
     let plain = pod(&[], json!({}));
     let creating = look(&plain, 0);
     assert_eq!(creating.status["phase"], json!("Pending"));
@@ -51,7 +51,7 @@ fn a_plain_pod_starts_and_is_ready_at_once() {
 #[case(&[("ready-after", "5s")], json!({}), 6000)]
 #[case(&[], json!({"readinessProbe": {"initialDelaySeconds": 3, "httpGet": {"path": "/"}}}), 4000)]
 #[case(&[("start-after", "500ms")], json!({}), 500)]
-fn readiness_takes_its_time(
+fn annotations_and_probes_delay_readiness(
     #[case] annotations: &[(&str, &str)],
     #[case] container: Value,
     #[case] when: i64,
@@ -67,7 +67,7 @@ fn counts(moment: &Moment) -> Vec<(&str, i64)> {
 }
 
 #[test]
-fn a_probe_that_can_not_pass_is_counted() {
+fn the_failures_of_a_probe_are_counted() {
     let pod = pod(&[], json!({"readinessProbe": {"periodSeconds": 5, "httpGet": {"path": "/nope"}}}));
     for (millis, count, wake) in [(1000, 0, 2000), (2000, 1, 7000), (6999, 1, 7000), (7000, 2, 12_000)] {
         let moment = look(&pod, millis);
@@ -80,7 +80,7 @@ fn a_probe_that_can_not_pass_is_counted() {
     assert_eq!(told.path, json!("spec.containers{c}"));
 }
 
-/// A pod of `spec`, its conditions being `conditions`.
+/// Returns a pod with this spec and these status conditions.
 fn whole(spec: &Value, conditions: &Value) -> Value {
     json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec, "status": {"conditions": conditions}})
 }
@@ -104,7 +104,10 @@ const GATE: &str = "example.com/lb-attached";
 #[case::unmet(json!([{"type": GATE, "status": "False"}]), told("False", "ReadinessGatesNotReady",
     "the status of pod readiness gate \"example.com/lb-attached\" is not \"True\", but False"))]
 #[case::met(json!([{"type": GATE, "status": "True"}]), told("True", "", ""))]
-fn a_gate_holds_a_pod_back(#[case] conditions: Value, #[case] expected: (String, String, String)) {
+fn an_unmet_readiness_gate_keeps_a_pod_unready(
+    #[case] conditions: Value,
+    #[case] expected: (String, String, String),
+) {
     let spec = json!({"readinessGates": [{"conditionType": GATE}], "containers": [{"name": "c"}]});
     let moment = look(&whole(&spec, &conditions), 5000);
     assert_eq!(condition(&moment, "Ready"), expected);
@@ -113,7 +116,7 @@ fn a_gate_holds_a_pod_back(#[case] conditions: Value, #[case] expected: (String,
 }
 
 #[test]
-fn one_container_of_two_is_ready() {
+fn one_unready_container_makes_the_pod_unready() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1});
     let spec = json!({"containers": [{"name": "a"}, {"name": "b", "readinessProbe": failing}]});
     let moment = look(&whole(&spec, &json!([])), 5000);
@@ -125,7 +128,7 @@ fn one_container_of_two_is_ready() {
 }
 
 #[test]
-fn a_sidecar_counts_as_its_own_probe_says() {
+fn an_unready_sidecar_makes_the_pod_unready() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1});
     let sidecar = json!({"name": "proxy", "restartPolicy": "Always", "readinessProbe": failing});
     let spec = json!({"initContainers": [sidecar], "containers": [{"name": "c"}]});
@@ -143,7 +146,7 @@ fn a_sidecar_counts_as_its_own_probe_says() {
 }
 
 #[test]
-fn a_sidecar_that_never_starts_holds_the_others_back() {
+fn a_sidecar_that_never_starts_blocks_the_main_containers() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 300});
     let sidecar = json!({"name": "proxy", "restartPolicy": "Always", "startupProbe": failing});
     let spec = json!({"initContainers": [sidecar], "containers": [{"name": "c"}]});
@@ -218,7 +221,7 @@ fn init_containers_run_one_after_another() {
 }
 
 #[test]
-fn a_pod_that_used_too_much_is_evicted() {
+fn an_evicted_pod_fails_with_the_first_eviction_message() {
     let pod = pod(&[], json!({}));
     let simulated =
         &simulated_nodes(&Settings { count: 1, ..Settings::default() }, &[Family::V4]).unwrap()[0];
@@ -239,7 +242,7 @@ fn a_pod_that_used_too_much_is_evicted() {
 }
 
 #[test]
-fn a_pod_ends_with_its_deadline() {
+fn a_pod_fails_at_its_active_deadline() {
     let pod = whole(&json!({"activeDeadlineSeconds": 3, "containers": [{"name": "c"}]}), &json!([]));
     assert_eq!((ready(&look(&pod, 2999)), next(&look(&pod, 2999))), (true, Some(3000)));
     let ended = look(&pod, 9000);
@@ -260,7 +263,7 @@ fn a_pod_ends_with_its_deadline() {
 }
 
 #[test]
-fn a_sidecar_ends_with_the_others() {
+fn a_sidecar_terminates_with_the_main_containers() {
     let sidecar = json!({"name": "proxy", "restartPolicy": "Always"});
     let mut pod = whole(
         &json!({"restartPolicy": "Never", "initContainers": [sidecar], "containers": [{"name": "c"}]}),
@@ -273,7 +276,7 @@ fn a_sidecar_ends_with_the_others() {
 }
 
 #[test]
-fn flapping_goes_on_and_on() {
+fn a_flapping_pod_keeps_changing_its_readiness() {
     let pod = pod(&[("flap", "2s")], json!({}));
     let seen: Vec<bool> =
         [1000, 2999, 3000, 4999, 5000].iter().map(|millis| ready(&look(&pod, *millis))).collect();
@@ -282,7 +285,7 @@ fn flapping_goes_on_and_on() {
 }
 
 #[test]
-fn failing_containers_are_started_again_or_not() {
+fn a_failed_container_follows_the_restart_policy() {
     let mut failing = pod(&[("fail", "3s")], json!({}));
     let crashed = look(&failing, 4000);
     assert_eq!(
@@ -312,7 +315,7 @@ fn a_pod_completes() {
 #[case::short_grace(&[], 1, 1000)]
 #[case::slow(&[("ends-after", "20s")], 30, 20_000)]
 #[case::stubborn(&[("ends-after", "60s")], 30, 30_000)]
-fn a_deleted_pod_serves_until_it_has_ended(
+fn a_deleted_pod_stays_ready_until_it_terminates(
     #[case] annotations: &[(&str, &str)],
     #[case] grace: i64,
     #[case] takes: i64,
@@ -329,7 +332,7 @@ fn a_deleted_pod_serves_until_it_has_ended(
 #[rstest]
 #[case(json!(["netexec", "--delay-shutdown=20"]))]
 #[case(json!(["netexec", "--delay-shutdown", "20"]))]
-fn an_agnhost_ends_when_its_arguments_say(#[case] args: Value) {
+fn delay_shutdown_delays_the_termination_of_agnhost(#[case] args: Value) {
     let container = json!({"image": "r.example/agnhost:2.53", "args": args});
     let mut pod = pod(&[], container);
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(60);
@@ -354,7 +357,7 @@ fn a_pod_serves_while_its_pre_stop_hook_sleeps(#[case] hook: Value, #[case] take
 }
 
 #[test]
-fn what_probes_found_goes_over_the_clock() {
+fn real_probe_results_override_the_simulation() {
     let container = json!({"readinessProbe": {"httpGet": {"path": "/nope"}, "periodSeconds": 1}, "livenessProbe": {"failureThreshold": 1}});
     let pod = pod(&[], container);
     let nodes = simulated_nodes(&Settings { count: 1, ..Settings::default() }, &[Family::V4]).unwrap();
@@ -400,6 +403,6 @@ fn what_probes_found_goes_over_the_clock() {
 #[case("7", Some(7000))]
 #[case("soon", None)]
 #[case("-3s", None)]
-fn durations(#[case] text: &str, #[case] length: Option<i64>) {
+fn durations_are_parsed(#[case] text: &str, #[case] length: Option<i64>) {
     assert_eq!(millis(text), length);
 }

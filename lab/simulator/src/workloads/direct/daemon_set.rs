@@ -31,7 +31,7 @@ pub(in crate::workloads) fn plan<'a>(set: &Value, pods: &'a [Value], nodes: &[Va
     let (mut plan, mut desired, mut current) = (Plan::default(), 0, Vec::new());
     for node in nodes.iter().filter(|node| selects(&template, node)) {
         let mut present = by_node.remove(meta(node, "name")).unwrap_or_default();
-        // A taint keeps new pods away. Evicting the present one is up to the taint manager.
+        // A taint only keeps new pods away. The taint eviction controller evicts an existing pod.
         let eligible = repels(node, &template).is_none();
         if eligible && present.is_empty() {
             let mut pod = template.clone();

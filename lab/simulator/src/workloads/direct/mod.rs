@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{replicas, template};
 use crate::registry::object::meta;
 
-/// The label that says which template a pod was created from.
+/// The label that identifies the template from which a pod was created.
 const REVISION_LABEL: &str = "controller-revision-hash";
 /// Pods created in one pass; their events trigger the next pass.
 const BURST: usize = 500;

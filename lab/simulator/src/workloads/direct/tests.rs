@@ -10,7 +10,7 @@ fn upgrade(owner: &mut Value) {
     owner["spec"]["template"]["spec"]["containers"][0]["image"] = json!("2");
 }
 
-/// Applies plans until one is empty, with pods that are ready at once. Returns the steps, such as `+db-0 -db-0`.
+/// Applies plans until one is empty. New pods are ready immediately. Returns the steps, such as `+db-0 -db-0`.
 fn converge(pods: &mut Vec<Value>, plan: impl Fn(&[Value]) -> Plan<'_>) -> String {
     let id = |pod: &Value| format!("{}{}", meta(pod, "name"), replicas::node(pod));
     let mut steps = Vec::new();
@@ -75,7 +75,7 @@ fn a_daemon_set_follows_nodes_and_taints() {
 #[case(&["Succeeded", "Succeeded", "Failed"], 1, None)]
 #[case(&["Succeeded", "Succeeded", "Succeeded"], 0, Some("Complete"))]
 #[case(&["Failed", "Failed"], 0, Some("Failed"))]
-fn a_job_ends_by_completions_or_backoff(
+fn a_job_finishes_at_its_completions_or_backoff_limit(
     #[case] phases: &[&str],
     #[case] created: usize,
     #[case] end: Option<&str>,
