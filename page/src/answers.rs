@@ -173,7 +173,7 @@ pub(crate) async fn object(
     }
 }
 
-/// Reads one object. The controllers' role may list most kinds but not get them, and then a list of that name serves.
+/// Reads one object. The controllers' role can list most kinds but not get them, so a 403 falls back to a list filtered by name.
 async fn named(objects: &Api<DynamicObject>, name: &str) -> Result<Option<DynamicObject>, kube::Error> {
     match objects.get_opt(name).await {
         Err(kube::Error::Api(status)) if status.code == StatusCode::FORBIDDEN.as_u16() => {
@@ -207,7 +207,7 @@ pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
     let Some(explainer) = shared.explainer.clone() else {
         return refuse(StatusCode::NOT_FOUND, "findings are not available");
     };
-    // A task of its own, so that a viewer who disconnects does not cancel the check and its pause.
+    // Use a separate task, so that a viewer who disconnects does not cancel the check and its pause.
     match tokio::spawn(async move { shared.findings.fresh(explainer.check()).await }).await {
         Ok(Ok(report)) => ([(header::CONTENT_TYPE, JSON)], report).into_response(),
         Ok(Err(refused)) => refuse(refused.status, &refused.message),
@@ -215,7 +215,7 @@ pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
     }
 }
 
-/// The resource of a path, if its objects are shown.
+/// Returns the resource with this name in a path, if the web UI shows its objects.
 fn resource_of(name: &str) -> Option<ApiResource> {
     if name == "pods" {
         return Some(ApiResource::erase::<Pod>(&()));
@@ -223,7 +223,7 @@ fn resource_of(name: &str) -> Option<ApiResource> {
     Kind::ALL.into_iter().find(|kind| kind.name() == name).map(Kind::resource)
 }
 
-/// Whether a text can be the name of an object that is shown: nothing in it means anything in a path.
+/// Returns whether `text` can be the name of a displayed object. Such a name has no characters that are special in a URL path.
 fn is_name(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= 253
@@ -257,7 +257,7 @@ mod tests {
     #[case("a/b", false)]
     #[case("a?b", false)]
     #[case("a%2fb", false)]
-    fn names(#[case] text: &str, #[case] expected: bool) {
+    fn names_with_special_path_characters_are_rejected(#[case] text: &str, #[case] expected: bool) {
         assert_eq!(is_name(text), expected);
     }
 

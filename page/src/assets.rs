@@ -1,15 +1,15 @@
-//! The files of the page: they are part of the program.
+//! The static files of the web UI, which are embedded in the binary.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 /// A file.
 #[derive(Debug)]
 pub(crate) struct Asset {
-    /// Its name below `/page/`; empty for the page itself.
+    /// The path below `/page/`. It is empty for the HTML page.
     pub(crate) name: &'static str,
-    /// Its media type.
+    /// The media type.
     pub(crate) media_type: &'static str,
-    /// What is in it.
+    /// The content.
     pub(crate) text: &'static str,
 }
 
@@ -49,13 +49,13 @@ pub(crate) const ASSETS: &[Asset] = &[
     asset!("store.js", SCRIPT),
 ];
 
-/// The file of a name.
+/// Returns the file with this name.
 pub(crate) fn find(name: &str) -> Option<&'static Asset> {
     ASSETS.iter().find(|asset| asset.name == name)
 }
 
 impl Asset {
-    /// What changes when the file does, as a header has it.
+    /// Returns the `ETag` header value, which changes whenever the content does.
     pub(crate) fn tag(&self) -> String {
         let mut hasher = DefaultHasher::new();
         self.text.hash(&mut hasher);
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_asked_of_anybody_else() {
+    fn assets_use_neither_external_urls_nor_inner_html() {
         for asset in ASSETS {
             for scheme in ["http://", "https://"] {
                 for (at, _) in asset.text.match_indices(scheme) {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn every_script_that_is_asked_for_is_there() {
+    fn every_referenced_asset_exists() {
         for asset in ASSETS {
             for part in asset.text.split("from \"./").skip(1) {
                 let name = part.split('"').next().unwrap_or_default();

@@ -27,7 +27,7 @@ use crate::{
 /// A broken connection is shown once the backoff has grown to this: the first reconnects usually succeed.
 const REPEATED: Duration = Duration::from_secs(1);
 
-/// Follows all kinds until it is dropped. A panic in a watch stops only the web UI, whose tables then show the failure.
+/// Watches all kinds until the future is dropped. A panic in a watch stops only the web UI, whose tables then show the failure.
 pub(crate) async fn all(client: &Client, run: &Arc<Run>) {
     let mut watches = WatchSet::new(client.clone(), Arc::default(), CancellationToken::new());
     start::<kinds::Service>(&mut watches, run);

@@ -46,27 +46,27 @@ use tokio_util::sync::CancellationToken;
 pub use self::reconciles::Reconciles;
 use self::{access::Sessions, live::Live};
 
-/// Something that is on its way.
+/// A boxed future.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Why somebody does not get what they ask for.
+/// The reason why a request is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// The status code of the answer.
+    /// The status code of the response.
     pub status: StatusCode,
-    /// What is said.
+    /// The error message.
     pub message: String,
 }
 
-/// Who may look.
+/// Authorizes viewers of the web UI.
 pub trait Authority: Send + Sync + 'static {
-    /// Whether whoever holds the token may look; without a token, whether everybody may.
+    /// Checks that the token's holder may view the UI. Without a token, it checks whether anonymous access is allowed.
     fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>>;
 }
 
-/// What says why an object is as it is.
+/// Explains the state of an object.
 pub trait Explainer: Send + Sync + 'static {
-    /// Explains an object of a kind, such as `service`; the namespace is empty for one that has none.
+    /// Explains an object of a kind such as `service`. The namespace is empty for a cluster-scoped object.
     fn explain<'a>(
         &'a self,
         kind: &'a str,
@@ -82,28 +82,28 @@ pub trait Explainer: Send + Sync + 'static {
     }
 }
 
-/// What a page is to be.
+/// The configuration of the web UI.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// What it is a page of, for its title.
+    /// The name of the cluster or server, which is shown as the title.
     pub title: String,
     /// The node port range, unless a NodePortRange named `kubernetes` replaces it.
     pub node_ports: NodePortRange,
-    /// The names of hosts, beside `localhost`, by which it is reached; an address always does.
+    /// The host names under which the UI may be reached. `localhost` and IP addresses are always accepted.
     pub hosts: Vec<String>,
-    /// How long the watches go on after the last viewer has gone.
+    /// How long the watches keep running after the last viewer has left.
     pub linger: Duration,
-    /// Ends what runs.
+    /// Stops the watches and event streams.
     pub shutdown: CancellationToken,
 }
 
-/// The page.
+/// The web UI.
 #[derive(Clone)]
 pub struct Page {
     shared: Shared,
 }
 
-/// What all requests share.
+/// The state that all requests share.
 #[derive(Clone)]
 struct Shared(Arc<Inner>);
 
@@ -115,7 +115,7 @@ struct Inner {
     sessions: Mutex<Sessions>,
     live: Arc<Live>,
     findings: findings::Findings,
-    /// What the browser is told of the page, as members of a JSON object.
+    /// The UI's settings for the browser, as members of a JSON object.
     about: String,
     hosts: Vec<String>,
     shutdown: CancellationToken,
@@ -143,7 +143,7 @@ impl Inner {
 }
 
 impl Page {
-    /// A page that reads by `client`, is shown to whom `authority` lets look, and shows the lines of `reconciles`.
+    /// Creates a web UI that reads objects with `client`, authorizes viewers with `authority`, and shows the log lines in `reconciles`.
     pub fn new(
         client: Client,
         authority: Arc<dyn Authority>,
@@ -170,18 +170,18 @@ impl Page {
         Self { shared: Shared(Arc::new(inner)) }
     }
 
-    /// A link for whoever holds the token, below the URL of the server; it works once. The token is not in it.
+    /// Returns a single-use link below the server's `url` that signs in with `token`. The link does not contain the token.
     pub fn link(&self, url: &str, token: &str) -> String {
         self.shared.link(url, token)
     }
 
-    /// What answers requests for `/page` and all below it.
+    /// Returns the router for `/page` and all paths below it.
     pub fn router(&self) -> Router {
         routes::router(self.shared.clone())
     }
 }
 
-/// What the browser is told of the page, as members of a JSON object.
+/// Returns the UI's settings for the browser, as members of a JSON object.
 fn about(settings: &Settings, explains: bool) -> String {
     let ports = settings.node_ports;
     let ports = json!({"first": ports.first(), "last": ports.last(), "band": port_band(ports.size())});

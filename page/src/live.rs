@@ -1,7 +1,7 @@
-//! Whether anybody looks, and what runs while somebody does.
+//! Tracks the viewers, and runs the watches while there are any.
 //!
-//! The first who looks starts the watches; some time after the last has gone they end, and what they knew is forgotten.
-//! Every viewer has a place in one bounded queue: who falls behind reads all anew.
+//! The first viewer starts the watches. Some time after the last viewer has left, they stop and their cache is dropped. All viewers read
+//! from one bounded queue, and a viewer that falls behind reloads all rows.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{follow, run::Run};
 
-/// Changes are gathered for so long before the browsers are told.
+/// How long changes are batched before they are sent to the browsers.
 const GATHER: Duration = Duration::from_millis(250);
-/// So many can look at once.
+/// The maximum number of concurrent viewers.
 pub(crate) const MOST_VIEWERS: usize = 64;
 
-/// Who looks.
+/// The number of viewers, the time of their last activity, and the current run.
 #[derive(Debug)]
 struct Viewers {
     count: usize,
@@ -25,7 +25,7 @@ struct Viewers {
     run: Option<Arc<Run>>,
 }
 
-/// Starts and ends what runs.
+/// Starts and stops the watches.
 pub(crate) struct Live {
     client: Client,
     linger: Duration,
@@ -34,13 +34,13 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Reads by the client; ends `linger` after the last viewer has gone, and at once with `shutdown`.
+    /// The watches use `client`. They stop `linger` after the last viewer has left, or immediately on `shutdown`.
     pub(crate) fn new(client: Client, linger: Duration, shutdown: CancellationToken) -> Arc<Self> {
         let viewers = Mutex::new(Viewers { count: 0, last: Instant::now(), run: None });
         Arc::new(Self { client, linger, shutdown, viewers })
     }
 
-    /// Somebody looks once: what runs, started if it was not.
+    /// Records a single request and returns the current run. It starts the watches if they are not running.
     pub(crate) fn glance(self: &Arc<Self>) -> Arc<Run> {
         let mut viewers = self.viewers.lock();
         viewers.last = Instant::now();
@@ -53,7 +53,7 @@ impl Live {
         run
     }
 
-    /// Somebody looks until the value is dropped; none if too many do.
+    /// Registers a viewer until the result is dropped. Returns `None` if there are too many viewers.
     pub(crate) fn look(self: &Arc<Self>) -> Option<Look> {
         let run = self.glance();
         let mut viewers = self.viewers.lock();
@@ -64,13 +64,13 @@ impl Live {
         Some(Look { live: Arc::clone(self), run })
     }
 
-    /// When it would end if nobody looked any more; none while somebody does.
+    /// Returns when the watches will stop unless another request arrives, or `None` while there is a viewer.
     fn end(&self) -> Option<Instant> {
         let viewers = self.viewers.lock();
         (viewers.count == 0).then(|| viewers.last + self.linger)
     }
 
-    /// Ends it, if nobody looks.
+    /// Ends the run if it has had no viewers for `linger`, and returns whether it did.
     fn ends(&self) -> bool {
         let mut viewers = self.viewers.lock();
         let ends = viewers.count == 0 && viewers.last + self.linger <= Instant::now();
@@ -101,10 +101,10 @@ impl Live {
     }
 }
 
-/// Somebody who looks.
+/// A connected viewer.
 pub(crate) struct Look {
     live: Arc<Live>,
-    /// What they look at.
+    /// The run that the viewer reads.
     pub(crate) run: Arc<Run>,
 }
 

@@ -1,6 +1,7 @@
-//! What the controllers did lately, line by line, as their log says it.
+//! The controllers' recent reconciles, as lines of their log.
 //!
-//! Owns the last lines and who waits for the next one. It knows no field of a line: whatever the log says is shown.
+//! The module stores the latest lines and broadcasts new ones to subscribers. It does not interpret any field, so everything that is logged
+//! is shown.
 
 use std::{
     collections::VecDeque,
@@ -14,17 +15,17 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tokio::sync::broadcast;
 
-/// So many lines are kept.
+/// The number of lines that are kept.
 const KEPT: usize = 2000;
-/// A line with more characters is cut: the log has it whole.
+/// A string field with more bytes than this is truncated. The log has the full text.
 const LONGEST: usize = 4000;
-/// So many lines wait for a viewer who is slow.
+/// The number of lines that are buffered for a slow viewer.
 const WAITING: usize = 512;
 
-/// A line as the browser gets it: a JSON object with the number `n`, the time `at`, the `level` and the `fields`.
+/// A line as sent to the browser: a JSON object with the number `n`, the time `at`, the `level` and the `fields`.
 pub(crate) type Line = Arc<str>;
 
-/// The last lines. Clones are of the same lines.
+/// The most recent log lines. Clones share the same lines.
 #[derive(Debug, Clone)]
 pub struct Reconciles(Arc<Kept>);
 
@@ -43,7 +44,7 @@ impl Default for Reconciles {
 }
 
 impl Reconciles {
-    /// Takes one line: when it was written, in milliseconds since 1970, its level, and its fields.
+    /// Records a line with its time in milliseconds since 1970, its level and its fields.
     pub fn record(&self, at: i64, level: &str, fields: Map<String, Value>) {
         let fields = fields.into_iter().map(|(name, value)| (name, cut(value))).collect::<Map<_, _>>();
         let mut lines = self.0.lines.lock();
@@ -54,7 +55,7 @@ impl Reconciles {
             lines.pop_front();
         }
         lines.push_back((number, Arc::clone(&line)));
-        // Nobody may be waiting.
+        // Sending fails only if there are no subscribers.
         let _ = self.0.sender.send(line);
     }
 
@@ -67,7 +68,7 @@ impl Reconciles {
         list(&lines)
     }
 
-    /// The lines to come.
+    /// Subscribes to new lines.
     pub(crate) fn follow(&self) -> broadcast::Receiver<Line> {
         self.0.sender.subscribe()
     }
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_field_is_cut_at_a_character() {
+    fn a_long_field_is_truncated_at_a_character_boundary() {
         let lines = Reconciles::default();
         let mut following = lines.follow();
         lines.record(7, "INFO", fields(&"é".repeat(LONGEST)));

@@ -1,4 +1,4 @@
-//! Answers that say why there is no other.
+//! Error responses.
 
 use axum::{
     Json,
@@ -7,7 +7,7 @@ use axum::{
 use http::StatusCode;
 use serde_json::json;
 
-/// An answer with a status and, as JSON, the reason.
+/// Returns a response with this status, and the reason as JSON.
 pub(crate) fn refuse(status: StatusCode, why: &str) -> Response {
     (status, Json(json!({"error": why}))).into_response()
 }

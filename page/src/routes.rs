@@ -1,6 +1,6 @@
-//! What is served under which path, to whom, and with which headers.
+//! The routes of the web UI, with their access control and response headers.
 //!
-//! The files of the page are open to all and hold nothing; what they read is shown to who may look. Everything is a GET.
+//! The static files are public and contain no data. The data that they load requires authorization. All routes use GET.
 
 use std::time::Instant;
 
@@ -20,7 +20,8 @@ use crate::{
     refusal::refuse,
 };
 
-/// Scripts and styles come from here alone, nothing is sent elsewhere, nobody frames the page, and no text becomes markup.
+/// The content security policy. Scripts and styles load only from this origin, no request goes to another, the page cannot be framed, and
+/// strings cannot be inserted as markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 const HEADERS: &[(&str, &str)] = &[
@@ -58,7 +59,7 @@ pub(crate) fn router(shared: Shared) -> Router {
         .with_state(shared)
 }
 
-/// Answers proper requests only, and gives every answer its headers.
+/// Rejects requests with a disallowed method or host, and adds the security headers to every response.
 async fn proper(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     let (method, uri, headers) = (request.method(), request.uri(), request.headers());
     let mut response = match request::check_target(method, uri, headers, &shared.hosts) {
@@ -79,7 +80,7 @@ async fn proper(State(shared): State<Shared>, request: Request, next: Next) -> R
     response
 }
 
-/// Lets nobody look who may not.
+/// Rejects cross-origin and unauthorized requests.
 async fn guard(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     if let Err(improper) = request::check_origin(request.headers()) {
         return refuse(improper.status(), &improper.to_string());
@@ -91,7 +92,7 @@ async fn guard(State(shared): State<Shared>, request: Request, next: Next) -> Re
     }
 }
 
-/// The token that a request shows, or that its session stands for.
+/// Returns a request's bearer token, or else the token of its session.
 fn token(shared: &Shared, uri: &Uri, headers: &HeaderMap) -> Option<String> {
     if let Some(token) = request::bearer(headers) {
         return Some(token.to_owned());
@@ -100,7 +101,7 @@ fn token(shared: &Shared, uri: &Uri, headers: &HeaderMap) -> Option<String> {
     shared.sessions.lock().token(session, Instant::now()).map(|token| token.to_string())
 }
 
-/// Begins a session for who shows the key of a link, or a token with which they may look.
+/// Starts a session for a request with a link's key or an authorized bearer token.
 async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     if let Err(improper) = request::check_origin(&headers) {
         return refuse(improper.status(), &improper.to_string());
@@ -129,7 +130,7 @@ async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> 
     cookie(&uri, &headers, Some(&session))
 }
 
-/// Ends the session of who asks.
+/// Ends the caller's session.
 async fn end(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     if let Err(improper) = request::check_origin(&headers) {
         return refuse(improper.status(), &improper.to_string());
@@ -148,7 +149,7 @@ fn cookie(uri: &Uri, headers: &HeaderMap, session: Option<&str>) -> Response {
     }
 }
 
-/// A link for who may look already: to open the page in a browser that has no session.
+/// Creates a link with which an authorized caller can open the web UI in a browser that has no session.
 async fn link(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     let (Some(token), Some(host)) = (token(&shared, &uri, &headers), request::host(&uri, &headers)) else {
         return refuse(StatusCode::BAD_REQUEST, "a bearer token is required to create a link");

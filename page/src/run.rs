@@ -1,6 +1,6 @@
-//! What is known while somebody looks: the tables, the answer that was put together last, and the news for the viewers.
+//! The state that exists while the web UI has viewers: the tables, the cached response with all rows, and the channel for updates.
 //!
-//! Owns the locks; what fills it and when it ends is decided elsewhere.
+//! This module owns the locks. Other modules fill the tables and decide when the state is dropped.
 
 use std::sync::Arc;
 
@@ -10,31 +10,31 @@ use tokio::sync::{Notify, broadcast};
 
 use crate::tables::{News, Tables};
 
-/// So much news waits for a viewer who is slow.
+/// The number of updates that are buffered for a slow viewer.
 const WAITING: usize = 32;
 
-/// News for a viewer.
+/// An update for a viewer.
 #[derive(Debug, Clone)]
 pub(crate) enum Push {
     /// Changes, as JSON.
     Changes(Arc<str>),
-    /// All has to be read anew.
+    /// The viewer must reload all rows.
     AllAnew,
 }
 
-/// What runs from the first look to some time after the last.
+/// The state that lasts from the first viewer's arrival until some time after the last has left.
 #[derive(Debug)]
 pub(crate) struct Run {
     tables: Mutex<Tables>,
-    /// Something in them changed.
+    /// Notified when the tables change.
     pub(crate) changed: Notify,
     news: broadcast::Sender<Push>,
-    /// The answer that was put together last, and of which state of the tables it is.
+    /// The last response with all rows, and the stamp of the tables from which it was built.
     answer: Mutex<Option<(u64, Bytes)>>,
 }
 
 impl Run {
-    /// Nothing is known yet.
+    /// Creates a run with empty tables.
     pub(crate) fn new() -> Self {
         Self {
             tables: Mutex::default(),
@@ -44,13 +44,13 @@ impl Run {
         }
     }
 
-    /// Changes the tables; the viewers are told a little later.
+    /// Changes the tables. The viewers are notified after a short delay.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Tables)) {
         change(&mut self.tables.lock());
         self.changed.notify_one();
     }
 
-    /// The news to come.
+    /// Subscribes to updates.
     pub(crate) fn follow(&self) -> broadcast::Receiver<Push> {
         self.news.subscribe()
     }
@@ -69,7 +69,7 @@ impl Run {
         answer
     }
 
-    /// Tells the viewers what changed since the last time.
+    /// Sends the viewers the changes since the last call.
     pub(crate) fn tell(&self) {
         loop {
             let push = match self.tables.lock().news() {
@@ -77,7 +77,7 @@ impl Run {
                 Some(News::AllAnew) => Push::AllAnew,
                 None => return,
             };
-            // The last viewer may have gone.
+            // Sending fails if the last viewer has left.
             let _ = self.news.send(push);
         }
     }

@@ -1,6 +1,6 @@
-//! What is known of each kind, and what of it the browsers do not know yet.
+//! The cached rows of each kind, and the changes that have not been sent to the browsers yet.
 //!
-//! Pure. Rows are texts: what the browser gets is put together from them and never made anew.
+//! The module is pure. Rows are stored as JSON strings, so responses are built by concatenation and no row is serialized twice.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -10,20 +10,20 @@ use std::{
 
 use crate::kinds::Kind;
 
-/// More changes than this at once are no news for a browser: it reads all anew.
+/// If a batch has more changes than this, browsers reload all rows instead.
 const MOST_CHANGES: usize = 2000;
 
-/// How a kind's rows stand to the cluster.
+/// The sync state of a kind's rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum State {
-    /// Its first list is not complete.
+    /// The first list is not complete.
     #[default]
     Reading,
-    /// They are what the server said last.
+    /// The rows match the latest data from the API server.
     Current,
-    /// The server does not have the kind.
+    /// The API server does not serve the kind.
     Absent,
-    /// They cannot be read, for this reason; rows that are there are of before.
+    /// The kind cannot be read, for this reason. Existing rows may be stale.
     Failing(String),
 }
 
@@ -31,9 +31,9 @@ pub(crate) enum State {
 struct Table {
     rows: BTreeMap<Arc<str>, Arc<str>>,
     state: State,
-    /// The keys of a list that is under way.
+    /// The keys seen so far in a list that is in progress.
     listed: Option<HashSet<Arc<str>>>,
-    /// The keys that changed since the browsers were told.
+    /// The keys that changed since the last update to the browsers.
     changed: BTreeSet<Arc<str>>,
 }
 
@@ -41,17 +41,17 @@ struct Table {
 #[derive(Debug, Default)]
 pub(crate) struct Tables {
     kinds: [Table; Kind::ALL.len()],
-    /// How often the browsers were told.
+    /// The number of updates that were sent to the browsers.
     version: u64,
     /// Counts every change.
     stamp: u64,
-    /// A state changed.
+    /// Whether the state of any kind has changed.
     state_changed: bool,
-    /// There is too much to tell.
+    /// Whether the browsers must reload all rows, because a kind has left the state `Reading`.
     all_anew: bool,
 }
 
-/// Rows at one moment, to be put together when nobody waits for the tables.
+/// A snapshot of the rows, so that the response can be built without holding the tables' lock.
 #[derive(Debug)]
 pub(crate) struct Rows {
     version: u64,
@@ -59,12 +59,12 @@ pub(crate) struct Rows {
     tables: Vec<(Kind, State, Vec<Arc<str>>)>,
 }
 
-/// What the browsers are to be told.
+/// An update for the browsers.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum News {
     /// These changes, as JSON.
     Changes(String),
-    /// That they have to read all anew.
+    /// The browsers must reload all rows.
     AllAnew,
 }
 
@@ -73,12 +73,12 @@ impl Tables {
         &mut self.kinds[kind as usize]
     }
 
-    /// A list begins.
+    /// Records the start of a list.
     pub(crate) fn list_begins(&mut self, kind: Kind) {
         self.table(kind).listed = Some(HashSet::new());
     }
 
-    /// An object is seen, in a list or because it changed.
+    /// Stores the row of an object from a list or a watch event.
     pub(crate) fn set(&mut self, kind: Kind, key: String, row: String) {
         let table = self.table(kind);
         let key: Arc<str> = key.into();
@@ -92,14 +92,14 @@ impl Tables {
         self.note(kind, key);
     }
 
-    /// An object is gone.
+    /// Removes the row of a deleted object.
     pub(crate) fn remove(&mut self, kind: Kind, key: &str) {
         if let Some((key, _)) = self.table(kind).rows.remove_entry(key) {
             self.note(kind, key);
         }
     }
 
-    /// A list is complete: what it has not is gone.
+    /// Records the end of a list, and removes the rows of the objects that it did not contain.
     pub(crate) fn list_ends(&mut self, kind: Kind) {
         let table = self.table(kind);
         let Some(listed) = table.listed.take() else { return };
@@ -110,7 +110,8 @@ impl Tables {
         self.set_state(kind, State::Current);
     }
 
-    /// Says how a kind stands. One that comes or goes changes more than rows can say.
+    /// Sets the state of a kind. Its first change makes the browsers reload all rows, because the rows of the first list are not sent as
+    /// changes.
     pub(crate) fn set_state(&mut self, kind: Kind, state: State) {
         let table = self.table(kind);
         if table.state == state {
@@ -129,18 +130,18 @@ impl Tables {
     fn note(&mut self, kind: Kind, key: Arc<str>) {
         self.stamp += 1;
         let table = self.table(kind);
-        // Until the first list is complete, nobody has seen a row.
+        // Changes are not tracked during the first list, because the browsers reload all rows after it.
         if table.state != State::Reading && table.changed.len() <= MOST_CHANGES {
             table.changed.insert(key);
         }
     }
 
-    /// Counts every change; who knows this number knows these rows.
+    /// Returns the change counter. Equal values mean equal rows.
     pub(crate) const fn stamp(&self) -> u64 {
         self.stamp
     }
 
-    /// What happened since the last time, if anything did.
+    /// Returns the update since the last call, if anything changed.
     pub(crate) fn news(&mut self) -> Option<News> {
         let changes: usize = self.kinds.iter().map(|table| table.changed.len()).sum();
         let states = std::mem::take(&mut self.state_changed);
@@ -153,7 +154,7 @@ impl Tables {
             self.kinds.iter_mut().for_each(|table| table.changed.clear());
             return Some(News::AllAnew);
         }
-        // What changed is told next: who has read all by then knows more than this says.
+        // The changed keys stay queued for the next update. They are redundant for a browser that has reloaded by then.
         if std::mem::take(&mut self.all_anew) {
             return Some(News::AllAnew);
         }
@@ -200,7 +201,7 @@ impl Tables {
 }
 
 impl Rows {
-    /// Which state of the tables these are.
+    /// Returns the stamp that the tables had when this snapshot was taken.
     pub(crate) const fn stamp(&self) -> u64 {
         self.stamp
     }
@@ -210,7 +211,7 @@ impl Rows {
         let size: usize = self.tables.iter().flat_map(|(_, _, rows)| rows).map(|row| row.len() + 1).sum();
         let mut text = String::with_capacity(size + 1024);
         let states = kinds(self.tables.iter().map(|(kind, state, _)| (kind, state)));
-        // Writing to a text does not fail.
+        // Writing to a String cannot fail.
         let _ = write!(text, "{{\"version\":{},{about},\"kinds\":{states},\"rows\":{{", self.version);
         for (at, (kind, _, rows)) in self.tables.iter().enumerate() {
             let comma = if at == 0 { "" } else { "," };
@@ -243,7 +244,7 @@ fn kinds<'a>(states: impl Iterator<Item = (&'a Kind, &'a State)>) -> String {
     format!("{{{}}}", states.collect::<Vec<_>>().join(","))
 }
 
-/// A text as JSON.
+/// Encodes a string as JSON.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_list_is_read_as_a_whole() {
+    fn the_first_list_triggers_a_full_reload() {
         let mut tables = listed(&["a", "b"]);
         assert_eq!(changes(&mut tables), Some(json!("all anew")));
         let all: Value = serde_json::from_str(&tables.rows().json("\"about\":1")).unwrap();
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_once_and_together() {
+    fn changes_are_batched_and_sent_once() {
         let mut tables = listed(&["a", "b", "c"]);
         tables.news();
         set(&mut tables, "a", 1);
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_list_has_not_is_gone() {
+    fn a_relist_removes_the_rows_that_it_does_not_contain() {
         let mut tables = listed(&["a", "b"]);
         tables.news();
         tables.list_begins(Kind::Services);
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_before_a_first_list_is_told_is_told_after_it() {
+    fn a_change_after_the_first_list_is_sent_after_the_reload() {
         let mut tables = listed(&["a"]);
         set(&mut tables, "b", 1);
         assert_eq!(changes(&mut tables), Some(json!("all anew")));
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_changes_are_told_as_all() {
+    fn too_many_changes_trigger_a_full_reload() {
         let mut tables = listed(&[]);
         tables.news();
         for n in 0..5000 {
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_that_fails_is_told_with_the_reason_and_keeps_its_rows() {
+    fn a_failing_kind_reports_the_reason_and_keeps_its_rows() {
         let mut tables = listed(&["a"]);
         tables.news();
         tables.set_state(Kind::Services, State::Failing("a \"reason\"".to_owned()));

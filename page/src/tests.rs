@@ -1,4 +1,4 @@
-//! The page as a browser sees it, in front of an API server that has one Service and nothing else.
+//! Tests the web UI from a browser's perspective, against a fake API server that has only one Service.
 
 use std::{
     convert::Infallible,
@@ -18,7 +18,7 @@ use super::*;
 
 const HOST: &str = "127.0.0.1:6443";
 
-/// Knows one token.
+/// An authority that accepts a single token.
 struct OneToken;
 
 impl Authority for OneToken {
@@ -28,7 +28,7 @@ impl Authority for OneToken {
     }
 }
 
-/// How often a list of Services was asked for, and how many watches are open.
+/// The number of list requests for Services, and the number of open watches.
 #[derive(Default)]
 struct Asked {
     lists: AtomicUsize,
@@ -129,7 +129,7 @@ const GOOD: (&str, &str) = ("authorization", "Bearer good");
 #[case(Method::GET, "/page/", &[("host", "services.example")], 200)]
 #[case(Method::GET, "/page/data", &[("host", "services.example"), GOOD], 200)]
 #[case(Method::GET, "/page/data", &[("host", "rebound.example"), GOOD], 421)]
-// A link from elsewhere opens the page; a page from elsewhere reads nothing.
+// A link on another site may open the web UI, but a page of another site cannot read its data.
 #[case(Method::GET, "/page/", &[("sec-fetch-site", "cross-site")], 200)]
 #[case(Method::GET, "/page/data", &[("sec-fetch-site", "cross-site"), GOOD], 403)]
 #[case(Method::GET, "/page/session", &[("sec-fetch-site", "same-site"), GOOD], 403)]
@@ -148,7 +148,7 @@ const GOOD: (&str, &str) = ("authorization", "Bearer good");
 #[case(Method::GET, "/page/service/demo/a%2Fb", &[GOOD], 400)]
 #[case(Method::GET, "/page/explain/service/demo/hello", &[GOOD], 404)]
 #[tokio::test]
-async fn every_answer_has_the_policy(
+async fn every_response_has_the_security_headers(
     #[case] method: Method,
     #[case] path: &str,
     #[case] shown: &[(&str, &str)],
@@ -173,7 +173,7 @@ async fn every_answer_has_the_policy(
 }
 
 #[tokio::test]
-async fn a_file_that_is_known_is_not_sent_again() {
+async fn a_file_with_a_matching_etag_is_not_sent_again() {
     let (page, _) = page();
     let first = send(&page, Method::GET, "/page/style.css", &[]).await;
     let tag = first.headers()["etag"].to_str().unwrap().to_owned();
@@ -182,7 +182,7 @@ async fn a_file_that_is_known_is_not_sent_again() {
 }
 
 #[tokio::test]
-async fn a_link_makes_one_session_and_shows_no_token() {
+async fn a_link_creates_one_session_and_does_not_reveal_the_token() {
     let (page, _) = page();
     let (code, link) = get(&page, "/page/link", &[GOOD]).await;
     let link = link.as_str().unwrap().trim().to_owned();
@@ -204,7 +204,7 @@ async fn a_link_makes_one_session_and_shows_no_token() {
 }
 
 #[tokio::test]
-async fn a_service_and_an_object_are_shown_without_their_field_owners() {
+async fn a_service_and_an_object_are_shown_without_managed_fields() {
     let (page, _) = page();
     let metadata = json!({"namespace": "demo", "name": "hello", "resourceVersion": "1"});
     let (code, view) = get(&page, "/page/service/demo/hello", &[GOOD]).await;
@@ -215,7 +215,7 @@ async fn a_service_and_an_object_are_shown_without_their_field_owners() {
     assert_eq!((code, &view["object"]), (200, &Value::Null));
 }
 
-/// The next events of a stream of them.
+/// Reads an event stream until the text `until` appears.
 async fn events(body: &mut Body, until: &str) -> String {
     let mut text = String::new();
     while !text.contains(until) {
@@ -226,7 +226,7 @@ async fn events(body: &mut Body, until: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn watches_begin_with_the_first_viewer_and_end_after_the_last() {
+async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
     let (page, asked) = page();
     assert_eq!(asked.lists.load(Relaxed), 0, "nobody looks");
     let mut viewer = send(&page, Method::GET, "/page/events", &[GOOD]).await.into_body();
@@ -256,7 +256,7 @@ async fn watches_begin_with_the_first_viewer_and_end_after_the_last() {
 }
 
 #[tokio::test]
-async fn lines_of_the_log_are_pushed() {
+async fn log_lines_are_pushed_to_viewers() {
     let (page, _) = page();
     let mut viewer = send(&page, Method::GET, "/page/events", &[GOOD]).await.into_body();
     events(&mut viewer, "begin").await;
@@ -270,7 +270,7 @@ async fn lines_of_the_log_are_pushed() {
 }
 
 #[tokio::test]
-async fn there_is_a_most_of_viewers() {
+async fn viewers_over_the_limit_are_rejected() {
     let (page, _) = page();
     let mut viewers = Vec::new();
     for _ in 0..live::MOST_VIEWERS {

@@ -25,7 +25,7 @@ struct SliceView {
     version: String,
 }
 
-/// An endpoint; lists and texts that are empty are left out, since there may be many.
+/// An endpoint. Empty fields are omitted, because a Service may have many endpoints.
 #[derive(Debug, Serialize)]
 struct EndpointView {
     address: String,
@@ -34,7 +34,7 @@ struct EndpointView {
     zone: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
-    /// What it stands for: a pod's namespace and name, or kind, namespace and name of something else.
+    /// The target: `namespace/name` for a pod, and `kind/namespace/name` for any other object.
     #[serde(skip_serializing_if = "Option::is_none")]
     target: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -45,7 +45,7 @@ struct EndpointView {
     nodes: Vec<String>,
 }
 
-/// Puts the view together; slices come in the order of their names.
+/// Builds the view. The slices are sorted by name.
 pub(crate) fn service(object: Option<Value>, mut slices: Vec<Slice>) -> ServiceView {
     slices.sort_by_cached_key(|slice| key_of(&slice.metadata));
     let object = object.map(|object| redact::visible(Kind::Services.name(), object));

@@ -1,7 +1,7 @@
-//! Who may look, as a browser can show it: a link that works once becomes a session, and a session stands for the token
-//! that the link was made with.
+//! Authentication for browsers. A single-use link is exchanged for a session, which maps to the token that created the link.
 //!
-//! Pure: the time is an argument. Owns links and sessions; whoever holds a token is asked elsewhere, each time.
+//! The module is pure: the time is an argument. It stores only links and sessions. The token itself is authorized elsewhere, on every
+//! request.
 
 pub(crate) mod request;
 
@@ -14,11 +14,11 @@ use std::{
 
 use uuid::Uuid;
 
-/// A link that nobody has followed for so long is void.
+/// An unused link expires after this time.
 const LINK: Duration = Duration::from_hours(24);
-/// A session that nobody has used for so long is over.
+/// A session expires after being idle for this time.
 const SESSION: Duration = Duration::from_hours(12);
-/// Of more links or sessions the oldest go.
+/// The maximum number of links, and of sessions. The oldest are evicted first.
 const MOST: usize = 64;
 
 /// Links and sessions.
@@ -28,7 +28,7 @@ pub(crate) struct Sessions {
     sessions: HashMap<String, Secret>,
 }
 
-/// What a link or a session stands for, and when it was made or used last.
+/// The token behind a link or session, and when it was created or last used.
 struct Secret {
     token: Arc<str>,
     at: Instant,
@@ -42,24 +42,24 @@ impl fmt::Debug for Sessions {
 }
 
 impl Sessions {
-    /// The key of a new link for whoever holds the token.
+    /// Creates a link for a token and returns its key.
     pub(crate) fn link(&mut self, token: &str, now: Instant) -> String {
         put(&mut self.links, LINK, token.into(), now)
     }
 
-    /// A new session for whoever has followed a link; none if there is no such link any more.
+    /// Exchanges a link's key for a new session. Returns `None` if the link is unknown, used or expired.
     pub(crate) fn redeem(&mut self, key: &str, now: Instant) -> Option<String> {
         forget(&mut self.links, LINK, now);
         let token = self.links.remove(key)?.token;
         Some(put(&mut self.sessions, SESSION, token, now))
     }
 
-    /// A new session for whoever holds the token.
+    /// Creates a session for a token.
     pub(crate) fn begin(&mut self, token: &str, now: Instant) -> String {
         put(&mut self.sessions, SESSION, token.into(), now)
     }
 
-    /// The token that a session stands for.
+    /// Returns a session's token and resets its idle time.
     pub(crate) fn token(&mut self, session: &str, now: Instant) -> Option<Arc<str>> {
         forget(&mut self.sessions, SESSION, now);
         let session = self.sessions.get_mut(session)?;
@@ -89,7 +89,7 @@ fn forget(secrets: &mut HashMap<String, Secret>, kept: Duration, now: Instant) {
     secrets.retain(|_, secret| now.duration_since(secret.at) < kept);
 }
 
-/// A text that nobody can guess: 244 random bits.
+/// Returns an unguessable string with 244 random bits.
 fn random() -> String {
     format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())
 }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_works_once_and_its_session_stands_for_the_token() {
+    fn a_link_works_once_and_its_session_maps_to_the_token() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let key = sessions.link("token", now);
         assert_eq!(sessions.redeem("another", now), None);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn links_and_sessions_end() {
+    fn links_and_sessions_expire() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let key = sessions.link("token", now);
         let session = sessions.begin("token", now);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_most_of_them() {
+    fn the_oldest_link_is_evicted_at_the_limit() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let first = sessions.link("token", now);
         let last =

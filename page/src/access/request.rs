@@ -1,4 +1,4 @@
-//! What a request shows of who sends it and from where. Pure.
+//! Reads and checks a request's method, host, origin and credentials. Pure.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 
@@ -7,22 +7,22 @@ pub(crate) const KEY_HEADER: HeaderName = HeaderName::from_static("page-key");
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const COOKIE_PREFIX: &str = "__Secure-page-";
 
-/// Why a request is not answered, whoever sends it.
+/// The reason why a request is rejected regardless of its credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Improper {
-    /// Something other than looking.
+    /// The method is neither GET nor HEAD.
     #[error("the web UI is read-only: use GET")]
     Method,
-    /// It was sent to a name that anybody could have pointed here.
+    /// The host is an unknown name, which an attacker could have pointed at this server.
     #[error("unknown host: use an IP address, localhost, or a name listed in `run --page-hosts`")]
     Host,
-    /// A page of another origin sends it.
+    /// The request comes from a page of another origin.
     #[error("cross-origin requests are not allowed")]
     Origin,
 }
 
 impl Improper {
-    /// The status code of the answer.
+    /// Returns the status code of the response.
     pub(crate) const fn status(self) -> StatusCode {
         match self {
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
@@ -32,8 +32,8 @@ impl Improper {
     }
 }
 
-/// Checks what makes a request proper. An address as host cannot be another's name for this one, which is how pages of
-/// others reach servers on loopback (DNS rebinding); `names` are those that are known to be ours.
+/// Checks a request's method and host. The host check prevents DNS rebinding, in which a foreign page reaches a server on loopback through
+/// a name that the attacker controls. It accepts IP addresses, which cannot be rebound, `localhost`, and the trusted `names`.
 pub(crate) fn check_target(
     method: &Method,
     uri: &Uri,
@@ -49,7 +49,7 @@ pub(crate) fn check_target(
     Ok(())
 }
 
-/// Checks that no page of another origin asks. The page itself may be opened from anywhere; what it reads may not.
+/// Checks that the request is not cross-origin. The web UI may be opened from any site, but its data may not be read from there.
 pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), Improper> {
     let site = headers.get(FETCH_SITE).map(HeaderValue::as_bytes);
     if !matches!(site, None | Some(b"same-origin" | b"none")) {
@@ -58,7 +58,7 @@ pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), Improper> {
     Ok(())
 }
 
-/// The host and port that a request is for: HTTP/2 has them in its path.
+/// Returns the host and port of a request. HTTP/2 has them in the URI instead of the `Host` header.
 pub(crate) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
     let authority = uri.authority().map(http::uri::Authority::as_str);
     authority.or_else(|| headers.get(header::HOST)?.to_str().ok())
@@ -72,19 +72,19 @@ fn is_unmistakable(host: &str, names: &[String]) -> bool {
     address.parse::<std::net::IpAddr>().is_ok() || known.into_iter().any(|own| name.eq_ignore_ascii_case(own))
 }
 
-/// The bearer token of a request, if it shows one.
+/// Returns the bearer token of a request, if it has one.
 pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()).filter(|token| !token.is_empty())
 }
 
-/// The name of the cookie: browsers do not tell servers on one address apart by their ports.
+/// Returns the cookie's name. It includes the port, because browsers share cookies between all ports of a host.
 fn cookie_name(host: &str) -> String {
     let port = host.parse::<http::uri::Authority>().ok().and_then(|authority| authority.port_u16());
     format!("{COOKIE_PREFIX}{}", port.unwrap_or(443))
 }
 
-/// The session that a request shows.
+/// Returns the session ID from a request's cookies.
 pub(crate) fn session<'a>(host: &str, headers: &'a HeaderMap) -> Option<&'a str> {
     let name = cookie_name(host);
     let all = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
@@ -92,7 +92,7 @@ pub(crate) fn session<'a>(host: &str, headers: &'a HeaderMap) -> Option<&'a str>
         .find_map(|cookie| cookie.trim().strip_prefix(&*name)?.strip_prefix('='))
 }
 
-/// What sets the session, or ends it: no script and no page of another origin gets at it.
+/// Returns the `Set-Cookie` value that starts or ends a session. Neither scripts nor other sites can access the cookie.
 pub(crate) fn set_cookie(host: &str, session: Option<&str>) -> String {
     let name = cookie_name(host);
     let ends = if session.is_some() { "" } else { "; Max-Age=0" };
@@ -124,7 +124,7 @@ mod tests {
     #[case(Method::GET, &[], Err(Improper::Host))]
     #[case(Method::GET, &[("host", "127.0.0.1"), ("sec-fetch-site", "cross-site")], Err(Improper::Origin))]
     #[case(Method::GET, &[("host", "127.0.0.1"), ("sec-fetch-site", "same-site")], Err(Improper::Origin))]
-    fn proper_requests(
+    fn the_method_host_and_origin_are_checked(
         #[case] method: Method,
         #[case] shown: &[(&'static str, &str)],
         #[case] expected: Result<(), Improper>,
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_known_by_the_port() {
+    fn the_session_cookie_is_named_after_the_port() {
         let shown = headers(&[("cookie", "a=b; __Secure-page-6443=one; __Secure-page-10257=two")]);
         assert_eq!(session("127.0.0.1:6443", &shown), Some("one"));
         assert_eq!(session("[::1]:10257", &shown), Some("two"));
@@ -151,7 +151,7 @@ mod tests {
     #[case("bearer  one ", Some("one"))]
     #[case("Basic one", None)]
     #[case("Bearer ", None)]
-    fn tokens(#[case] header: &str, #[case] expected: Option<&str>) {
+    fn bearer_tokens_are_parsed(#[case] header: &str, #[case] expected: Option<&str>) {
         assert_eq!(bearer(&headers(&[("authorization", header)])), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! The kinds that say which addresses and node ports there are and who holds them, and the nodes' zones.
+//! The rows for IP address and node port ranges, their allocations, and the nodes' zones.
 
 use k8s_openapi::{
     api::networking::v1::{IPAddressSpec, ServiceCIDRSpec},
@@ -14,10 +14,10 @@ use service_api::crds::{NodePortRangeSpec, NodePortSpec, Role, ServicePoolSpec, 
 
 use super::{Kind, Shown, created, list, slim, text};
 
-/// The label that says in which zone a node is.
+/// The label with a node's zone.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// What is read of an IPAddress.
+/// The fields that are read from an IPAddress.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Address {
     #[serde(deserialize_with = "slim")]
@@ -26,10 +26,10 @@ pub(crate) struct Address {
     spec: IPAddressSpec,
 }
 
-/// Who holds a value.
+/// The object to which an IP address or port is allocated.
 #[derive(Serialize)]
 struct HolderRow<'a> {
-    /// The resource, unless it is Services.
+    /// The resource, unless it is `services`.
     #[serde(skip_serializing_if = "Option::is_none")]
     of: Option<&'a str>,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -66,7 +66,7 @@ impl Shown for Address {
     }
 }
 
-/// What is read of a ServiceCIDR.
+/// The fields that are read from a ServiceCIDR.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Cidr {
     #[serde(deserialize_with = "slim")]
@@ -77,7 +77,7 @@ pub(crate) struct Cidr {
     status: Option<Status>,
 }
 
-/// What is read of a status: its conditions, however they are written.
+/// The fields that are read from a status. Conditions are parsed leniently.
 #[derive(Debug, Clone, Default, Deserialize)]
 struct Status {
     #[serde(default, deserialize_with = "list")]
@@ -100,8 +100,8 @@ fn conditions(status: Option<&Status>) -> &[Condition] {
     status.map(|status| &*status.conditions).unwrap_or_default()
 }
 
-/// One range of addresses: `size` counts all of them, those too that are never allocated, `usable` does not; both are
-/// texts, since the browser's numbers end at 2^53.
+/// One range of addresses. `size` counts all addresses, and `usable` excludes those that are never allocated. Both are strings, because
+/// JavaScript numbers are exact only up to 2^53.
 #[derive(Serialize)]
 struct RangeRow {
     cidr: String,
@@ -127,7 +127,7 @@ impl RangeRow {
     }
 }
 
-/// Why a range is not in use, if it is not: what its Ready condition says.
+/// Returns the `Ready` condition if it is not `True`. It explains why the range is not in use.
 fn not_ready(conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|condition| condition.r#type == "Ready" && condition.status != "True")
 }
@@ -160,7 +160,7 @@ impl Shown for Cidr {
     }
 }
 
-/// What is read of a NodePort.
+/// The fields that are read from a NodePort.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct NodePort {
     #[serde(deserialize_with = "slim")]
@@ -197,7 +197,7 @@ impl Shown for NodePort {
     }
 }
 
-/// What is read of a NodePortRange.
+/// The fields that are read from a NodePortRange.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct PortRange {
     #[serde(deserialize_with = "slim")]
@@ -207,7 +207,7 @@ pub(crate) struct PortRange {
     status: Option<Status>,
 }
 
-/// A range of node ports as the browser gets it.
+/// The row of a node port range, as sent to the browser.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct PortRangeRow<'a> {
@@ -248,7 +248,7 @@ impl Shown for PortRange {
     }
 }
 
-/// What is read of a ServicePool.
+/// The fields that are read from a ServicePool.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Pool {
     #[serde(deserialize_with = "slim")]
@@ -293,7 +293,7 @@ impl Shown for Pool {
     }
 }
 
-/// What is read of a Node: its labels alone.
+/// The fields that are read from a Node: only its metadata, for the labels.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Node {
     #[serde(deserialize_with = "slim")]
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_says_who_holds_it() {
+    fn an_ip_address_row_names_its_parent() {
         let object = json!({"metadata": {"name": "10.96.0.1"}, "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "kubernetes"}}});
         let expected = json!({"ip": "10.96.0.1", "holder": {"ns": "default", "name": "kubernetes"}});
         assert_eq!(row::<Address>(object), expected);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_have_their_bands_and_sizes_of_any_length() {
+    fn a_service_cidr_row_has_bands_and_exact_sizes() {
         let object = json!({
             "metadata": {"name": "kubernetes", "deletionTimestamp": "2026-12-01T00:00:00Z"},
             "spec": {"cidrs": ["10.96.0.0/12", "fd00::/64", "no range"]},
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_and_their_ranges() {
+    fn node_ports_and_their_ranges_become_rows() {
         let port = json!({"metadata": {"name": "30080"}, "spec": {"parentRef": {"resource": "services", "namespace": "demo", "name": "np"}, "protocols": ["TCP"], "purpose": "HealthCheck"}});
         let expected = json!({"name": "30080", "holder": {"ns": "demo", "name": "np"}, "protocols": ["TCP"], "health": true});
         assert_eq!(row::<NodePort>(port), expected);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn pools_and_zones() {
+    fn service_pools_and_node_zones_become_rows() {
         let pool = json!({"metadata": {"name": "web"}, "spec": {"addresses": ["10.96.1.0/24"], "nodePorts": [{"firstPort": 30100, "lastPort": 30199}], "exclusive": true},
             "status": {"conditions": [{"type": "Filling", "status": "True", "reason": "Over80", "message": "", "lastTransitionTime": null}]}});
         let row_of_pool = row::<Pool>(pool);

@@ -1,7 +1,6 @@
-//! Which kinds the page shows, and what it keeps of an object of each: one row, as the browser gets it.
+//! The kinds that the web UI shows, and the conversion of each object to the row that the browser receives.
 //!
-//! Pure: objects in, rows out. A row has the fields that the page shows and no others, so that what changes elsewhere in an
-//! object changes nothing here.
+//! The module is pure. A row has only the fields that the UI shows, so changes to other fields of an object cause no update.
 
 mod balancer;
 mod ledger;
@@ -25,7 +24,7 @@ pub(crate) use self::{
     slice::{Condition, Endpoint, SERVICE_LABEL, Slice},
 };
 
-/// A kind that the page shows.
+/// A kind that the web UI shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// Services.
@@ -51,7 +50,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// All of them, in the order of their tables.
+    /// All kinds, in the order of their tables.
     pub(crate) const ALL: [Self; 10] = [
         Self::Services,
         Self::Slices,
@@ -65,7 +64,7 @@ impl Kind {
         Self::Nodes,
     ];
 
-    /// What the kind is called towards the browser: the resource's name.
+    /// Returns the resource name, which identifies the kind to the browser.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Services => "services",
@@ -81,7 +80,7 @@ impl Kind {
         }
     }
 
-    /// The resource to ask for.
+    /// Returns the API resource of the kind.
     pub(crate) fn resource(self) -> ApiResource {
         match self {
             Self::Services => ApiResource::erase::<core::Service>(&()),
@@ -98,17 +97,17 @@ impl Kind {
     }
 }
 
-/// What is read of an object, and the row that it becomes.
+/// An object that the web UI reads and converts to a row.
 pub(crate) trait Shown: DeserializeOwned + Clone + Debug + Send + Sync + 'static {
     /// The kind.
     const KIND: Kind;
-    /// Name, namespace, labels and times; nothing else of it is read.
+    /// Returns the metadata. Only the name, namespace, resource version, labels and timestamps are used.
     fn meta(&self) -> &ObjectMeta;
-    /// What the browser gets: a JSON object.
+    /// Returns the row for the browser, as a JSON object.
     fn row(&self) -> String;
 }
 
-/// By which an object is known within its kind: its name, with the namespace in front if it has one.
+/// Returns an object's key within its kind: its name, prefixed with the namespace if it has one.
 pub(crate) fn key_of(meta: &ObjectMeta) -> String {
     let name = meta.name.as_deref().unwrap_or_default();
     match meta.namespace.as_deref() {
@@ -117,7 +116,7 @@ pub(crate) fn key_of(meta: &ObjectMeta) -> String {
     }
 }
 
-/// The text of a row. What rows are made of can always be written; were it not so, the row would be an empty one.
+/// Serializes a row. This cannot fail for the types in rows, but the fallback is an empty row.
 fn text(row: &impl Serialize) -> String {
     serde_json::to_string(row).unwrap_or_else(|_| "{}".to_owned())
 }
@@ -127,7 +126,7 @@ fn created(meta: &ObjectMeta) -> Option<i64> {
     meta.creation_timestamp.as_ref().map(|time| time.0.as_millisecond())
 }
 
-/// The part of an object's metadata that the page reads.
+/// The part of an object's metadata that the web UI reads.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[derive(Default)]
@@ -140,7 +139,7 @@ struct SlimMeta {
     deletion_timestamp: Option<Timestamp>,
 }
 
-/// Reads metadata without the lists of field owners and annotations, which are most of it.
+/// Deserializes metadata without `managedFields` and annotations, which make up most of it.
 fn slim<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
     let slim = SlimMeta::deserialize(deserializer)?;
     Ok(ObjectMeta {
@@ -154,7 +153,7 @@ fn slim<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Err
     })
 }
 
-/// A list that the API may give as `null`.
+/// Deserializes a list that the API may send as `null`.
 fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Services: what the list of them shows, and who holds which address and port by its own word.
+//! The rows for Services: the fields in the Service list, and the addresses and ports that each Service claims.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION}
 
 use super::{Kind, Shown, created, list, slim, text};
 
-/// What is read of a Service.
+/// The fields that are read from a Service.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct Service {
     #[serde(deserialize_with = "slim")]
@@ -81,7 +81,7 @@ struct Ingress {
     hostname: Option<String>,
 }
 
-/// A Service as the browser gets it; what is left out has the API's default.
+/// The row of a Service, as sent to the browser. An omitted field has the API's default.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Row<'a> {
@@ -187,7 +187,7 @@ fn port(port: &ServicePort) -> PortRow<'_> {
     }
 }
 
-/// A value, unless it is the usual one.
+/// Returns the value, unless it is the default.
 fn unless<'a>(value: Option<&'a str>, usual: &str) -> Option<&'a str> {
     value.filter(|value| *value != usual)
 }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_usual_is_left_out() {
+    fn default_values_are_omitted() {
         let plain = json!({
             "metadata": {"namespace": "demo", "name": "hello", "managedFields": [{"manager": "kubectl"}]},
             "spec": {"clusterIP": "10.96.0.7", "ports": null, "internalTrafficPolicy": "Cluster", "sessionAffinity": "None"},
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_service_holds_is_in_its_row() {
+    fn a_row_has_the_addresses_and_ports_of_its_service() {
         let whole = json!({
             "metadata": {"namespace": "demo", "name": "lb", "creationTimestamp": "2026-12-01T00:00:00Z", "deletionTimestamp": "2026-12-01T00:00:01Z"},
             "spec": {

@@ -1,4 +1,4 @@
-//! EndpointSlices: counted for the list of Services, and read in full for one of them.
+//! EndpointSlices. Their endpoints are counted for the Service list, and read in full for the view of one Service.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
@@ -7,10 +7,10 @@ use super::{Kind, Shown, list, slim, text};
 
 /// The label that names a slice's Service.
 pub(crate) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
-/// The label that says who keeps it.
+/// The label that names a slice's manager.
 const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 
-/// What is read of an EndpointSlice.
+/// The fields that are read from an EndpointSlice.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Slice {
@@ -50,7 +50,7 @@ pub(crate) struct Endpoint {
     pub(crate) hints: Option<Hints>,
 }
 
-/// An endpoint's conditions; what is not said counts as the API says.
+/// An endpoint's conditions. An unset condition has the API's default.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Conditions {
@@ -59,7 +59,7 @@ pub(crate) struct Conditions {
     terminating: Option<bool>,
 }
 
-/// What an endpoint stands for.
+/// The object behind an endpoint (`targetRef`).
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Target {
@@ -68,7 +68,7 @@ pub(crate) struct Target {
     pub(crate) name: Option<String>,
 }
 
-/// Whose traffic an endpoint is meant for.
+/// The zones and nodes whose traffic an endpoint should receive.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Hints {
@@ -85,12 +85,12 @@ struct Named {
 }
 
 impl Hints {
-    /// The zones whose traffic it is.
+    /// Returns the zones whose traffic the endpoint should receive.
     pub(crate) fn zones(&self) -> impl Iterator<Item = &str> {
         self.for_zones.iter().map(|zone| zone.name.as_str())
     }
 
-    /// The nodes whose traffic it is.
+    /// Returns the nodes whose traffic the endpoint should receive.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &str> {
         self.for_nodes.iter().map(|node| node.name.as_str())
     }
@@ -104,18 +104,18 @@ impl Hints {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Condition {
-    /// It gets traffic.
+    /// The endpoint gets traffic.
     Ready,
-    /// It goes, and gets traffic only while none is ready.
+    /// The endpoint is terminating, and gets traffic only while no endpoint is ready.
     Serving,
-    /// It goes and serves no more.
+    /// The endpoint is terminating and no longer serving.
     Terminating,
-    /// It gets no traffic.
+    /// The endpoint is not ready and gets no traffic.
     Unready,
 }
 
 impl Conditions {
-    /// What they mean: `ready` counts as true where it is not said, `serving` as `ready`, `terminating` as false.
+    /// Summarizes the conditions. If unset, `ready` defaults to true, `serving` to the value of `ready`, and `terminating` to false.
     pub(crate) fn meaning(self) -> Condition {
         let ready = self.ready.unwrap_or(true);
         let serving = self.serving.unwrap_or(ready);
@@ -128,7 +128,7 @@ impl Conditions {
     }
 }
 
-/// A slice as the list of Services needs it.
+/// The row of a slice, with the fields that the Service list needs.
 #[derive(Serialize)]
 struct Row<'a> {
     ns: &'a str,
@@ -136,17 +136,17 @@ struct Row<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<&'a str>,
     family: &'a str,
-    /// So many endpoints are ready, serving while they go, terminating, and not ready.
+    /// The numbers of endpoints that are ready, terminating but serving, terminating, and not ready.
     counts: [usize; 4],
     /// The addresses of its endpoints, for the search.
     addresses: Vec<&'a String>,
     #[serde(skip_serializing_if = "is_zero")]
     hinted: usize,
-    /// Changes with each write, so that who shows the slice knows when to read it again.
+    /// The resource version. It changes with each write, so a view of the slice knows when to reload it.
     version: &'a str,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref)] // serde hands out references
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes references
 const fn is_zero(count: &usize) -> bool {
     *count == 0
 }
@@ -157,7 +157,7 @@ impl Slice {
         self.metadata.labels.as_ref()?.get(SERVICE_LABEL).map(String::as_str)
     }
 
-    /// Who keeps it.
+    /// Returns the slice's manager.
     pub(crate) fn manager(&self) -> Option<&str> {
         self.metadata.labels.as_ref()?.get(MANAGER_LABEL).map(String::as_str)
     }
@@ -201,14 +201,14 @@ mod tests {
     #[case(json!({"ready": false}), Condition::Unready)]
     #[case(json!({"ready": false, "serving": true, "terminating": true}), Condition::Serving)]
     #[case(json!({"ready": false, "serving": false, "terminating": true}), Condition::Terminating)]
-    // publishNotReadyAddresses: it gets traffic, whatever else is said.
+    // With publishNotReadyAddresses, the endpoint gets traffic regardless of its other conditions.
     #[case(json!({"ready": true, "serving": false, "terminating": true}), Condition::Ready)]
-    fn conditions(#[case] given: Value, #[case] expected: Condition) {
+    fn conditions_are_summarized(#[case] given: Value, #[case] expected: Condition) {
         assert_eq!(serde_json::from_value::<Conditions>(given).unwrap().meaning(), expected);
     }
 
     #[test]
-    fn a_slice_is_counted() {
+    fn a_slice_row_counts_its_endpoints() {
         let slice: Slice = serde_json::from_value(json!({
             "metadata": {"namespace": "demo", "name": "hello-x", "resourceVersion": "7", "labels": {SERVICE_LABEL: "hello"}},
             "addressType": "IPv4", "ports": null,

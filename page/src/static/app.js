@@ -1,4 +1,4 @@
-// The page as a whole: who may look, which view is shown, and what stands above all views.
+// The application shell: sign-in, routing between views, and the header that all views share.
 
 import { h, set } from "./dom.js";
 import { ServiceView } from "./endpoints.js";
@@ -16,17 +16,17 @@ const VIEWS = [
   { name: "ports", label: "Node ports", make: RangesView },
   { name: "reconciles", label: "Reconciles", make: ReconcilesView },
 ];
-/** The view that opens first, because it shows what is wrong. */
+/** The default view. It opens first because it shows the problems. */
 const HOME = VIEWS.find((view) => view.name === "services");
 const TITLES = { servicecidrs: "ServiceCIDRs", ipaddresses: "IPAddresses", endpointslices: "EndpointSlices", services: "Services", nodes: "Nodes" };
-/** Kinds that a cluster may do without. */
+/** Kinds that a cluster does not need to serve. */
 const OPTIONAL = new Set(["nodeports", "nodeportranges", "servicepools", ...BALANCER_POOLS]);
 
 const [main, views, state, trouble] = ["main", "views", "state", "trouble"].map((id) => document.getElementById(id));
 const store = new Store();
 let shown = null;
 
-/** Decodes a part of the address. One that was cut or mistyped is kept as it is, and then names nothing. */
+/** Decodes a URL segment. A truncated or mistyped one is returned unchanged, and then matches no object. */
 function decoded(part) {
   try {
     return decodeURIComponent(part);
@@ -35,7 +35,7 @@ function decoded(part) {
   }
 }
 
-/** The view that the address asks for, its parts, and its query. */
+/** Returns the view name, path segments and query from the URL's fragment. */
 function route() {
   const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
   const [name, ...parts] = path.split("/").map(decoded);
@@ -71,7 +71,7 @@ function show() {
   document.title = `${main.querySelector("h1")?.textContent.replace("why?", "").trim() ?? view.label} – ${store.about.title || "Services"}`;
 }
 
-/** The range that an address or port is in, and its place there. */
+/** Navigates to an address's or port's position in its range. */
 function find(kind, text) {
   const subject = kind === "port" ? "ports" : "addresses";
   if (store.reading) {
@@ -79,7 +79,7 @@ function find(kind, text) {
     return;
   }
   const found = locate(store, subject, text);
-  // A value outside every range may still belong to a Service. If not, that list says that nothing matches.
+  // A value outside every range may still belong to a Service. If it does not, the Service list shows that nothing matches.
   const address = parseAddress(text);
   const search = address ? formatAddress(address.family, address.number) : text;
   location.replace(found ? `#/${subject}?${new URLSearchParams({ range: found.space.id, at: String(found.at) })}` : `#/services?${new URLSearchParams({ search })}`);
@@ -96,10 +96,10 @@ function tellState() {
   state.textContent = words[store.state];
 }
 
-/** What cannot be read, and what a cluster does without. */
+/** Shows a warning for each required kind that cannot be read or is not served. */
 function tellTrouble() {
   const told = Object.entries(store.kinds).map(([kind, { state: how, why }]) => {
-    // Without the feature that uses a kind, the controllers may not read it. The views of ranges mention that.
+    // The controllers may have no permission for a kind whose feature is disabled. The range views mention that.
     if (OPTIONAL.has(kind)) return null;
     if (how === "failing") return h("p", { class: "problem" }, `${TITLES[kind]} cannot be read: ${why}`);
     if (how === "absent") return h("p", { class: "problem" }, `This server has no ${TITLES[kind]}.`);
@@ -111,7 +111,7 @@ function tellTrouble() {
   set(trouble, told);
 }
 
-/** Asks for a token, or for another link. The server's refusal says how to get one, which differs between `lab` and `run`. */
+/** Prompts for a token or a new link. The server's error explains how to get one, which differs between `lab` and `run`. */
 function signIn(why) {
   shown?.instance.destroy();
   shown = null;
@@ -134,12 +134,12 @@ function signIn(why) {
   main.querySelector("h1").focus();
 }
 
-/** Follows the link that the page was opened by, if it was. */
+/** Exchanges the single-use link in the URL for a session, if there is one. */
 async function redeem() {
   const key = /^#key=([0-9a-f]+)$/.exec(location.hash)?.[1];
   if (!key) return;
   history.replaceState(null, "", location.pathname);
-  // A link that was followed before is no harm if the browser has a session.
+  // A link that was already used causes no problem if the browser has a session.
   await ask("session", { "Page-Key": key });
 }
 

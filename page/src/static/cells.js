@@ -1,11 +1,11 @@
-// A grid of cells on a canvas, of which one is chosen: by pointer, by touch, by keys. It draws and says; it knows no objects.
+// A grid of cells on a canvas. One cell is selected by pointer, touch or keyboard. The grid knows nothing about API objects.
 
 import { h, onTheme, theme } from "./dom.js";
 
 const GAP = 1;
 
 /**
- * options: label, hint (how it is operated); cells() -> number; columns(width) -> number; size(width, columns) -> pixels;
+ * options: label, hint (usage instructions); cells() -> number; columns(width) -> number; size(width, columns) -> pixels;
  * paint(context, cell, x, y, side, colours); gutter(row) -> text; describe(cell) -> text; chosen(cell); opened(cell); back().
  */
 export class Cells {
@@ -32,7 +32,7 @@ export class Cells {
     this.offTheme();
   }
 
-  /** Chooses a cell; with `speak` it is read out. */
+  /** Selects a cell. With `speak`, screen readers announce it. */
   choose(cell, speak = false) {
     this.cursor = Math.max(0, Math.min(this.options.cells() - 1, cell));
     if (speak) this.live.textContent = this.options.describe(this.cursor);
@@ -48,7 +48,7 @@ export class Cells {
     return { width, gutter, columns, side, rows: Math.ceil(this.options.cells() / columns) };
   }
 
-  /** Draws all cells anew. */
+  /** Redraws all cells. */
   draw() {
     const layout = this.#layout();
     this.layout = layout;

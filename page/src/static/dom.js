@@ -1,4 +1,4 @@
-// Elements, made from names, properties and children. Text becomes text: there is no markup in a string.
+// Builds elements from a tag name, properties and children. Strings become text nodes and are never parsed as markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -24,7 +24,7 @@ export function s(tag, properties, ...children) {
   return fill(document.createElementNS(SVG, tag), properties, children);
 }
 
-/** Puts other children into an element. */
+/** Replaces the children of an element. */
 export function set(element, ...children) {
   element.replaceChildren(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
 }
@@ -37,12 +37,12 @@ export function field(label, control) {
 
 const whole = new Intl.NumberFormat("en");
 
-/** A number for people; a bigint too. */
+/** Formats a number or a bigint for display. */
 export function number(value) {
   return whole.format(value);
 }
 
-/** A number and what is counted. */
+/** Formats a number with a singular or plural noun. */
 export function count(value, one, many = `${one}s`) {
   return `${number(value)} ${value === 1 || value === 1n ? one : many}`;
 }
@@ -50,7 +50,7 @@ export function count(value, one, many = `${one}s`) {
 const dark = matchMedia("(prefers-color-scheme: dark)");
 const themes = new Map();
 
-/** The colours and the font of the style sheet, for canvases; they change with the theme. */
+/** The style sheet's colours and font, for drawing on canvases. They change with the theme. */
 export function theme() {
   if (!themes.has(dark.matches)) {
     const style = getComputedStyle(document.documentElement);
@@ -64,7 +64,7 @@ export function theme() {
   return themes.get(dark.matches);
 }
 
-/** Calls back when the theme changes; gives what ends it. */
+/** Calls `callback` when the theme changes. Returns a function that unsubscribes it. */
 export function onTheme(callback) {
   const query = dark;
   query.addEventListener("change", callback);
@@ -76,7 +76,7 @@ export function category(n) {
   return { colour: `category-${n % 8}`, letter: String.fromCharCode(65 + (n % 26)) };
 }
 
-/** How long ago, or when. */
+/** Formats the time that has passed since a timestamp, such as `5m`. */
 export function age(milliseconds, now = Date.now()) {
   const seconds = Math.max(0, Math.round((now - milliseconds) / 1000));
   if (seconds < 120) return `${seconds}s`;
@@ -85,7 +85,7 @@ export function age(milliseconds, now = Date.now()) {
   return `${Math.floor(seconds / 86400)}d`;
 }
 
-/** A function that is carried out at most once in so many milliseconds, the last call always. */
+/** Throttles `work` to at most one run in `milliseconds`. Every call is followed by a run. */
 export function calmly(milliseconds, work) {
   let timer = null;
   let last = -Infinity;

@@ -1,4 +1,4 @@
-// One Service: the path of a request, where its hints send traffic, and a table of its endpoints.
+// The view of one Service: the path of a request, where its hints send traffic, and a table of its endpoints.
 
 import { calmly, category, count, field, h, number, s, set } from "./dom.js";
 import { explain, explainButton } from "./explain.js";
@@ -8,11 +8,11 @@ import { RequestPath } from "./path.js";
 import { CONDITIONS, typeOf } from "./services.js";
 import { ask } from "./store.js";
 
-/** The target of an endpoint that is a pod. Other kinds are named in front. */
+/** Matches an endpoint's target if it is a pod. The targets of other kinds start with the kind. */
 const POD = /^([^/A-Z]+)\/([^/]+)$/;
 const LABELS = Object.fromEntries(CONDITIONS.map(({ name, label }) => [name, label]));
 
-/** Zones in the order of their names, with colours and letters; endpoints without one are of "no zone". */
+/** Returns the zones sorted by name, each with a colour and a letter. Endpoints without a zone add no entry. */
 function zonesOf(store, endpoints) {
   const names = new Set([...store.rows.nodes.values()].map((node) => node.zone).filter(Boolean));
   for (const endpoint of endpoints) {
@@ -159,7 +159,7 @@ function zoneTag(zone) {
   return zone ? h("span", { class: "tag zone" }, h("span", { class: `swatch ${zone.colour}`, "aria-hidden": "true" }, zone.letter), zone.name) : null;
 }
 
-/** Zones with endpoints to the left, zones that send traffic to the right, hints as arrows from the traffic to the endpoints. */
+/** Draws the hints as arrows from the zones that send traffic, on the left, to the zones of the endpoints, on the right. */
 function flowPicture(zones, flows, endpoints) {
   const [row, width, top] = [56, 640, 34];
   const height = top + zones.length * row;
@@ -169,7 +169,7 @@ function flowPicture(zones, flows, endpoints) {
   const picture = s("svg", { viewBox: `0 0 ${width} ${height}`, class: "flow", role: "img", "aria-label": words || "no hints" },
     s("defs", null, s("marker", { id: "arrow", viewBox: "0 0 8 8", refX: "7", refY: "4", markerWidth: "9", markerHeight: "9", markerUnits: "userSpaceOnUse", orient: "auto" }, s("path", { d: "M0 0 L8 4 L0 8 z" }))),
     s("text", { x: 0, y: 12, class: "flow-head" }, "traffic from zone"), s("text", { x: width, y: 12, class: "flow-head end" }, "endpoints in zone"));
-  // Arrows of one zone begin and end beside each other, in the order of the zones at their other ends.
+  // The arrows of one zone start or end side by side, in the order of the zones at their other ends.
   const order = (name) => zones.findIndex((zone) => zone.name === name);
   const placed = (mine, other, flow) => {
     const beside = flows.filter((one) => one.from && one[mine] === flow[mine]).sort((a, b) => order(a[other]) - order(b[other]));

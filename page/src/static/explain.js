@@ -1,4 +1,4 @@
-// Links to objects, and the drawer that says why one is as it is.
+// Links to objects, and the drawer that explains an object's state.
 
 import { h, set } from "./dom.js";
 import { explanation } from "./explained.js";
@@ -14,19 +14,19 @@ const NAMES = {
 
 let explains = () => false;
 
-/** Where the page's own view of an object is; null if it has none. */
+/** Returns the URL of an object's view, or null if it has none. */
 function viewOf(kind, ns, name) {
   return kind === "services" ? `#/service/${encodeURIComponent(ns)}/${encodeURIComponent(name)}` : null;
 }
 
-/** An object's name; a link, if it has a view. */
+/** An object's name, as a link if the object has a view. */
 export function objectLink(kind, ns, name) {
   const text = [ns && h("span", { class: "muted" }, `${ns}/`), name];
   const view = viewOf(kind, ns, name);
   return view ? h("a", { href: view, class: "object" }, text) : h("span", { class: "object" }, text);
 }
 
-/** A button that says why an object is as it is. */
+/** A button that opens the explanation of an object. */
 export function explainButton(kind, ns, name) {
   const what = `${NAMES[kind] ?? kind} ${ns ? `${ns}/` : ""}${name}`;
   return h("button", { type: "button", class: "why", "aria-label": `Explain ${what}`, title: `Explain ${what}`, onclick: () => drawer.open(kind, ns, name) }, "why?");
@@ -71,7 +71,7 @@ class Drawer {
 
 const drawer = new Drawer();
 
-/** Puts the drawer into the page; `can` says whether the server explains. */
+/** Adds the drawer to the page. `can` returns whether the server supports explanations. */
 export function install(parent, can) {
   explains = can;
   parent.append(drawer.dialog);
@@ -82,7 +82,7 @@ export function explain(kind, ns, name) {
   drawer.open(kind, ns, name);
 }
 
-/** Closes the drawer, as when another view comes. */
+/** Closes the drawer, for example when the view changes. */
 export function dismiss() {
   if (drawer.dialog.open) drawer.dialog.close();
 }

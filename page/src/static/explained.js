@@ -1,12 +1,12 @@
-// What `explain` says, for people: what is urgent first, then every pod, value and slice with its reason; the rest as it is.
+// Renders the output of `explain`: findings first, then each pod, address, port and slice with its reason, and then the other fields.
 
 import { count, h, number } from "./dom.js";
 
-/** Members that are told in their own way, or say nothing to people. */
+/** The fields that have their own section, or that are not useful to readers. */
 const TOLD = new Set(["apiVersion", "kind", "message", "findings", "counts", "pods", "nearMisses", "addresses", "ports", "slices", "hints", "endpoints", "trafficPolicies", "changes", "events", "unknown", "origin", "frees"]);
 const SHOWN = 200;
 
-/** All of an explanation; `tree` shows what has no way of its own. */
+/** Renders a whole explanation. `tree` renders the fields that have no section. */
 export function explanation(value, tree) {
   const rest = Object.fromEntries(Object.entries(value).filter(([name, member]) => !TOLD.has(name) || isForeign(name, member)));
   return [
@@ -33,7 +33,7 @@ function objects(list) {
   return Array.isArray(list) && list.every((item) => typeof item === "object") ? list : [];
 }
 
-/** Whether a member of a name that is told elsewhere is of another shape here, such as a list of names. */
+/** Whether a field that normally has its own section has a different shape here, such as a list of names. */
 function isForeign(name, member) {
   return ["pods", "ports", "slices", "endpoints", "addresses", "hints"].includes(name) && Array.isArray(member) ? objects(member).length !== member.length || name === "endpoints" : name === "pods" && !Array.isArray(member);
 }
@@ -59,7 +59,7 @@ function table(title, rows, columns) {
     h("tbody", null, rows.slice(0, SHOWN).map((row) => h("tr", null, Object.keys(columns).map((name) => h("td", null, String(row[name]))))))));
 }
 
-/** The sibling components of a healthy Service are one label off by design. */
+/** Near misses are shown only if pods are missing, because the sibling components of a healthy Service differ by one label by design. */
 function lacksPods({ counts }) {
   return !counts || counts.ready < Math.max(counts.selected, 1);
 }

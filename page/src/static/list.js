@@ -1,4 +1,4 @@
-// A table of any length: only the rows in sight are elements. Rows are of one height.
+// A virtualized table of any length. Only the visible rows are DOM elements, and all rows have the same height.
 
 import { h, set } from "./dom.js";
 
@@ -49,7 +49,7 @@ export class List {
     this.show(this.given);
   }
 
-  /** Shows these rows; each has a `key` by which it is known again. */
+  /** Shows these rows. Each has a `key` that identifies it across updates. */
   show(rows) {
     this.given = rows;
     const { column, down } = this.sorted;
@@ -90,11 +90,11 @@ export class List {
     }
     for (const [key, { element }] of this.shown) if (!keep.has(key)) element.remove();
     this.shown = keep;
-    // The head stands above the rows whether or not these have a scrollbar beside them.
+    // Keep the header aligned with the rows, whether or not they have a scrollbar.
     this.header.style.paddingRight = `${this.scroller.offsetWidth - this.scroller.clientWidth}px`;
   }
 
-  /** A row that is known keeps its element, so that the focus stays where it is if it is on the row. */
+  /** Renders a row. An existing row keeps its element, so that it does not lose the focus. */
   #row(row, known) {
     const focus = known && known.contains(document.activeElement) ? [...known.querySelectorAll("a,button")].indexOf(document.activeElement) : -1;
     const cells = this.columns.map((column) => h("div", { role: "cell", class: column.class ?? "", dataset: { label: column.label } }, column.cell(row)));

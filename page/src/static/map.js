@@ -1,4 +1,4 @@
-// A range as a map: cells for blocks of values or for single ones, with bands, pools, density and owners.
+// Draws a range as a map. Each cell is a single value or a block of values, and shows bands, pools, density and owners.
 
 import { Cells } from "./cells.js";
 import { age, category, count, h, number, set } from "./dom.js";
@@ -7,7 +7,7 @@ import { PROBLEMS, bins, density, keptBetween, lowerBound, usage, window_ } from
 
 const OWNERS_SHOWN = 24;
 
-/** What a map and its panel need: the element, `show(space, from, bits)`, and `moved(from, length)` when another part is wanted. */
+/** A map with its detail panel. It calls `moved(from, length)` when the user navigates to another part of the range. */
 export class RangeMap {
   constructor(moved) {
     this.moved = moved;
@@ -34,7 +34,7 @@ export class RangeMap {
     this.cells.destroy();
   }
 
-  /** Shows a part of a space; `chosen` is an offset. */
+  /** Shows a part of a space. `chosen` is the offset to select. */
   show(space, from, length, chosen) {
     const same = this.space?.id === space.id && this.view?.from === from && this.view?.length === length;
     this.space = space;
@@ -117,7 +117,7 @@ export class RangeMap {
     if (single && side >= 27) this.#name(context, from, x, y, side, level, colours);
   }
 
-  /** Marks a value, or a block with one, that is kept for a Service. */
+  /** Marks a value that is reserved for a Service, or a block that contains one. */
   #ring(context, x, y, side, colour) {
     const width = Math.max(1, side / 10);
     context.strokeStyle = colour;
@@ -223,13 +223,13 @@ export class RangeMap {
   }
 }
 
-/** The state of a value that nothing holds. */
+/** Describes a value that is not allocated. */
 function vacancy(space, offset) {
   if (!space.isUsable(offset)) return "Never allocated";
   return keptBetween(space, offset, offset + 1n).length > 0 ? "Unused, but not free" : "Free";
 }
 
-/** What pools keep for single Services, with a way to them. */
+/** Lists the values that pools reserve for individual Services, with links to those Services. */
 function keptList(title, kept, space) {
   if (kept.length === 0) return null;
   const until = (one) => (one.until ? ` until ${new Date(one.until).toLocaleString()}` : "");
@@ -246,7 +246,7 @@ function ownersText(holder) {
   return holder.problem ? `${text}; ${PROBLEMS[holder.problem]}` : text;
 }
 
-/** Who holds a value, with a way to them and to why. */
+/** Shows the owners of a value, with links to them and a button for the explanation. */
 export function holderItem(holder, space, single) {
   const owners = holder.owners.length > 0 ? holder.owners : [holder.record];
   const kind = space.family ? "ipaddresses" : "nodeports";
@@ -259,7 +259,7 @@ export function holderItem(holder, space, single) {
   explainButton(kind, "", String(holder.value)));
 }
 
-/** What the colours of a map mean. */
+/** The legend for a map's colours. */
 export function legend(space) {
   const parts = [...new Map(space.parts.map((part) => [part.name, part])).values()];
   const swatch = (name, ...text) => h("li", null, h("span", { class: `swatch ${name}`, "aria-hidden": "true" }), text);
@@ -271,7 +271,7 @@ export function legend(space) {
     swatch("problem-corner", "problem"));
 }
 
-/** A bar of how full a range is, and the numbers beside it. */
+/** A bar that shows how full a range is, with the counts next to it. */
 export function fillBar(space) {
   const use = usage(space);
   const share = (part, whole) => (whole === 0n ? 0 : Number((BigInt(part) * 10000n) / whole) / 100);

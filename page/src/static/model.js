@@ -30,7 +30,7 @@ function parseV6(text) {
   return { family: 6, number: all.reduce((sum, word) => sum * 65536n + BigInt(`0x${word}`), 0n) };
 }
 
-/** The address of a number, as Kubernetes writes it. */
+/** Formats a number as an IP address, in the canonical form that Kubernetes uses. */
 export function formatAddress(family, number) {
   if (family === 4) return [24n, 16n, 8n, 0n].map((shift) => (number >> shift) & 255n).join(".");
   const words = Array.from({ length: 8 }, (_, n) => Number((number >> BigInt(112 - 16 * n)) & 65535n));
@@ -46,7 +46,7 @@ export function formatAddress(family, number) {
   return `${text(words.slice(0, best.at))}::${text(words.slice(best.at + best.length))}`;
 }
 
-/** A CIDR: its family, first number and size. */
+/** Parses a CIDR into its family, its first address as a number, and its size. */
 export function parseCidr(text) {
   const [address, length] = text.split("/");
   const parsed = parseAddress(address ?? "");
@@ -77,10 +77,10 @@ export const PROBLEMS = {
   outside: "outside every range",
 };
 
-/** The order of numbers: those that a double holds exactly are compared as such, which is ten times as fast. */
+/** Sorts by value. It first compares the values as doubles, which is ten times as fast, and uses bigints only for ties. */
 const byAt = (a, b) => a.near - b.near || (a.at < b.at ? -1 : a.at > b.at ? 1 : 0);
 
-/** Puts together who claims a value and who is recorded for it. */
+/** Joins the Services that claim each value with its allocation record. */
 function holdings(claims, records, recorded) {
   const all = new Map();
   const of = (value) => {
@@ -122,7 +122,7 @@ export function externalAddresses(service) {
   return [...(service.ingress ?? []), ...(service.externalIps ?? [])];
 }
 
-/** Who holds which address: sorted, with its family and number. */
+/** Returns the holder of each address, with the address's family and number, sorted by that number. */
 export function addressHolders(rows, recorded) {
   const claims = [];
   for (const service of rows.services.values()) {
@@ -137,7 +137,7 @@ export function addressHolders(rows, recorded) {
   return holders.sort(byAt);
 }
 
-/** Who holds which node port: sorted. Protocols that share a port are one holding. */
+/** Returns the holder of each node port, sorted by port. Protocols that share a port form one entry. */
 export function portHolders(rows, recorded) {
   const claims = [];
   for (const service of rows.services.values()) {
@@ -152,7 +152,7 @@ export function portHolders(rows, recorded) {
   return holders.map((holding) => Object.assign(holding, { at: BigInt(holding.value), near: holding.value })).sort(byAt);
 }
 
-/** Where in sorted holders a number would stand. */
+/** Returns the index of the first entry in sorted `holders` that is not below `number`. */
 export function lowerBound(holders, number) {
   let [low, high] = [0, holders.length];
   while (low < high) {
@@ -163,7 +163,7 @@ export function lowerBound(holders, number) {
   return low;
 }
 
-/** The values that cool down in a pool, as reservations for the Services that released them. */
+/** Returns a pool's values that are cooling down, as reservations for the Services that released them. */
 function coolDowns(pool) {
   return (pool.coolingDown ?? []).map(({ value, service, since }) => {
     const [namespace, name] = (service ?? "").split("/");
@@ -172,7 +172,7 @@ function coolDowns(pool) {
   });
 }
 
-/** What pools reserve or let cool down, by offset; `valueOf` gives the offset of a reservation in the range, or null. */
+/** Returns the pools' reserved and cooling values, sorted by offset. `valueOf` returns a reservation's offset in the range, or null. */
 function reservations(pools, valueOf, size) {
   const kept = [];
   pools.forEach((pool, n) => {
@@ -186,7 +186,7 @@ function reservations(pools, valueOf, size) {
   return kept.sort(byAt);
 }
 
-/** What is reserved between two offsets of a space. */
+/** Returns the reservations between two offsets of a space. */
 export function keptBetween(space, from, to) {
   return space.kept.slice(lowerBound(space.kept, from), lowerBound(space.kept, to));
 }
@@ -227,7 +227,7 @@ export function balancerSpace(kind, pool, range, holders) {
   };
 }
 
-/** What all spaces of addresses have in common: the names of their cells, and the reservations of `pools`. */
+/** The members that all address spaces share: the names of their cells, and the reservations of `pools`. */
 function addressCells(family, base, size, pools) {
   const find = (text) => {
     const parsed = parseAddress(text);
@@ -325,14 +325,14 @@ export function usage(space) {
   return { taken: space.holders.length, lower, band, upper, above: space.usable > band ? space.usable - band : 0n };
 }
 
-/** The part of a space that a map shows: so many cells of 2^bits values each. */
+/** Returns the part of a space that a map shows, divided into cells of 2^bits values each. */
 export function window_(space, from = 0n, length = space.size) {
   let bits = 0n;
   while (((length + (1n << bits) - 1n) >> bits) > space.limit) bits += 1n;
   return { from, length, bits, cells: Number((length + (1n << bits) - 1n) >> bits) };
 }
 
-/** How many values of each cell are taken, how many of them are wrong, and where its holders begin. */
+/** Returns for each cell the number of allocated values, the number of those with a problem, and the index of its first holder. */
 export function bins(space, view) {
   const counts = new Uint32Array(view.cells);
   const bad = new Uint32Array(view.cells);
@@ -356,7 +356,7 @@ export function density(taken, bits) {
   return Math.min(5, 1 + Math.floor((4 * Math.log2(taken)) / Number(bits) + 1e-9));
 }
 
-/** Endpoints of Services, added up over their slices: ready, serving while they go, terminating, not ready. */
+/** Sums each Service's endpoints over its slices: ready, terminating but serving, terminating, and not ready. */
 export function endpointCounts(slices) {
   const all = new Map();
   for (const slice of slices.values()) {
@@ -386,7 +386,7 @@ export function portsText(service) {
   return (service.ports ?? []).map((port) => `${port.port}${port.node ? `:${port.node}` : ""}${port.protocol === "TCP" ? "" : `/${port.protocol}`} -> ${port.target ?? port.port}`).join(", ");
 }
 
-/** Services whose name, type, addresses or ports have all words of a search. */
+/** Returns the text in which a search looks for its words: the Service's name, type, addresses and ports. */
 export function searchText(service) {
   return `${service.ns}/${service.name} ${service.type} ${[...(service.ips ?? []), ...externalAddresses(service)].join(" ")} ${portsText(service)} ${service.health ?? ""} ${service.externalName ?? ""}`.toLowerCase();
 }
@@ -399,7 +399,7 @@ export function servicesWithEndpoint(slices, text) {
   return new Set([...slices.values()].filter((slice) => slice.service && slice.addresses.includes(canonical)).map((slice) => `${slice.ns}/${slice.service}`));
 }
 
-/** From which zone how much of the endpoints' hints goes where. */
+/** Counts the endpoints for each pair of an endpoint's zone (`from`) and a zone in its hints (`to`). */
 export function hintFlows(endpoints) {
   const flows = new Map();
   for (const endpoint of endpoints) {

@@ -27,7 +27,7 @@ export function icon(step) {
   return s("svg", { class: "step-icon", viewBox: "0 0 16 16", "aria-hidden": "true" }, s("path", { d: ICONS[step] }));
 }
 
-/** The class of a step with these findings. @param {Finding[]} findings */
+/** The CSS class of a step with these findings. @param {Finding[]} findings */
 export function stateOf(findings) {
   if (findings.some((finding) => finding.severity === "Problem")) return "broken";
   return findings.length > 0 ? "doubtful" : "";

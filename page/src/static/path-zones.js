@@ -15,7 +15,7 @@ const MAX_NAMED_PODS = 18;
 const MAX_NODE_ROWS = 6;
 const MAX_PODS_IN_ROW = 48;
 const MAX_NODE_TILES = 150;
-/** The last characters of a name tell replicas apart, so a long name is cut before them. */
+/** The last characters of a name distinguish replicas, so a long name is shortened before them. */
 const SUFFIX = 6;
 
 const LABELS = Object.fromEntries(CONDITIONS.map(({ name, label }) => [name, label]));

@@ -8,10 +8,10 @@ import { PROBLEMS, addressHolders, addressSpace, balancerSpace, fullPools, isFul
 
 const byPriority = (a, b) => (b.spec.priority ?? 0) - (a.spec.priority ?? 0) || (a.name < b.name ? -1 : 1);
 
-/** The kinds of load balancer pools: ours and MetalLB's. */
+/** The kinds of load balancer pools: this project's and MetalLB's. */
 export const BALANCER_POOLS = ["loadbalancerpools", "ipaddresspools"];
 
-/** What each of the two views is about. */
+/** The settings of the two views, addresses and node ports. */
 const SUBJECTS = {
   addresses: {
     title: "Addresses", kind: "ipaddresses", noun: "address", nouns: "addresses", find: "Find an address",
@@ -35,13 +35,13 @@ const SUBJECTS = {
   },
 };
 
-/** The spaces of a subject, as they are now. */
+/** Returns the current spaces of a subject. */
 function spacesOf(store, subject) {
   const pools = [...store.rows.servicepools.values()].sort(byPriority);
   return subject.spaces(store, subject.holders(store), pools);
 }
 
-/** In which space of a subject a value is, and where in it; null if in none. */
+/** Returns the space of a subject that contains a value, and the value's offset in it, or null if there is none. */
 export function locate(store, name, text) {
   for (const space of spacesOf(store, SUBJECTS[name])) {
     const at = space.find(text);
@@ -90,7 +90,7 @@ export class RangesView {
     return this.subject.kinds.some((kind) => kinds.has(kind));
   }
 
-  /** Shows what a route says. */
+  /** Shows the range and the part that a route selects. */
   show(route) {
     this.route = route;
     this.#render();
@@ -198,7 +198,7 @@ export class RangesView {
     set(this.legend, legend(space));
   }
 
-  /** Shows the smallest part with a value, and chooses it; later changes leave the choice alone. */
+  /** Zooms in on a value and selects it. Later updates do not reset the selection. */
   #drawAround(at) {
     const { space } = this;
     let [from, length] = [0n, space.size];

@@ -1,4 +1,4 @@
-// What the controllers did, newest first, with search; a line opens to all of its fields.
+// A searchable list of the controllers' reconciles, newest first. Opening a line shows all of its fields.
 
 import { calmly, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink, tree } from "./explain.js";
@@ -7,7 +7,7 @@ import { List } from "./list.js";
 /** Fields that have a column of their own. */
 const COLUMNS = new Set(["controller", "namespace", "service", "object", "trigger", "decision", "writes", "message"]);
 
-/** The object of a line, as far as its fields say which. */
+/** Returns the object that a log line is about, if its fields identify one. */
 function objectOf(fields) {
   if (fields.namespace && fields.service) return { kind: "services", ns: fields.namespace, name: fields.service };
   const named = /^(?:service )?([a-z0-9-]+)\/([a-z0-9-]+)$/.exec(fields.object ?? fields.key ?? "");

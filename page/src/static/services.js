@@ -1,4 +1,4 @@
-// The list of Services: search, sort, what is wrong; and the counts of their endpoints.
+// The list of Services, with search, sorting, findings and endpoint counts.
 
 import { calmly, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
@@ -20,7 +20,7 @@ export function typeOf(service) {
   return (service.ips ?? [])[0] === "None" ? "Headless" : service.type;
 }
 
-/** How many endpoints are in which condition, as a bar and in words. */
+/** Shows the number of endpoints in each condition as a bar, and the number of ready ones as text. */
 export function endpointBar(endpoints) {
   const total = endpoints ? endpoints.counts.reduce((sum, n) => sum + n, 0) : 0;
   if (total === 0) return h("span", { class: "muted" }, "No endpoints");
@@ -64,7 +64,7 @@ export class ServicesView {
     this.#render();
   }
 
-  /** The filter is part of the address, so that it can be kept and sent on. */
+  /** Stores the filter in the URL, so that it can be bookmarked and shared. */
   #filtered() {
     const query = new URLSearchParams();
     if (this.words.value) query.set("search", this.words.value);

@@ -1,4 +1,4 @@
-// What the server says: all rows once, changes as they come, lines of the log.
+// The client-side cache of the server's data: a full load of all rows, then incremental changes and log lines.
 
 import { keyOf } from "./model.js";
 
@@ -7,7 +7,7 @@ const MOST_LINES = 5000;
 /** Findings also depend on kinds that are not watched, so they expire after this many milliseconds. */
 const FINDINGS_LIFETIME = 60000;
 
-/** Asks the server for JSON; throws an error with its words and the status. */
+/** Fetches JSON from the server. On failure, it throws an error with the server's message and the status code. */
 export async function ask(path, headers) {
   const response = await fetch(path, { headers, cache: "no-store" });
   if (response.status === 204) return null;
@@ -16,7 +16,7 @@ export async function ask(path, headers) {
   throw Object.assign(new Error(body.error ?? `the server returned ${response.status}`), { status: response.status });
 }
 
-/** All rows, kept up to date. Says `change` (with the kinds), `lines`, `state` and `signedout`. */
+/** All rows, kept up to date. It dispatches the events `change` (with the changed kinds), `lines`, `state` and `signedout`. */
 export class Store extends EventTarget {
   rows = Object.fromEntries(KINDS.map((kind) => [kind, new Map()]));
   kinds = {};
@@ -38,7 +38,7 @@ export class Store extends EventTarget {
   findingsError = null;
   checked = false;
 
-  /** Begins to follow the server; first reads all. */
+  /** Opens the event stream. Its first event triggers a load of all rows. */
   start() {
     this.#source?.close();
     this.#source = new EventSource("events");
@@ -52,7 +52,7 @@ export class Store extends EventTarget {
     this.#source.onerror = () => this.#lost();
   }
 
-  /** A value made of rows of some kinds: made anew only after one of them changed. */
+  /** Returns a value derived from the rows of some kinds. It is cached until one of those kinds changes. */
   derive(name, kinds, make) {
     const known = this.#derived.get(name);
     if (known) return known.value;
@@ -89,12 +89,12 @@ export class Store extends EventTarget {
     this.#changed(["findings"]);
   }
 
-  /** Whether the objects of a kind are there to be compared with. */
+  /** Whether the rows of a kind are current, so that other rows can be compared with them. */
   has(kind) {
     return this.kinds[kind]?.state === "current";
   }
 
-  /** Whether the first lists are still under way. */
+  /** Whether the first lists are still in progress. */
   get reading() {
     return this.#version < 0 || Object.values(this.kinds).some((kind) => kind.state === "reading");
   }
@@ -130,7 +130,7 @@ export class Store extends EventTarget {
     this.#loading = true;
     try {
       const all = await ask("data");
-      // A server that was started anew counts its lines from the beginning again.
+      // A restarted server numbers its log lines from the beginning again.
       const another = this.about.started !== undefined && this.about.started !== all.started;
       this.about = { title: all.title, started: all.started, nodePorts: all.nodePorts, explains: all.explains };
       if (another) {
@@ -173,7 +173,7 @@ export class Store extends EventTarget {
     this.dispatchEvent(new CustomEvent("change", { detail: new Set(kinds) }));
   }
 
-  /** Reads the lines that were written before the server was followed; those that come meanwhile wait for them. */
+  /** Fetches the lines that were logged before the stream opened. Lines that arrive in the meantime are queued behind them. */
   async #catchUp() {
     this.#early = [];
     const lines = await ask(`reconciles?after=${this.lines.at(-1)?.n ?? 0}`).catch(() => []);
