@@ -1,6 +1,6 @@
 //! Counts and lists in messages.
 
-/// The most items that a message names.
+/// The maximum number of items that a message lists.
 const NAMED: usize = 8;
 
 /// `1 pod`, `2 pods`, `3 addresses`.

@@ -213,8 +213,8 @@ impl CheckReport {
         }
     }
 
-    /// Adds the reports for the sets of one repository. A finding that several of them repeat is kept
-    /// once. So is one that `is_rendered` files, such as the overlays of one base, have in common.
+    /// Adds the reports for the sets of manifests in one repository. A finding that several sets repeat is kept only once. The same applies
+    /// to a finding that several files for which `is_rendered` is true, such as the overlays of one base, have in common.
     pub fn merge_sets(&mut self, reports: Vec<Self>, is_rendered: &dyn Fn(&str) -> bool) {
         let mut kept: Vec<(Diagnostic, BTreeSet<String>)> = Vec::new();
         let mut places = foldhash::HashMap::default();
@@ -259,7 +259,8 @@ impl CheckReport {
         self.unread.push(Unread { file, line, message });
     }
 
-    /// Adds the findings for ranges and pools, and for the health checks in files. The others are their Service's.
+    /// Adds the findings for ranges and pools, and for health checks that are defined in files. The findings for other health checks are
+    /// reported on their Service.
     fn add_pools_and_slices(&mut self, lookup: &Lookup<'_>, snapshot: &Snapshot, scope: &Scope) {
         let is_whole = scope.namespace.is_none() && !scope.only_changed;
         for (id, findings) in lookup.balancers.of_pools().filter(|_| scope.selector.is_none()) {
@@ -305,7 +306,7 @@ impl CheckReport {
         for finding in findings {
             // A note without a fix describes the Service; only `explain` shows it.
             let Some(fix) = finding.fix else { continue };
-            // Every working NetworkPolicy restricts something, which helps only with one Service in view.
+            // Every working NetworkPolicy restricts some traffic, so this finding is useful only when the user examines a single Service.
             if finding.reason == Code::NetworkPolicyRestricts.name() && !scope.advice {
                 continue;
             }

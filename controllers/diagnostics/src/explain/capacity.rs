@@ -139,8 +139,8 @@ impl Capacity {
         Self { allocations, pools, now, usage }
     }
 
-    /// Chooses the `missing` values as the allocator would, and returns why the first choice that fails does so. Pools are
-    /// ignored if the labels of the Service's namespace are unknown.
+    /// Chooses the `missing` IP addresses and ports as the allocator would, and returns the reason for the first failure. Pools are ignored
+    /// if the labels of the Service's namespace are unknown.
     pub(super) fn shortage<'a>(
         &self,
         service: &Service,

@@ -1,4 +1,4 @@
-//! Which values a Service has.
+//! The cluster IPs and node ports that a Service uses.
 
 use std::collections::BTreeSet;
 

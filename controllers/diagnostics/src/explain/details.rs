@@ -10,17 +10,17 @@ use crate::cache::{NamedPort, label};
 use crate::keys;
 use crate::objects::SliceWire;
 
-/// Why a pod is not ready, as far as it says so itself.
+/// Why a pod is not ready, according to its status.
 #[derive(Debug, Default)]
 pub(super) struct PodDetail {
     pub phase: String,
-    /// Why the pod is as it is as a whole, such as `NodeLost` or `Evicted`.
+    /// The pod's `status.reason`, such as `NodeLost` or `Evicted`.
     pub reason: String,
     /// Conditions that are not True.
     pub not_true: Vec<PodCondition>,
     /// Readiness gates without a condition that is True.
     pub gates: Vec<String>,
-    /// Whether there is a condition Ready at all.
+    /// Whether the pod has a Ready condition, with any status.
     pub has_ready: bool,
     /// The state of the container that keeps the pod from being ready.
     pub container: Option<FailingContainer>,
@@ -70,7 +70,7 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<Failing
     let states = unready.filter_map(|status| Some((status, status.state.as_ref()?)));
     let failing =
         states.filter(|(_, own)| !init || own.terminated.as_ref().is_none_or(|end| end.exit_code != 0));
-    // Init containers run in order. Among the others, one that does not run says more than one that fails a probe.
+    // Init containers run in order. Among the other containers, one that is not running is more informative than one that fails a probe.
     let (status, state) = failing.min_by_key(|(_, state)| !init && state.running.is_some())?;
     let container = format!("{}container {}", if init { "init " } else { "" }, status.name);
     let exit = |end: &ContainerStateTerminated| {
@@ -135,13 +135,13 @@ pub(super) fn describe_port(port: &NamedPort) -> String {
     spelt(&port.name, &port.number.to_string(), port.protocol.name())
 }
 
-/// A port as `name:number/protocol`.
+/// Formats a port as `name:number/protocol`.
 pub(super) fn spelt(name: &str, number: &str, protocol: &str) -> String {
     if name.is_empty() { format!("{number}/{protocol}") } else { format!("{name}:{number}/{protocol}") }
 }
 
 impl HistoryWire {
-    /// The changes of the object, in no order.
+    /// Returns the object's creation and the writes recorded in its `managedFields`, unsorted.
     pub(super) fn changes(&self, object: &str) -> Vec<Change> {
         let change = |time: &str, manager: &str, operation: String| Change {
             time: time.to_owned(),

@@ -1,4 +1,4 @@
-//! A finding, and how a code becomes one.
+//! The `Finding` type, and the methods that create one from a code.
 
 use schemars::JsonSchema;
 use serde::Serialize;

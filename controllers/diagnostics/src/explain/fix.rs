@@ -1,4 +1,4 @@
-//! Fixes for the causes that the usual fix of their code does not fit.
+//! Alternative fixes, for causes to which the default fix of their code does not apply.
 
 use service_allocators::pools::Kind as ValueKind;
 

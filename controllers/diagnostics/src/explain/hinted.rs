@@ -1,6 +1,6 @@
-//! Whether the endpoints of a Service have hints, and the numbers that decided.
+//! Reports whether the endpoints of a Service have topology hints, with the numbers behind that decision.
 //!
-//! Pure. What is decided is the plan's; this counts and says it in words.
+//! The slice plan makes the decision. This module only counts the endpoints and describes the result.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::cache::{AddressType, Hinting, Service, Traffic};
 use crate::endpointslice::plan::hints::{self, HintOutcome};
 use crate::index::topology::Topology;
 
-/// The hints of each family.
+/// Describes the hints for each IP family.
 pub(super) fn facts(service: &Service, planned: &Planned, topology: &Topology) -> Vec<HintFacts> {
     if !service.selects_pods() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! The kinds of objects that explanations are made from, and what is lost without each.
+//! The kinds of objects that explanations are built from, and the checks that are skipped if a kind is missing.
 
 use service_api::crds;
 
@@ -45,7 +45,7 @@ impl Kind {
         Self::ServicePool,
     ];
 
-    /// The kind of this name in a group; none if it is none of these.
+    /// Returns the kind with this API group and name, or `None` if it is not one of these kinds.
     #[must_use]
     pub fn named(group: &str, name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name && kind.group() == group)
@@ -74,19 +74,19 @@ impl Kind {
         self.names()[0]
     }
 
-    /// The name of the kind in objects.
+    /// The value of the `kind` field.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.names()[1]
     }
 
-    /// The resource in paths.
+    /// The plural resource name, as used in API paths.
     #[must_use]
     pub const fn resource(self) -> &'static str {
         self.names()[2]
     }
 
-    /// The path of the objects of this kind, of one namespace or of all.
+    /// The API path that lists the objects of this kind, in one namespace or in all namespaces.
     #[must_use]
     pub fn path(self, namespace: Option<&str>) -> String {
         let version = if self.group() == crds::GROUP { crds::VERSION } else { "v1" };
@@ -100,7 +100,7 @@ impl Kind {
         }
     }
 
-    /// What it means not to know the objects of this kind.
+    /// Describes the consequence for the diagnosis if the objects of this kind are unavailable.
     #[must_use]
     pub const fn without(self) -> &'static str {
         match self {

@@ -1,6 +1,7 @@
-//! The `Endpoints` object of a Service beside its slices: the one made from pods, and the one that is mirrored.
+//! Describes the `Endpoints` object of a Service, whether it is generated from pods or written manually and mirrored to slices.
 //!
-//! Pure. What should be in it is the plans'; this compares and says it in words.
+//! The controllers' plans compute the desired content. This module only compares it with the published object and the slices, and describes
+//! the differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -21,19 +22,19 @@ use crate::text::Text;
 use crate::verdict;
 use crate::words::{self, counted};
 
-/// So many addresses are shown that one has and the other lacks.
+/// The maximum number of addresses listed for a difference between the `Endpoints` object and the slices.
 const SHOWN: usize = 5;
-/// At most so many addresses of a subset are mirrored, unless the controller is told otherwise.
+/// The mirroring controller's default limit of addresses per subset.
 const MIRRORED: usize = 1000;
 
-/// What `Endpoints` should have of a Service's pods; none of a Service that they are not made for.
+/// Computes the desired `Endpoints` content from a Service's pods. Returns `None` if the Service selects no pods or they are unknown.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
     let pods = snapshot.selected_pods(service).map(|pod| &**pod);
     (service.selects_pods() && snapshot.can_plan(service))
         .then(|| endpoints_plan::desired(service, pods, |node| snapshot.index.nodes.contains_key(node)))
 }
 
-/// The pods that are in what `Endpoints` should have.
+/// Returns the names of the pods in the desired `Endpoints` object.
 pub(super) fn listed(desired: &Desired) -> HashSet<Text> {
     let all = desired.subsets.iter().flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));
     all.filter_map(|address| match &address.target {
@@ -208,7 +209,7 @@ fn of_hand(
     }
 }
 
-/// Which addresses one has and the other lacks.
+/// Records the addresses that are only in the slices, and those that are only in the `Endpoints` object.
 fn compare(facts: &mut EndpointsFacts, service: &Service, subsets: &[Subset], planned: &Planned) {
     let family = verdict::endpoints_family(service);
     let addresses = subsets.iter().flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));

@@ -1,12 +1,12 @@
-//! Why pods are endpoints or are not, and where addresses and ports come from: pure functions from a snapshot of objects
-//! to explanations that serialize.
+//! Explains why pods are or are not endpoints, and where addresses and ports come from. These are pure functions from a snapshot of objects
+//! to serializable explanations.
 //!
 //! ```text
 //!   objects -> snapshot -> planned (the controllers' own plans) -> pods, near, hinted, legacy, policies, origin -> report
 //! ```
 //!
-//! `report` and `reason` define the schema of explanations, and `snapshot` keeps the parts of objects that they need. The
-//! decisions are the controllers' own: `crate::verdict` says whether a pod is an endpoint, and the plans say what would be written.
+//! `report` and `reason` define the schema of explanations, and `snapshot` keeps the parts of objects that they need. The decisions come
+//! from the controllers' own code: `crate::verdict` determines whether a pod is an endpoint, and the plans determine the writes.
 
 pub mod capacity;
 pub(crate) mod claims;

@@ -1,5 +1,5 @@
-//! Pods that a Service nearly selects: one label off, or in another namespace.
-//! Pods are compared by set of labels, so the cost does not grow with the number of replicas.
+//! Finds pods that a Service nearly selects, because one label differs or because they are in another namespace. Pods are compared by set
+//! of labels, so the cost does not grow with the number of replicas.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use super::report::{LabelDifference, Many, NearMiss};
 use crate::index::Index;
 use crate::text::{Labels, Text};
 
-/// The most pods that a near miss names.
+/// The maximum number of pods named in a near miss.
 const NAMED: usize = 5;
-/// The most near misses of one Service.
+/// The maximum number of near misses for one Service.
 const SHOWN: usize = 20;
-/// The most edits by which similar values differ.
+/// The maximum edit distance between values that count as similar.
 const ALIKE: usize = 2;
 
-/// The pods that a Service nearly selects. Other namespaces count only where its own has no pod for it: the same labels
-/// are often used in many.
+/// Returns the pods that a Service nearly selects. Other namespaces are searched only if the Service selects no pod in its own, because the
+/// same labels are often used in many namespaces.
 pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss> {
     let service = index.service(home, name).filter(|service| !service.external_name);
     let Some(selector) = service.and_then(|service| service.selector.as_ref()) else { return Vec::new() };
@@ -54,7 +54,7 @@ pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss
 /// A label that differs: its key, the value in the selector, and the label that the pod has instead.
 pub(super) type Difference = (Text, Text, Option<(Text, Text)>);
 
-/// The one label by which a selector misses; none if it selects, or misses by more.
+/// Returns the only label of the selector that `labels` does not match. Returns `None` if the selector matches or several labels differ.
 pub(super) fn label_off(selector: &Labels, labels: &Labels) -> Option<Difference> {
     let mut differing = selector.iter().filter(|(key, value)| labels.get(key) != Some(value));
     let (Some((key, wanted)), None) = (differing.next(), differing.next()) else { return None };
@@ -84,14 +84,15 @@ fn misspelt(labels: &Labels, key: &str, wanted: &Text) -> Option<(Text, Text)> {
     labels.iter().filter(|(_, value)| value == wanted).min_by_key(|(other, _)| !alike(other)).cloned()
 }
 
-/// With a single label every pod of the namespace is one label off: only what looks like a mistake counts.
+/// Whether a differing label looks like a mistake. This filters the near misses of a selector with a single label, from which every other
+/// pod of the namespace differs by one label.
 fn is_alike(key: &str, wanted: &str, there: Option<&(Text, Text)>) -> bool {
     there.is_some_and(|(other, value)| {
         **other != *key || value.eq_ignore_ascii_case(wanted) || damerau_levenshtein(value, wanted) <= ALIKE
     })
 }
 
-/// Names that are like one that does not exist, the most like first.
+/// Returns up to three names that are similar to `name`, the most similar first.
 pub(super) fn near_names<'a>(name: &str, all: impl Iterator<Item = &'a str>) -> Vec<String> {
     let farthest = (name.len() / 3).clamp(1, 4);
     let distance = |other: &str| {

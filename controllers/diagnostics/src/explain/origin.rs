@@ -152,8 +152,8 @@ impl<'a> Origins<'a> {
         }
     }
 
-    /// The pool and the band in it, if the value comes from a pool. A Service that the pool does not select was given
-    /// its value by the bands of the range.
+    /// Returns the pool and the band within it, if the value comes from a pool. A Service that the pool does not select got its value from
+    /// the bands of the range instead.
     fn in_pool(&self, value: Value, owner: Option<&Service>) -> Option<Placement> {
         let placement = Placement::in_pool(&self.pools, value)?;
         let labels =
@@ -164,7 +164,7 @@ impl<'a> Origins<'a> {
         allocated.origin.filter(|placement| matches!(placement.scope, Scope::Pool(_)))
     }
 
-    /// The band, the pool and the message, in the words that the allocators log.
+    /// Builds the band, the pool and the message, in the same wording as the allocators' logs.
     fn describe(
         &self,
         value: Value,
@@ -185,7 +185,7 @@ impl<'a> Origins<'a> {
             }
             (None, Location::Outside(why)) => (format!("{why}{part_of}"), None),
         };
-        // For a value that no Service has, the reservation is the verdict and not a detail.
+        // If no Service has the value, its reservation is reported as the main result instead of being appended here.
         let reservation =
             owner.and(self.reservations.get(&value)).map(|own| format!("; {}", describe_reservation(own)));
         let message =
@@ -294,7 +294,7 @@ impl<'a> Origins<'a> {
     }
 }
 
-/// The value of [`Origin::band`]. A StaticOnly range is left for requests, as a lower band is.
+/// The value of [`Origin::band`]. Like a lower band, a StaticOnly range is kept for explicitly requested ports.
 fn band_name(placement: &Placement) -> &'static str {
     let is_lower = placement.band == Some(Band::Lower) || matches!(placement.scope, Scope::StaticPorts(_));
     if is_lower { "Lower" } else { "Upper" }

@@ -1,6 +1,6 @@
-//! The slices of a Service as they are and as the controllers would have them.
+//! The current slices of a Service, paired with the slices that the controllers would write.
 //!
-//! Pure. Owns the look-up by pod in both, and what a write changes in words; the writes are the plan's.
+//! The slice plan computes the writes. This module looks up a pod's endpoint in both states, and describes what each write changes.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::requests::slices::SliceWrite;
 use crate::text::{Address, Uid};
 use crate::words::counted;
 
-/// A slice before and after the writes of a plan; one of both is there.
+/// A slice before and after the writes of a plan. At least one of the two is set.
 #[derive(Clone, Debug)]
 pub(crate) struct Pair {
     pub old: Option<Arc<Slice>>,
@@ -32,7 +32,7 @@ impl Pair {
         }
     }
 
-    /// Whether the slice is right for Kubernetes 1.21 and earlier, which set only `ready` and omit terminating pods.
+    /// Whether the slice is up to date for Kubernetes 1.21 and earlier, which set only `ready` and omit terminating pods.
     fn only_adds_conditions(&self) -> bool {
         let (Some(old), Some(new)) = (&self.old, &self.new) else { return false };
         if old.endpoints.is_empty()
@@ -51,7 +51,7 @@ impl Pair {
         readiness(old) == readiness(new)
     }
 
-    /// What the write changes, in words; none if there is no write.
+    /// Describes what the write changes. Returns `None` if the slice needs no write.
     pub(crate) fn change(&self) -> Option<String> {
         let endpoints = |count| counted(count, "endpoint");
         let (old, new) = match (&self.old, &self.new) {
@@ -110,7 +110,7 @@ pub(super) fn hints_of(endpoint: &Endpoint) -> Option<EndpointHints> {
     })
 }
 
-/// All slices of a Service that a controller keeps, before and after.
+/// All controller-managed slices of a Service, before and after the planned writes.
 #[derive(Debug)]
 pub(crate) struct Planned {
     pub pairs: Vec<Pair>,
@@ -118,9 +118,9 @@ pub(crate) struct Planned {
 }
 
 impl Planned {
-    /// Plans the slices that the pods of a Service should be in.
+    /// Plans the slices for the pods of a Service.
     ///
-    /// Where pods are not known, slices are taken to be right as they are.
+    /// If the pods are unknown, the existing slices are assumed to be up to date.
     pub(crate) fn of_pods(index: &Index, service: &Service, max_per_slice: usize, pods_known: bool) -> Self {
         let space = index.namespace(&service.namespace);
         let slices = space.map_or(&[][..], |space| space.slices_of(SliceManager::Slices, &service.name));
@@ -146,7 +146,7 @@ impl Planned {
         Self { pairs: pairs(slices, &plan.writes), plan }
     }
 
-    /// Takes slices as right if they differ only because an old Kubernetes wrote them, or because they are excerpts.
+    /// Treats slices as up to date if they differ only because an old Kubernetes version wrote them, or because they are excerpts.
     pub(super) fn accepting_old_slices(mut self) -> Self {
         let old = || self.pairs.iter().filter_map(|pair| pair.old.as_ref());
         let is_excerpt = old().next().is_some() && old().all(|slice| slice.uid == Uid::Absent);
@@ -176,13 +176,13 @@ impl Planned {
         places
     }
 
-    /// The slices as they would be.
+    /// Returns the slices as they would be after the writes.
     pub(crate) fn then(&self) -> impl Iterator<Item = &Arc<Slice>> {
         self.pairs.iter().filter_map(|pair| pair.new.as_ref())
     }
 }
 
-/// The slices before and after these writes, by name; those to make at the end.
+/// Pairs each slice with its state after these writes. The pairs are sorted by name, and the slices to create come last.
 pub(crate) fn pairs(slices: &[Arc<Slice>], writes: &[SliceWrite]) -> Vec<Pair> {
     let mut pairs: Vec<Pair> = slices
         .iter()
@@ -221,7 +221,7 @@ pub(crate) struct Places<'a> {
 }
 
 impl Places<'_> {
-    /// Fills in what slices say of a pod, and what would be changed there.
+    /// Fills in the pod's slice, conditions and hints. If the slices are `known`, it also fills in the pending change.
     pub(crate) fn fill(&self, verdict: &mut FamilyVerdict, family: AddressType, pod: &str, known: bool) {
         let (now, then) = (self.now.get(&(family, pod)), self.then.get(&(family, pod)));
         if let Some((slice, endpoint)) = now {
@@ -239,7 +239,7 @@ impl Places<'_> {
     }
 }
 
-/// How an endpoint should be that is written otherwise.
+/// Describes how the published endpoint `now` differs from the desired endpoint `then`. Returns `None` if they are equal.
 pub(crate) fn difference(now: &Endpoint, then: &Endpoint) -> Option<String> {
     let mut parts = Vec::new();
     let conditions = [

@@ -57,7 +57,7 @@ pub(super) fn verdict(snapshot: &Snapshot, places: &Places<'_>, service: &Servic
 enum Delivery {
     /// A slice that clients use lists the pod as ready.
     Published,
-    /// No such slice does, or the Service is still waiting for its cluster IP.
+    /// No such slice lists the pod as ready, or the Service is still waiting for its cluster IP.
     Unpublished,
     /// Every slice that lists the pod is labeled headless, although the Service has a cluster IP.
     Ignored,

@@ -1,6 +1,7 @@
-//! Policies by which a node without an endpoint of its own drops what comes to a Service.
+//! Finds the nodes that drop a Service's traffic because its traffic policy is `Local` and they have no local endpoint (KEP-2086,
+//! KEP-1669).
 //!
-//! Pure. Owns which nodes those are (KEP-2086, KEP-1669); it programs no proxy.
+//! This module only reports those nodes. It does not program a proxy.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,10 @@ use super::snapshot::Snapshot;
 use crate::cache::{Endpoint, Service};
 use crate::text::Text;
 
-/// So many nodes are named.
+/// The maximum number of nodes that are listed by name.
 const NAMED: usize = 5;
 
-/// The policies of a Service that are Local, with the nodes that drop.
+/// Returns each traffic policy of a Service that is `Local`, with the nodes that drop traffic because of it.
 pub(super) fn facts(
     snapshot: &Snapshot,
     service: &Service,
@@ -63,7 +64,7 @@ pub(super) fn facts(
         .collect()
 }
 
-/// The nodes with an endpoint that a proxy there uses: a ready one, or else one that terminates and still serves.
+/// Returns the nodes with an endpoint that the local proxy uses: a ready one, or else a terminating one that is still serving.
 fn used_nodes(planned: &Planned, written: bool) -> BTreeSet<&Text> {
     let slices = planned.pairs.iter().filter_map(|pair| if written { &pair.old } else { &pair.new }.as_ref());
     let serves = |endpoint: &&Endpoint| {

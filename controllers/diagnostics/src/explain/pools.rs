@@ -25,7 +25,7 @@ pub const KINDS: [[&str; 4]; 4] = [
 /// The label of the announcer's pods in the manifests and the chart.
 pub const ANNOUNCER_LABEL: &str = "app=service-announcer";
 
-/// The objects that decide load balancer addresses, by name. MetalLB's count in any namespace, because the controller's
+/// The objects that determine load balancer addresses, by name. MetalLB's objects are accepted from any namespace, because the controller's
 /// `--metallb-namespace` is unknown.
 #[derive(Debug, Default)]
 pub struct PoolObjects {
@@ -34,7 +34,7 @@ pub struct PoolObjects {
     advertisements: BTreeMap<String, L2Advertisement>,
     pub(crate) nodes: BTreeMap<String, Node>,
     pub(crate) has_bgp: bool,
-    /// Whether a pool or an advertisement could not be read, so that nothing follows from its absence.
+    /// Whether a pool or an advertisement could not be read. If so, the absence of one proves nothing.
     pub(crate) is_incomplete: bool,
 }
 
@@ -108,7 +108,7 @@ pub struct PoolReport {
     /// How many other addresses are unused, but cooling down.
     #[serde(rename = "coolingDown")]
     pub cooling_down: usize,
-    /// What keeps a part of it from being used.
+    /// The faults that make a part of it unusable.
     pub faults: Vec<String>,
 }
 
@@ -148,7 +148,7 @@ impl PoolObjects {
         self.own.is_empty() && self.metallb.is_empty()
     }
 
-    /// The pools, with the addresses in the status of `services` taken.
+    /// Builds an allocator for the pools, in which the addresses in the status of `services` are already assigned.
     pub(crate) fn allocator<'a>(
         &self,
         cidrs: &[ServiceCIDR],
@@ -190,7 +190,7 @@ impl PoolObjects {
         self.report_in(cidrs, services, &[], now)
     }
 
-    /// Like [`Self::report`], with the Namespaces by whose labels pools select the Services that are manifests.
+    /// Like [`Self::report`], but with the Namespaces, whose labels are needed to choose pools for Services that exist only as manifests.
     #[must_use]
     pub fn report_in(
         &self,

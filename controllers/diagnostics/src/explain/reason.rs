@@ -1,6 +1,6 @@
-//! The reasons for which a pod is or is not an endpoint: a fixed list, one for each pod.
+//! The fixed list of reasons why a pod is or is not an endpoint. Each pod has exactly one.
 //!
-//! Owns the names and what each means; `docs/explain.md` has them all. Which one holds is said by `crate::verdict`.
+//! This module defines the names and their meanings, and `docs/explain.md` lists them all. `crate::verdict` decides which one applies.
 
 use std::fmt;
 

@@ -44,7 +44,7 @@ impl ObjectId {
     }
 }
 
-/// The place of an object in the input, and the codes that it silences.
+/// The location of an object in the input, and the codes that its ignore annotation lists.
 #[derive(Debug, Default)]
 pub(crate) struct Source {
     /// Empty for an object from an API server.
@@ -106,7 +106,7 @@ impl Rule {
     }
 }
 
-/// An IP block has neither selector.
+/// A peer in a NetworkPolicy rule. An IP block has neither selector.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub pods: Option<Selector>,
@@ -147,7 +147,7 @@ pub(crate) struct Related {
     /// Whether the input has a workload or Pod manifest, even one with no replicas.
     pub has_templates: bool,
     pub predicted_nodes: bool,
-    /// Cluster IPs and node ports that stand in for the API server's random choice.
+    /// Example cluster IPs and node ports, used in place of those that the API server would choose at random.
     pub example_values: HashSet<Value>,
     /// Services that a manifest defines or whose pods it changes.
     pub changed: BTreeSet<Key>,
@@ -168,13 +168,13 @@ pub(crate) struct Related {
     pub pools: PoolObjects,
     /// The objects in `pools`, by `Kind name`.
     pub pool_ids: HashMap<String, ObjectId>,
-    /// Those that cannot be decoded.
+    /// The findings for the pool objects that cannot be decoded.
     pub pool_errors: BTreeMap<ObjectId, Finding>,
     /// Whether a manifest defines a load balancer pool or an advertisement.
     pub has_pool_manifests: bool,
     /// Workloads whose replicas another resource sets, such as an Argo Rollout or a KEDA ScaledObject.
     pub scaled_by_others: HashSet<ObjectId>,
-    /// Namespaces that ask a webhook to add sidecars to their pods.
+    /// Namespaces that enable sidecar injection for their pods.
     pub injected_namespaces: HashSet<String>,
     /// The kind and name of a network plugin's own policy, by namespace. The empty namespace stands for all.
     pub other_policies: HashMap<String, String>,
@@ -251,7 +251,8 @@ impl Related {
         self.findings.entry(object).or_default().push((finding, None));
     }
 
-    /// Records where an object is defined. Findings are shown with that file, so those from an earlier file name theirs.
+    /// Records where an object is defined. Findings are shown with that file, so the findings from an earlier definition get its location
+    /// appended to their message.
     pub(crate) fn set_source(&mut self, object: &ObjectId, source: Source) {
         let file = Arc::clone(&source.file);
         let earlier = self.sources.insert(object.clone(), source);

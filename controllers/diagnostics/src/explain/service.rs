@@ -18,9 +18,9 @@ use super::{Question, findings, hinted, legacy, near, pods, policies};
 use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
 
-/// The most Services of a list that get near misses, because each search scans all pods.
+/// The maximum number of Services in a list for which near misses are searched, because each search scans all pods.
 const SEARCHES: usize = 50;
-/// The most changes, and the most Events, that are shown.
+/// The maximum number of changes, and of Events, that are shown.
 const SHOWN: usize = 20;
 
 /// Explains a Service, if it exists.
@@ -97,8 +97,8 @@ fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<Serv
     Some(explanation)
 }
 
-/// The findings for a Service, silenced ones included, and the parts of the explanation that they rest on.
-/// Without `placements`, the pods do not say which slice or Endpoints object lists them.
+/// Returns the findings for a Service, including silenced ones, and the parts of the explanation that they are based on. If `placements` is
+/// false, the pod verdicts omit which slice or Endpoints object lists the pod.
 pub(crate) fn diagnose(
     lookup: &Lookup<'_>,
     key: &Key,

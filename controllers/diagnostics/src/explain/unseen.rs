@@ -1,4 +1,4 @@
-//! The likely causes that no object shows, for Services in which nothing is provably broken.
+//! The likely causes of a failure that cannot be seen in any object. They are suggested for Services with no proven fault.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ struct Destination {
     node_ports: Option<String>,
 }
 
-/// In the order in which to rule them out: an unrouted external IP, then the quickest tests.
+/// The causes, in the order in which to rule them out: an unrouted external IP first, then those with the quickest tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     ExternalIp,
@@ -51,7 +51,7 @@ impl Cause {
         Self::Network,
     ];
 
-    /// The name, what may be wrong, and how to find out.
+    /// Returns the name of the cause, a description of the possible fault, and how to test for it.
     const fn text(self) -> [&'static str; 3] {
         match self {
             Self::ExternalIp => [
@@ -171,7 +171,7 @@ impl Unseen {
         self.causes.extend([access, Cause::Client, Cause::Network]);
     }
 
-    /// The ways to connect that the Services offer. `generic` stands for the names of several Services.
+    /// Describes how clients can connect to the Services. `generic` replaces the Service's name if there are several Services.
     fn routes(&self, generic: &str) -> String {
         let only = self.destination.as_ref();
         let host = only.map_or(generic.to_owned(), |Destination { name, namespace, .. }| {

@@ -28,8 +28,8 @@ use crate::words::{counted, listed};
 /// The maximum number of Services that are listed as using a range.
 const NAMED: usize = 10;
 
-/// No object shows such a port. kube-apiserver frees it on the third run of a repair loop that pauses for three minutes
-/// between runs, which can take slightly more than nine minutes.
+/// Advice for a leaked node port, which appears in no object. kube-apiserver frees it on the third run of a repair loop that pauses for
+/// three minutes between runs, which can take slightly more than nine minutes.
 const LEAKED_PORT: &str = "If a request fails with \"already allocated\", retry later: kube-apiserver keeps the port of a failed \
     update for up to ten minutes.";
 
@@ -139,7 +139,7 @@ fn other_user(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
     Some(format!("an external address of Service {namespace}/{name}"))
 }
 
-/// The holding, message and advice for an unused value that a ServicePool keeps from some Services.
+/// The holding, message and advice for an unused address or port that a ServicePool withholds from some Services.
 fn withheld(
     snapshot: &Snapshot,
     origins: &Origins<'_>,
@@ -445,7 +445,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
     })
 }
 
-/// Says which CIDRs of a ready ServiceCIDR are full, and what to do about it.
+/// Describes which CIDRs of a ready ServiceCIDR are full, and how to fix that.
 fn availability(snapshot: &Snapshot, name: &str, question: &Question) -> String {
     let usage = Capacity::of(snapshot, question.now).usage;
     let own = usage.iter().filter(|usage| usage.kind == Kind::ServiceCidr.name() && usage.name == name);

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::objects::list;
 
-/// A pod, as far as its readiness is explained.
+/// The fields of a pod that explain its readiness.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct PodDetailWire {
@@ -21,7 +21,7 @@ pub(super) struct PodSpecDetail {
     pub readiness_gates: Vec<PodReadinessGate>,
 }
 
-/// The part of an object's metadata that says who changed it.
+/// The metadata fields that record who changed an object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct HistoryWire {
@@ -39,7 +39,7 @@ pub(super) struct ManagerWire {
     pub time: Option<String>,
 }
 
-/// An Event, of whichever of the two groups.
+/// An Event from either of the two API groups that serve Events.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct EventWire {

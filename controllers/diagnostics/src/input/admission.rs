@@ -20,7 +20,7 @@ use crate::words::listed;
 
 /// The ranges assumed for a cluster whose ServiceCIDRs are unknown. The first is kubeadm's default.
 pub(crate) const ASSUMED_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/112"];
-/// How often a random choice is repeated if it hits a value that another manifest asks for.
+/// The maximum number of random choices, which are repeated if they hit an address or port that another manifest requests.
 const ATTEMPTS: usize = 32;
 
 pub(crate) fn rejection(kind: &str, why: &str) -> Finding {
@@ -175,7 +175,7 @@ impl Admission {
         Ok((old, planned))
     }
 
-    /// An unknown cluster is assumed to have the families and addresses that the Service asks for.
+    /// For a cluster with unknown ServiceCIDRs, assumes that it has the IP families and addresses that the Service requests.
     fn assume_ranges(&mut self, new: &Service, old: Option<&Service>) {
         let ledger = &mut self.live.ledger;
         if let Some(families) = self.families {
@@ -222,7 +222,7 @@ impl Admission {
         Ok(planned)
     }
 
-    /// Adds what the API server's message leaves out: who has the value.
+    /// Appends the Services that hold the conflicting addresses or ports, which the API server's message omits.
     fn with_holders(&self, why: String, key: &Key, new: &Service) -> String {
         let taken = listed(claims::values(new).iter().filter_map(|value| {
             let (namespace, name) = self.holders.get(value).filter(|holder| *holder != key)?;

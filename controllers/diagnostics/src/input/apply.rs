@@ -23,18 +23,18 @@ use crate::{keys, target_ports};
 /// One node is simulated in each of these zones if the input has no nodes.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
 
-/// Limits on what a small file can multiply its replicas by. Past either, each remaining workload gets one pod.
+/// Limits on the data that a small file can generate through its replicas. Once either is reached, each remaining workload gets one pod.
 const MAX_ENDPOINTS: usize = 200_000;
 const MAX_LABELS_AND_PORTS: usize = 2_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Manifests {
-    /// In the order of the input, which decides who wins a conflict.
+    /// The Services in the order of the input, which decides which one wins a conflict.
     pub services: Vec<(Key, Service)>,
     /// The file, the line and the position in `services` of each Service's last definition.
     pub places: BTreeMap<Key, (Text, usize, usize)>,
     pub workloads: BTreeMap<ObjectId, Workload>,
-    /// The file, the line and a hash of each other object's last definition, by whether that has a uid.
+    /// The file, the line and a hash of each other object's last definition, keyed by the object and by whether it has a UID.
     pub other_places: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
     /// Objects that are stored as they are, in JSON.
     pub objects: Vec<(Kind, Vec<u8>)>,
@@ -42,7 +42,7 @@ pub(crate) struct Manifests {
     pub is_edit: bool,
 }
 
-/// What applying a batch did, for `simulate`.
+/// The effects of applying a batch, which `simulate` reports.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     pub allocated: Vec<(Key, pools::Value)>,
@@ -128,7 +128,7 @@ fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_j
     };
     let backends = snapshot.related.manual_backends.entry(metadata.namespace.clone()).or_default();
     backends.push((format!("{} {}", kind.name(), metadata.name), service.clone()));
-    // A manifest does not show what else its namespace has. The API server's own Endpoints come from a dump.
+    // A manifest does not show which other objects its namespace has. The API server's own Endpoints indicate a dump.
     let is_dumped = service == "kubernetes" || snapshot.published_in.contains(&metadata.namespace);
     snapshot.add(kind, json)?;
     if !is_dumped {
@@ -227,7 +227,7 @@ fn assumed_range(snapshot: &Snapshot) -> Option<NodePortRange> {
     snapshot.server_port_range().filter(|_| snapshot.assumes_port_range() && snapshot.port_ranges.is_empty())
 }
 
-/// Whether a Service asks for a node port outside a range.
+/// Whether a Service requests a node port outside a range.
 fn is_outside(range: NodePortRange, manifest: &Service) -> bool {
     claims::values(manifest)
         .into_iter()
@@ -367,7 +367,7 @@ fn start(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workload>, note
     notes.push(format!("simulating {} for {names}", counted(number - first, "ready pod")));
 }
 
-/// The names of all nodes, of which there is at least one afterwards.
+/// Returns the names of all nodes, after adding simulated nodes if there are none.
 fn nodes(snapshot: &mut Snapshot, notes: &mut Vec<String>) -> Vec<Text> {
     if snapshot.index.nodes.is_empty() {
         notes.push(format!("the input has no Nodes; simulating {0} in {0} zones", ZONES.len()));

@@ -1,4 +1,4 @@
-//! The mistakes for which an API server rejects a manifest of one of our CRDs, or of a kind of MetalLB's that is read.
+//! Finds the mistakes for which an API server rejects a manifest of this project's CRDs, or of the MetalLB kinds that it reads.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -199,10 +199,10 @@ impl Input {
         self.snapshot.related.unreadable.push((kind, why));
     }
 
-    /// Adds a stored object or a manifest, and tells them apart by their content. Unrelated kinds are ignored.
+    /// Adds a stored object or a manifest, and distinguishes the two by their content. Unrelated kinds are ignored.
     ///
     /// # Errors
-    /// If a field has the wrong type, or the manifests ask for more than [`MAX_PODS`] pods.
+    /// If a field has the wrong type, or the manifests request more than [`MAX_PODS`] pods.
     pub fn add(&mut self, object: Object<'_>) -> Result<(), Error> {
         self.read(object, false)
     }
@@ -336,7 +336,8 @@ impl Input {
         Ok(is_rejected)
     }
 
-    /// Appended `kubectl get` output has no separators either, but is not meant to be applied.
+    /// Reports a missing `---`. Concatenated `kubectl get` output has no separators either, but is exempt because it is not meant to be
+    /// applied.
     fn missing_separator(&mut self, object: Object<'_>) -> Result<(), Error> {
         let value = strict::parse(object.json)?;
         if value["metadata"]["uid"].is_null() && value["metadata"]["resourceVersion"].is_null() {

@@ -9,7 +9,7 @@ use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 pub(crate) use crate::explain::wire::drop_nulls;
 
-/// The most unknown fields reported for one object.
+/// The maximum number of unknown fields reported for one object.
 pub(super) const MAX_UNKNOWN_FIELDS: usize = 20;
 
 /// The kinds that findings depend on, with their `apiVersion`.

@@ -7,7 +7,7 @@ use super::{admission, workload};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 
-/// The most findings reported for one workload.
+/// The maximum number of findings reported for one workload.
 const MAX_FINDINGS: usize = 20;
 
 /// Returns each finding with the path of its field.

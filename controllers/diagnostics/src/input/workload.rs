@@ -17,14 +17,14 @@ use crate::keys;
 use crate::objects::PodSpecWire;
 use crate::text::{Labels, Text};
 
-/// The most pods that are simulated for all manifests together.
+/// The maximum number of pods that are simulated for all manifests together.
 pub const MAX_PODS: usize = 100_000;
 
 /// The built-in kinds with a pod template.
 pub(super) const KINDS: [&str; 7] =
     ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob"];
 
-/// What Services depend on in a workload or a Pod manifest.
+/// The properties of a workload or a Pod manifest that affect Services.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the object")]
 pub(crate) struct Workload {
@@ -165,7 +165,7 @@ pub(crate) fn pod_address(number: usize, ipv6: bool) -> IpAddr {
     if ipv6 {
         Ipv6Addr::from((0xfd00_u128 << 112) | (0x51_u128 << 96) | u128::from(number + 1)).into()
     } else {
-        // 100.64.0.0/10 is for such networks (RFC 6598), and pods are rarely there.
+        // 100.64.0.0/10 is shared address space (RFC 6598), which real pods rarely use.
         Ipv4Addr::from(0x6440_0000_u32 | (number + 1)).into()
     }
 }

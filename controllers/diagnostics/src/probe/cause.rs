@@ -30,7 +30,7 @@ pub(super) enum Cause {
     NodePortSilent,
     ExternalAddress,
     Dns,
-    /// An error that says nothing about the network.
+    /// An error that gives no information about the network.
     Other,
 }
 

@@ -87,7 +87,7 @@ impl Template {
             pod["metadata"]["ownerReferences"] =
                 json!([{"apiVersion": "batch/v1", "kind": "Job", "name": self.name, "uid": uid}]);
         }
-        // Unlike `nodeName`, an affinity lets the scheduler say why a pod does not fit.
+        // Unlike `nodeName`, an affinity lets the scheduler report why a pod does not fit.
         if let Some(node) = &task.client.node {
             let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]});
             pod["spec"]["affinity"] = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}});

@@ -1,4 +1,4 @@
-//! The decisions of `probe`: who connects to what, and what the results mean. The caller runs the pods.
+//! The logic of `probe`: which clients connect to which targets, and how the results are interpreted. The caller runs the pods.
 //!
 //! ```text
 //!   objects -> plan -> manifests -> (pods run agent.sh) -> results -> cause of each failure -> verdict -> report

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{self as core, Toleration};
 
-/// The most nodes in a sample.
+/// The maximum number of nodes in a sample.
 pub(super) const MAX_NODES: usize = 4;
 
 #[derive(Clone, Debug, Default)]
@@ -33,7 +33,7 @@ impl Node {
         let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
         let os = node.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os"));
         let taints = spec.and_then(|spec| spec.taints.as_ref()).into_iter().flatten();
-        // Kubernetes' own taints say that the node is unfit, and the others that it is reserved.
+        // Kubernetes' own taints mark the node as unfit, and any other taint marks it as reserved.
         let (unfit, reserved): (Vec<_>, Vec<_>) = taints
             .filter(|taint| taint.effect != "PreferNoSchedule")
             .partition(|taint| taint.key.starts_with("node.kubernetes.io/"));

@@ -20,12 +20,12 @@ const MAX_PORTS: usize = 4;
 pub(super) const MAX_ENDPOINTS: usize = 10;
 /// Load balancer addresses and external IPs, for each port and IP family.
 const MAX_EXTERNAL: usize = 2;
-/// Connections to a cluster IP: enough to meet each endpoint of a small Service several times.
+/// The number of connections to a cluster IP for each endpoint. It is enough to reach each endpoint of a small Service several times.
 const SAMPLES_PER_ENDPOINT: u32 = 10;
 const MAX_SAMPLES: u32 = 50;
 /// Connections to a node port or an external address.
 const EXTERNAL_SAMPLES: u32 = 2;
-/// The same from the user's machine. It is the only client on its path, so it needs more to notice lost packets.
+/// The number of such connections from the user's machine. It is the only client on its path, so it needs more to detect lost packets.
 const OUTSIDE_SAMPLES: u32 = 6;
 
 /// The objects from which a probe is planned.
@@ -83,9 +83,9 @@ pub enum PlanError {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Task {
-    /// Who connects.
+    /// The client that connects.
     pub client: Client,
-    /// To what.
+    /// The targets that it connects to.
     pub targets: Vec<Target>,
     pub(super) tolerations: Vec<Toleration>,
 }
@@ -452,7 +452,7 @@ fn endpoints(route: usize, port: &ServicePort, ipv6: bool, slices: &[EndpointSli
         });
         let Some(number) = own.and_then(|own| own.port) else { continue };
         for (ip, endpoint) in ready(slice).filter(|(ip, _)| ip.is_ipv6() == ipv6) {
-            // A custom slice may refer to a pod of another namespace, which must not be mistaken for its namesake.
+            // A custom slice may refer to a pod in another namespace, which must not be mistaken for a local pod of the same name.
             let pod = endpoint.target_ref.as_ref().filter(|pod| {
                 pod.kind.as_deref() == Some("Pod")
                     && (pod.namespace.is_none() || pod.namespace == slice.metadata.namespace)

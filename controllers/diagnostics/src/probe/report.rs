@@ -15,7 +15,7 @@ use crate::explain::report::Unknown;
 use crate::explain::{self, Question, Snapshot};
 use crate::text::Labels;
 
-/// Suspicions from the objects that a connection to every endpoint disproves.
+/// Findings suspected from the objects that a successful connection to every endpoint disproves.
 const DISPROVED: [Code; 3] = [Code::NotListening, Code::ListensOnLoopback, Code::TargetPortNotDeclared];
 
 /// The result of a probe.
@@ -96,7 +96,7 @@ fn policies(snapshot: &Snapshot, plan: &Plan) -> Context {
     }
 }
 
-/// What the results leave open, in addition to what the plan left out.
+/// The gaps in the results, in addition to the tests that the plan omitted.
 fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
     let mut gaps = Vec::new();
     if results.endpoints_changed {

@@ -74,12 +74,12 @@ impl Cluster {
         self.objects.nodes.as_mut().unwrap()[node - 1].spec = serde_json::from_value(spec).unwrap();
     }
 
-    /// Runs the plan on a network that returns the agent's line for each connection that is not sound.
+    /// Runs the plan on a simulated network, which returns the agent's result line for each faulty connection.
     fn probe(&self, listeners: Option<&str>, network: impl Fn(Path) -> Option<&'static str>) -> ProbeReport {
         self.probe_changing(listeners, &network, &network)
     }
 
-    /// Like [`Self::probe`], with another network by the time that the endpoints are tested again.
+    /// Like [`Self::probe`], but the network has the faults `later` when the endpoints are tested again.
     fn probe_changing(&self, listeners: Option<&str>, first: Faults<'_>, later: Faults<'_>) -> ProbeReport {
         let plan = self.plan();
         let mut results = Results::default();
@@ -154,7 +154,10 @@ fn gaps(report: &ProbeReport) -> Vec<&str> {
 #[case(&[], &["Hairpin"])]
 #[case(BALANCER, &["Hairpin"])]
 #[case(HEADLESS, &[])]
-fn a_sound_service_passes_and_disproves_suspicions(#[case] edits: &[&str], #[case] untested: &[&str]) {
+fn a_healthy_service_passes_and_disproves_suspected_faults(
+    #[case] edits: &[&str],
+    #[case] untested: &[&str],
+) {
     let report = Cluster::new(2, 2, edits).probe(None, |_| None);
     assert!(
         report.check.findings.iter().all(|own| own.code == "HeadlessPortMapping"),
@@ -308,7 +311,7 @@ fn a_policy_is_named_if_it_selects_either_end(#[case] expected: &str, #[case] sp
 
 /// The accept queue is full after any number of connections, which the clients make in any order.
 #[test]
-fn a_backend_that_hangs_is_never_taken_for_the_proxy_or_the_network() {
+fn a_hanging_backend_is_not_mistaken_for_a_proxy_or_network_fault() {
     let mut cluster = Cluster::new(2, 1, BALANCER);
     cluster.options.host_network = true;
     let paths = std::cell::RefCell::new(Vec::new());
@@ -369,7 +372,7 @@ fn an_address_that_is_not_announced_is_not_blamed_on_routes() {
 }
 
 #[test]
-fn a_silent_endpoint_on_an_untested_node_has_two_causes() {
+fn a_timeout_on_an_untested_node_names_both_possible_causes() {
     let mut cluster = Cluster::new(2, 1, &[]);
     cluster.options.nodes = vec!["n2".into()];
     let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(LOST));

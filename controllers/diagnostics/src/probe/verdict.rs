@@ -20,7 +20,7 @@ const BACKEND_MAY_HANG: &str = " A backend that hangs or is overloaded causes th
 const FORWARDING_IS_LOSSY: &str = "The endpoints respond and some connections get through, so probably a node drops what it should \
     forward to other nodes, for example in its firewall's FORWARD chain.";
 
-/// What the objects add to the results.
+/// The information from the cluster's objects that supplements the results.
 #[derive(Debug, Default)]
 pub(super) struct Context {
     /// The findings of `explain`.

@@ -1,11 +1,11 @@
-//! The grammar of `--set`. `stages` applies the edits.
+//! Parses the edits of `--set`. The `stages` module applies them.
 
 use std::str::FromStr;
 
 use ipnet::IpNet;
 use serde_json::Value;
 
-/// The most nodes in a new zone: the size limit of a Kubernetes cluster.
+/// The maximum number of nodes in a new zone, which is the size limit of a Kubernetes cluster.
 const MAX_NODES: usize = 5000;
 
 /// An edit.
@@ -13,50 +13,50 @@ const MAX_NODES: usize = 5000;
 pub enum Edit {
     /// `max-endpoints-per-slice=N`.
     MaxEndpointsPerSlice(usize),
-    /// `zone.NAME=NODES`: a zone with so many nodes is added.
+    /// `zone.NAME=NODES`: adds a zone with this number of nodes.
     Zone {
         /// Its name.
         name: String,
-        /// How many nodes are in it.
+        /// The number of nodes in it.
         nodes: usize,
     },
     /// `node.NAME=drained`: the node is cordoned, and its pods are evicted and replaced.
     Drain(String),
     /// `node.NAME=gone`: the node is deleted, and its pods are replaced.
     NodeGone(String),
-    /// `node.NAME=zone:ZONE`: it is in another zone.
+    /// `node.NAME=zone:ZONE`: moves the node to another zone.
     NodeZone {
         /// The node.
         node: String,
         /// The zone.
         zone: String,
     },
-    /// `servicecidr.NAME=CIDR[,CIDR]`: it has these ranges.
+    /// `servicecidr.NAME=CIDR[,CIDR]`: sets the ranges of a ServiceCIDR.
     Cidr {
         /// Its name.
         name: String,
         /// Its ranges.
         cidrs: Vec<IpNet>,
     },
-    /// `service.NAMESPACE/NAME.FIELD=VALUE`, or a change with a name of its own.
+    /// `service.NAMESPACE/NAME.FIELD=VALUE`, or a named change such as `service.NAMESPACE/NAME=dual-stack`.
     Service {
         /// Its namespace.
         namespace: String,
         /// Its name.
         name: String,
-        /// What is changed.
+        /// The change to make.
         change: ServiceEdit,
     },
 }
 
-/// A change of a Service.
+/// A change to a Service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ServiceEdit {
     /// `=dual-stack`.
     DualStack,
     /// `=external-name:HOST`.
     ExternalName(String),
-    /// `.FIELD=VALUE`: a path below the object, or below its spec; null removes the field.
+    /// `.FIELD=VALUE`: sets a field, whose path starts at the object or at its spec. A null value removes the field.
     Field {
         /// The names of the fields, from the outermost.
         path: Vec<String>,
@@ -68,7 +68,7 @@ pub enum ServiceEdit {
 /// Why an edit cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
-    /// No value.
+    /// The edit has no `=VALUE` part.
     #[error(
         "{0:?} has no value: expected KEY=VALUE, such as max-endpoints-per-slice=50 or node.NAME=drained"
     )]
@@ -79,14 +79,14 @@ pub enum EditError {
          service.NAMESPACE/NAME.FIELD"
     )]
     Key(String),
-    /// A value that does not fit.
+    /// The value is invalid for its key.
     #[error("{key}: {value:?} is not a {expected}")]
     Value {
         /// The key.
         key: String,
         /// The value.
         value: String,
-        /// What it should be.
+        /// A description of the expected value.
         expected: &'static str,
     },
 }
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn edits_are_read() {
+    fn valid_edits_are_parsed() {
         let field = |value: Value| Edit::Service {
             namespace: "demo".into(),
             name: "hello".into(),

@@ -1,6 +1,4 @@
-//! What a write of a slice changes, endpoint by endpoint.
-//!
-//! Pure. Owns the lines of the diff.
+//! Formats a write of a slice as a diff, with one line for each endpoint that changes.
 
 use std::fmt::Write as _;
 
@@ -9,7 +7,7 @@ use foldhash::HashMap;
 use crate::cache::Endpoint;
 use crate::explain::planned::{Pair, difference};
 
-/// A line for each endpoint that comes (`+`), goes (`-`) or changes (`~`).
+/// Returns a line for each endpoint that is added (`+`), removed (`-`) or changed (`~`).
 pub(super) fn of(pair: &Pair) -> Vec<String> {
     let old = pair.old.as_ref().map_or(&[][..], |slice| &slice.endpoints[..]);
     let new = pair.new.as_ref().map_or(&[][..], |slice| &slice.endpoints[..]);

@@ -1,6 +1,6 @@
 //! Predicts the controllers' writes and their cost, for a set of objects and after each edit.
 //!
-//! Pure. It calls the planners of the controllers and the allocators.
+//! This module does no I/O. It calls the planners of the controllers and the allocators.
 
 pub mod edit;
 mod lines;
@@ -131,7 +131,8 @@ impl Simulator {
         self.simulate(asked, 0, planned).0
     }
 
-    /// [`Self::run`] at time `now`, in seconds since 1970, with the findings for the final state and the outages on the way.
+    /// Like [`Self::run`] at time `now`, in seconds since 1970. Also returns the findings for the final state, and the outages in earlier
+    /// steps.
     #[must_use]
     pub fn run_and_check(self, asked: &Asked, now: i64, planned: &dyn Fn()) -> (Simulation, CheckReport) {
         let (simulation, world) = self.simulate(asked, now, planned);

@@ -1,4 +1,4 @@
-//! What happens to pods when nodes are drained, lost or added.
+//! Simulates the eviction and rescheduling of pods when nodes are drained, lost or added.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

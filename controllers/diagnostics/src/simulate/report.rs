@@ -1,6 +1,6 @@
-//! What a simulation would write, as it is printed in JSON and YAML.
+//! The result of a simulation, as it is printed in JSON and YAML.
 //!
-//! Owns the shape and the names only.
+//! This module defines only the structure and the field names.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +80,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// What these writes cost.
+    /// Sums the cost of these writes.
     #[must_use]
     pub fn of(writes: &[Write]) -> Self {
         let mut totals = Self { writes: writes.len(), ..Self::default() };

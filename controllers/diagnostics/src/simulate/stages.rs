@@ -15,7 +15,7 @@ use crate::objects::NodeWire;
 use crate::text::Text;
 use crate::words::counted;
 
-/// The CPU of a new node, in thousandths, if that of the others is unknown.
+/// The CPU of a new node in millicores, if the CPU of the other nodes is unknown.
 const USUAL_CPU: i64 = 4000;
 
 /// Runs the steps of an edit, or returns why it is not valid.

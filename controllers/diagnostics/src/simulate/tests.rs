@@ -1,4 +1,4 @@
-//! A simulation ends where the controllers would: what is planned again after it is nothing.
+//! Checks that a simulation reaches the same state as the controllers would, so that planning again produces no writes.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ fn writes(simulation: &Simulation) -> Vec<Vec<(&str, &str)>> {
 const SLICE: &str = "EndpointSlice";
 
 #[test]
-fn what_is_missing_is_made_and_told_to_every_node() {
+fn missing_slices_are_created_and_sent_to_every_node() {
     let simulation = cluster(&[]).run(&Asked::default(), &|| {});
     assert_eq!(writes(&simulation), [[("Create", SLICE), ("Create", SLICE), ("Create", "Endpoints")]]);
     let totals = &simulation.steps[0].totals;
@@ -67,7 +67,7 @@ fn what_is_missing_is_made_and_told_to_every_node() {
 #[case::node_port("service.demo/web.type=NodePort", &["Create NodePort"])]
 #[case::no_selector("service.demo/web.selector=null", &["Create EndpointSlice"])]
 #[case::zone("zone.z3=2", &[""])]
-fn an_edit_is_what_it_costs(#[case] edit: &str, #[case] expected: &[&str]) {
+fn each_edit_causes_the_expected_writes(#[case] edit: &str, #[case] expected: &[&str]) {
     let simulation = cluster(&[edit]).run(&Asked::default(), &|| {});
     let said = |step: &Vec<(&str, &str)>| {
         let writes: Vec<String> = step.iter().map(|(verb, kind)| format!("{verb} {kind}")).collect();
@@ -78,13 +78,13 @@ fn an_edit_is_what_it_costs(#[case] edit: &str, #[case] expected: &[&str]) {
 }
 
 #[test]
-fn a_smaller_range_says_who_is_left_out() {
+fn shrinking_a_range_reports_the_services_outside_it() {
     let simulation = cluster(&["servicecidr.kubernetes=10.96.0.0/24"]).run(&Asked::default(), &|| {});
     assert_eq!(simulation.steps[1].notes, ["outside every range: demo/web (10.96.8.1)"]);
 }
 
 #[test]
-fn an_edit_that_cannot_be_is_said_and_the_others_go_on() {
+fn an_invalid_edit_is_reported_and_later_edits_still_run() {
     let simulation = cluster(&[
         "node.n9=drained",
         "service.demo/none=dual-stack",
@@ -99,7 +99,7 @@ fn an_edit_that_cannot_be_is_said_and_the_others_go_on() {
 }
 
 #[test]
-fn manifests_get_values_and_pods() {
+fn manifests_get_addresses_ports_and_pods() {
     let mut simulator = Simulator::new(Vec::new(), 100);
     let service = json!({"metadata": {"name": "web"}, "spec": {"type": "NodePort", "selector": {"app": "web"}, "ports": [{"port": 80}]}});
     add(&mut simulator, "", "Service", &service);
@@ -114,7 +114,7 @@ fn manifests_get_values_and_pods() {
 }
 
 #[test]
-fn what_was_carried_out_is_right() {
+fn planning_again_after_the_edits_produces_no_writes() {
     let edits = ["node.n1=drained", "service.demo/web=dual-stack", "max-endpoints-per-slice=2"];
     for count in 0..=edits.len() {
         let (_, mut world) = cluster(&edits[..count]).simulate(&Asked::default(), 0, &|| {});
@@ -138,7 +138,7 @@ fn a_field_path_is_followed_or_rejected(#[case] edit: &str, #[case] note: &str) 
 }
 
 #[test]
-fn writes_are_shown_for_the_services_that_are_asked_for() {
+fn writes_are_filtered_by_namespace_and_selector() {
     let of = |namespace: Option<&str>, selector: Option<&str>| {
         let asked = Asked {
             namespace: namespace.map(ToOwned::to_owned),

@@ -62,7 +62,8 @@ impl World<'_> {
                 continue;
             }
             let mut controllers = [Self::slices, Self::endpoints, Self::mirrors];
-            // Without a selector, the mirror decides what remains of the pods' slices.
+            // For a Service without a selector, the mirroring controller runs before the EndpointSlice controller, because the mirrored
+            // slices decide which of the pods' slices remain.
             if self
                 .snapshot
                 .index
@@ -80,7 +81,7 @@ impl World<'_> {
         self.steps.push(Step { name: name.to_owned(), writes, notes, ..Step::default() });
     }
 
-    /// All Services, and the names of Endpoints that have slices without one, in the order of their names.
+    /// Returns the sorted names of all Services, and of Endpoints objects that have mirrored slices but no Service.
     fn services(&self) -> BTreeSet<(Text, Text)> {
         let spaces = self.snapshot.index.namespaces.iter();
         spaces
@@ -214,7 +215,7 @@ fn of_endpoints(namespace: &Text, name: &Text, sent: &Request, message: String) 
         lines: Vec::new(),
         bytes: sent.body.len(),
         event_bytes: sent.body.len(),
-        // Proxies watch slices alone.
+        // Proxies watch only EndpointSlices.
         nodes: 0,
     }
 }
@@ -227,7 +228,7 @@ fn verb(verb: Verb) -> &'static str {
     }
 }
 
-/// The size of a slice as it is.
+/// The serialized size of an existing slice, in bytes.
 fn size(namespace: &Text, slice: &Arc<Slice>) -> usize {
     let same = SliceWrite::Update { old: Arc::clone(slice), new: Slice::clone(slice) };
     request(namespace, &same).map_or(0, |sent| sent.body.len())

@@ -1,4 +1,4 @@
-//! The rule of evidence: a contradiction counts anywhere, and an absence only where nothing could supply what is absent.
+//! The rule of evidence: a contradiction is a fault in any input, but a missing object is one only if nothing else could supply it.
 
 use rstest::rstest;
 
@@ -11,7 +11,7 @@ fn extra(spec: &str) -> String {
     object("v1", "Service", &format!("{{{spec} ports: [{{port: 9000}}]}}"))
 }
 
-/// The first finding if the input is all there is, if it installs a chart, and if a path was not read.
+/// `expected` is the first finding in three cases: the input is complete, it installs a chart, and one of its paths was not read.
 #[rstest]
 #[case(extra("selector: {app: grafana},"), ["Problem NoPods", "Note NoPods", "Note NoPods"])]
 #[case(extra(""), ["Warning NoEndpoints", "Note NoEndpoints", "Note NoEndpoints"])]
@@ -29,7 +29,7 @@ fn extra(spec: &str) -> String {
 #[case(SERVICE.replace("name: web", "name: web-headless").replace("app: web", "app: wbe"), ["Problem NoPods"; 3])]
 #[case(extra("selector: {app: x},").replace("9000", "80") + "\n" + &DEPLOYMENT.replace("web", "shop"), ["Problem NoPods"; 3])]
 #[case(SERVICE.replace("name: web", "name: two").replace("80", "80, targetPort: http"), ["Problem NamedPortMissing"; 3])]
-fn severity_follows_what_the_input_could_lack(#[case] other: String, #[case] expected: [&str; 3]) {
+fn severity_depends_on_how_complete_the_input_is(#[case] other: String, #[case] expected: [&str; 3]) {
     let objects = [SERVICE, DEPLOYMENT, &other].join("\n");
     assert_first(&objects, "", expected[0]);
     let release = object("helm.toolkit.fluxcd.io/v2", "HelmRelease", "{chart: {}}").replace("other", "stack");
@@ -61,7 +61,7 @@ fn first_finding_in_folder(manifests: &[&str], damaged: &str) -> String {
 #[case("app: x", "shop/x.yaml", "Note NoPods")]
 #[case("app: x", "other/x.yaml", "Problem NoPods")]
 #[case("app: wbe", "shop/x.yaml", "Problem NoPods")]
-fn a_damaged_manifest_in_the_same_folder_may_have_the_pods_unless_there_is_a_typo(
+fn an_unparsable_manifest_in_the_same_folder_downgrades_no_pods_unless_there_is_a_typo(
     #[case] selector: &str,
     #[case] damaged: &str,
     #[case] expected: &str,
@@ -99,10 +99,7 @@ fn a_service_of_another_tool_is_not_read() {
 #[case("{port: 80, nodePort: 443}", "Warning Rejected: assumed")]
 #[case("{port: 80, nodePort: 70000}", "Problem Rejected: 70000")]
 #[case("{port: 80, nodePort: 443}, {port: 81, nodePort: 444}", "Problem Rejected: spec.ports[0].name")]
-fn files_do_not_show_the_node_port_range_but_that_hides_no_other_mistake(
-    #[case] ports: &str,
-    #[case] expected: &str,
-) {
+fn an_assumed_node_port_range_does_not_hide_other_errors(#[case] ports: &str, #[case] expected: &str) {
     let service = SERVICE.replace("[{port: 80}]", &format!("[{ports}], type: NodePort"));
     assert_first(&[&service, DEPLOYMENT].join("\n"), "", expected);
 }

@@ -38,7 +38,7 @@ fn client(container: &str) -> String {
 #[case("readinessProbe: {httpGet: {port: 81}}, args: ['--health=:81']", "")]
 #[case("livenessProbe: {httpGet: {port: http}}", "Note ProbePortMissing")]
 #[case("containerPort: 80", "Problem UnknownField")]
-fn a_listener(#[case] container: &str, #[case] expected: &str) {
+fn the_listening_port_is_inferred_from_the_container(#[case] container: &str, #[case] expected: &str) {
     assert_first(&server(container), "", expected);
 }
 
@@ -48,7 +48,7 @@ fn a_listener(#[case] container: &str, #[case] expected: &str) {
 #[case(r"database:\n  host: localhost\n  port: 5432", "")]
 #[case(r"bind 127.0.0.1\nport 80", "Warning ListensOnLoopback: app.conf")]
 #[case(r"# bind 127.0.0.1\nport 80", "")]
-fn a_configuration_file(#[case] text: &str, #[case] expected: &str) {
+fn the_listening_port_is_inferred_from_a_configuration_file(#[case] text: &str, #[case] expected: &str) {
     let map =
         format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: m}}, data: {{app.conf: \"{text}\"}}}}");
     let manifests = server("volumeMounts: [{name: v}]")
@@ -68,7 +68,7 @@ fn a_configuration_file(#[case] text: &str, #[case] expected: &str) {
 #[case("http://web.prod.svc.cluster.local", "Warning ClientHostMismatch")]
 #[case("web.svc.cluster.local", "Warning ClientHostMismatch")]
 #[case("web-0.web", "Warning ClientHostMismatch: no DNS record")]
-fn an_address_in_a_client(#[case] value: &str, #[case] expected: &str) {
+fn addresses_in_client_settings_are_checked(#[case] value: &str, #[case] expected: &str) {
     let manifests =
         [server("name: c"), client(&format!("env: [{{name: API_HOST, value: '{value}'}}]"))].join("\n");
     assert_first(&manifests, "", expected);
@@ -86,7 +86,11 @@ fn an_address_in_a_client(#[case] value: &str, #[case] expected: &str) {
 #[case("shop", "egress: [{ports: [{port: 53, protocol: UDP}]}]", "Warning EgressBlocked: port 80")]
 #[case("shop", "egress: [{ports: [{port: 53, protocol: UDP}, {port: 80}]}]", "")]
 #[case("nothing", "ingress: []", "Note NetworkPolicySelectsNothing")]
-fn a_policy_between_client_and_server(#[case] app: &str, #[case] rules: &str, #[case] expected: &str) {
+fn network_policies_between_client_and_server_are_checked(
+    #[case] app: &str,
+    #[case] rules: &str,
+    #[case] expected: &str,
+) {
     let policy = object(
         "networking.k8s.io/v1",
         "NetworkPolicy",
@@ -143,7 +147,7 @@ fn second(metadata: &str) -> String {
     "Warning MonitorPortMissing: container port"
 )]
 #[case(ingress("{name: web}"), "Problem IngressPortMissing")]
-fn another_manifest(#[case] other: String, #[case] expected: &str) {
+fn related_manifests_are_checked(#[case] other: String, #[case] expected: &str) {
     assert_first(&[SERVICE, DEPLOYMENT, &other].join("\n"), "", expected);
 }
 
@@ -188,7 +192,7 @@ fn unknown_slices_and_redacted_addresses_are_not_faults() {
 }
 
 #[test]
-fn causes_that_objects_cannot_show_are_named() {
+fn causes_that_objects_cannot_show_are_listed_as_next_steps() {
     let kinds: Vec<&str> =
         report(&[STORED, POD].join("\n"), "").unknown.iter().map(|unknown| unknown.kind).collect();
     assert_eq!(kinds, ["Client", "Node access", "Listener", "Network"]);

@@ -66,7 +66,7 @@ fn excerpts_are_not_mistaken_for_faults() {
 }
 
 #[test]
-fn only_a_published_pod_is_said_to_receive_traffic() {
+fn only_a_published_pod_is_reported_as_receiving_traffic() {
     assert_eq!(web(&cluster("", &[])).pods[0].message, "eligible for traffic");
     let published =
         cluster(SLICE, &["0.1] => 0.1], targetRef: {kind: Pod, namespace: default, name: web-5d-x, uid: p}"]);

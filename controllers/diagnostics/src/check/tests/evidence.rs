@@ -1,4 +1,4 @@
-//! A finding is as severe as its evidence, and what was not checked does not pass.
+//! The severity of a finding depends on its evidence, and anything that could not be checked is reported instead of passing silently.
 
 use rstest::rstest;
 
@@ -59,7 +59,7 @@ fn prometheus(kind: &str, name: &str) -> String {
     "Note NoPods: Database db"
 )]
 #[case("{app: frontend}", prometheus("Prometheus", "frontend") + "\n" + DEPLOYMENT, "Problem NoPods: Deployment web")]
-fn only_a_related_resource_excuses_a_selector(
+fn only_a_related_custom_resource_downgrades_no_pods_to_a_note(
     #[case] labels: &str,
     #[case] other: String,
     #[case] expected: &str,
@@ -106,7 +106,10 @@ const INJECTED: &str = "metadata: {labels: {sidecar.istio.io/inject: 'true', app
 #[case(&[("{port: 80}", "{name: https, port: 443, targetPort: 9443}"), ("containerPort: 80", "name: http, containerPort: 9443")], "")]
 #[case(&[(SELECTOR, "")], "Problem NoEndpoints: Deployment web has the pod labels app=web")]
 #[case(&[("Service, metadata: {", "Service, metadata: {annotations: {service-control-plane.io/ignore: NoPod}, ")], "Note IgnoreMisspelled: \"NoPod\"")]
-fn an_edit(#[case] edits: &[(&str, &str)], #[case] expected: &str) {
+fn edited_manifests_get_the_severity_that_the_evidence_supports(
+    #[case] edits: &[(&str, &str)],
+    #[case] expected: &str,
+) {
     let manifests = edits.iter().fold(format!("{SERVICE}\n{DEPLOYMENT}"), |text, (from, to)| {
         assert!(text.contains(from), "{from}");
         text.replace(from, to)
@@ -121,7 +124,10 @@ fn an_edit(#[case] edits: &[(&str, &str)], #[case] expected: &str) {
 #[case("until pg_isready -h db -U web; do echo waiting for web 80; done", "")]
 #[case("until nslookup web; do sleep 1; done", "")]
 #[case("if nc -z web 80; then touch /join; fi", "")]
-fn an_init_container(#[case] script: &str, #[case] expected: &str) {
+fn an_init_container_that_waits_for_its_own_service_is_reported(
+    #[case] script: &str,
+    #[case] expected: &str,
+) {
     let init = format!("initContainers: [{{command: [sh, -c, '{script}']}}], containers");
     assert_first(&[SERVICE, &DEPLOYMENT.replace("containers", &init)].join("\n"), "", expected);
 }
@@ -158,7 +164,10 @@ const VARIABLE: &str = "args: [\"set $up http://web.default.svc.cluster.local;\\
 #[case(policy("[]").replace("app: web", "prometheus: k8s") + "\n" + &prometheus("Prometheus", "k8s"), "Note NetworkPolicySelectsNothing: Prometheus k8s")]
 #[case(policy("[{from: [{podSelector: {}}]}]"), "")]
 #[case(client("args: ['--advertise=web:80']") + "\n" + &policy("[], policyTypes: [Egress]").replace("web", "shop"), "")]
-fn another_manifest(#[case] other: String, #[case] expected: &str) {
+fn related_manifests_get_the_severity_that_the_evidence_supports(
+    #[case] other: String,
+    #[case] expected: &str,
+) {
     assert_first(&[SERVICE, DEPLOYMENT, &other].join("\n"), "", expected);
 }
 

@@ -79,7 +79,7 @@ fn an_annotation_on_another_kind_is_reported(#[case] start: &str, #[case] fix: &
 #[rstest]
 #[case(1800, true)]
 #[case(3000, false)]
-fn a_warning_that_is_no_longer_repeated_has_ended(#[case] now: i64, #[case] is_reported: bool) {
+fn a_warning_event_expires_when_it_is_no_longer_repeated(#[case] now: i64, #[case] is_reported: bool) {
     let mut snapshot = input(Subject::All, &cluster(&["AllEndpointsUnhealthy"], &[]), "").finish(now);
     snapshot.of_server = true;
     let first =

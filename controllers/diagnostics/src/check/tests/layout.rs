@@ -177,7 +177,11 @@ fn relabeled() -> String {
 #[case::flux(&[("/r/flux", flux()), ("/r/apps/shop/k", split(&typo(&app("web"))))], 1, &["Problem NoPods /r/apps/shop/k"])]
 #[case::an_omitted_namespace(&[("shop/a", split(&app("web")))], 1, &["Note NamespaceOmitted shop/a"])]
 #[case::an_omitted_namespace_in_another_folder(&[("a/a", SERVICE.into()), ("b/a", split(DEPLOYMENT))], 1, &["Note NoPods a/a"])]
-fn a_repository(#[case] files: Files<'_>, #[case] services: usize, #[case] expected: &[&str]) {
+fn references_are_resolved_according_to_the_repository_layout(
+    #[case] files: Files<'_>,
+    #[case] services: usize,
+    #[case] expected: &[&str],
+) {
     let report = checked(files);
     let found: Vec<String> = report
         .findings

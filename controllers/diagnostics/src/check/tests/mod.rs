@@ -158,7 +158,7 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
 #[case("name: c,", "args: [--host, 127.0.0.1],", "Warning ListensOnLoopback: --host=127.0.0.1")]
 #[case("name: c,", "args: ['--metrics-bind-address=127.0.0.1:81', --db-host=localhost],", "")]
 #[case("name: c,", "args: ['--listen=127.0.0.1:80']}, {name: proxy,", "")]
-fn a_mistake_in_manifests(#[case] from: &str, #[case] to: &str, #[case] expected: &str) {
+fn a_mistake_in_manifests_is_reported_first(#[case] from: &str, #[case] to: &str, #[case] expected: &str) {
     let manifests = format!("{SERVICE}\n{DEPLOYMENT}");
     assert!(manifests.contains(from));
     assert_first(&manifests.replace(from, to), "", expected);
@@ -203,7 +203,7 @@ fn a_mistake_in_manifests(#[case] from: &str, #[case] to: &str, #[case] expected
     ),
     "Warning ReservationViolated"
 )]
-fn another_object_in_a_cluster(#[case] other: String, #[case] expected: &str) {
+fn a_conflict_with_another_stored_object_is_reported(#[case] other: String, #[case] expected: &str) {
     assert_first(&[POD, STORED, CIDR, &other].join("\n"), "", expected);
 }
 
@@ -215,7 +215,7 @@ fn another_object_in_a_cluster(#[case] other: String, #[case] expected: &str) {
     "Warning ReservationUnused: expired",
     "Warning ReservationUnused"
 )]
-fn a_reservation_for_the_service(#[case] address: &str, #[case] stored: &str, #[case] manifest: &str) {
+fn an_unused_reservation_is_reported(#[case] address: &str, #[case] stored: &str, #[case] manifest: &str) {
     let reservation = format!("{{namespace: default, name: web, address: {address}}}");
     let pool = ours("ServicePool", &format!("{{addresses: [10.96.0.0/24], reservations: [{reservation}]}}"));
     assert_first(&[POD, STORED, CIDR, &pool].join("\n"), "", stored);
@@ -226,7 +226,7 @@ fn a_reservation_for_the_service(#[case] address: &str, #[case] stored: &str, #[
 #[case("fd00:96::710", "")]
 #[case("FD00:96::0710", "Warning ClusterIPNotCanonical: canonical form, fd00:96::710")]
 #[case("fd00:96:0::54", "Warning ClusterIPNotCanonical: fd00:96:0::54")]
-fn the_spelling_of_a_cluster_ip(#[case] ip: &str, #[case] expected: &str) {
+fn a_non_canonical_cluster_ip_is_reported(#[case] ip: &str, #[case] expected: &str) {
     let manifest = SERVICE.replace(SELECTOR, &format!("{SELECTOR}clusterIP: '{ip}', "));
     assert_first(&[&manifest, DEPLOYMENT].join("\n"), "", expected);
     let stored = STORED.replace("10.96.0.9", &format!("'{ip}'")).replace("IPv4", "IPv6");
@@ -252,7 +252,11 @@ fn the_spelling_of_a_cluster_ip(#[case] ip: &str, #[case] expected: &str) {
     "Problem NoReadyEndpoint: Insufficient cpu"
 )]
 #[case("[{ports", "[{env: [{name: HOST, value: localhost}], ports", "Warning ListensOnLoopback")]
-fn a_state_of_a_cluster(#[case] from: &str, #[case] to: &str, #[case] expected: &str) {
+fn faults_in_the_status_of_stored_objects_are_reported(
+    #[case] from: &str,
+    #[case] to: &str,
+    #[case] expected: &str,
+) {
     assert_first(&[STORED, POD].join("\n").replace(from, to), "", expected);
 }
 
@@ -272,7 +276,7 @@ fn a_state_of_a_cluster(#[case] from: &str, #[case] to: &str, #[case] expected: 
 #[case(DEPLOYMENT.replace("Port: 80", "Port: 3000"), "Warning TargetPortNotDeclared: 3000")]
 #[case(DEPLOYMENT.replace("replicas: 2", "replicas: 0"), "Problem RemovesAllEndpoints")]
 #[case([SERVICE, SERVICE].join("\n"), "Warning DuplicateService")]
-fn a_change_to_a_cluster(#[case] changes: String, #[case] expected: &str) {
+fn changes_are_checked_against_the_stored_objects(#[case] changes: String, #[case] expected: &str) {
     assert_first(&[STORED, POD, CIDR].join("\n"), &changes, expected);
 }
 
@@ -309,7 +313,7 @@ fn host_names_and_repeated_port_names_are_checked() {
 }
 
 #[test]
-fn missing_pods_support_no_conclusion() {
+fn input_without_pods_produces_no_findings() {
     let endpoints = ENDPOINTS.replace("name: web", "name: web, namespace: default, uid: e");
     let elsewhere = POD.replace("default", "shop");
     for objects in

@@ -135,7 +135,7 @@ fn changes_are_planned_around_the_addresses_in_use() {
 }
 
 #[test]
-fn nothing_follows_from_pools_that_could_not_all_be_listed() {
+fn an_incomplete_list_of_pools_produces_no_findings() {
     let mut input = input(Subject::All, &manifests(&[METALLB, &rival()], &["-192.0.2.11 => "]), "");
     input.miss_pools();
     let report = check(&input.finish(0), &Scope::default(), &Question::default());

@@ -127,7 +127,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 8, ..ProptestConfig::default() })]
 
     #[test]
-    fn folders_are_reordered((mut manifests, expected) in repository(), prefixes in any::<[u8; 26]>()) {
+    fn reordering_folders_does_not_change_the_findings((mut manifests, expected) in repository(), prefixes in any::<[u8; 26]>()) {
         prop_assert_eq!(&found(&manifests), &expected);
         for own in &mut manifests {
             own.folder = format!("{}-{}", prefixes[usize::from(own.folder.as_bytes()[0] - b'a')], own.folder);
@@ -136,7 +136,7 @@ proptest! {
     }
 
     #[test]
-    fn files_are_split_or_joined((mut manifests, expected) in repository(), is_split in any::<bool>()) {
+    fn splitting_or_joining_files_does_not_change_the_findings((mut manifests, expected) in repository(), is_split in any::<bool>()) {
         for (position, own) in manifests.iter_mut().enumerate() {
             own.file = if is_split { position } else { 0 };
         }
@@ -144,7 +144,7 @@ proptest! {
     }
 
     #[test]
-    fn identical_objects_are_repeated(
+    fn repeating_identical_objects_does_not_change_the_findings(
         (mut manifests, expected) in repository(),
         copies in prop::collection::vec((any::<Index>(), place()), 1..6),
     ) {
@@ -160,7 +160,7 @@ proptest! {
     }
 
     #[test]
-    fn an_unrelated_application_is_added(
+    fn adding_an_unrelated_application_does_not_change_the_findings(
         (mut manifests, expected) in repository(),
         places in prop::collection::vec(place(), 1..4),
     ) {

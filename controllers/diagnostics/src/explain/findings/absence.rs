@@ -1,8 +1,8 @@
-//! The rule of evidence: how severe a finding is if it rests on something being absent.
+//! The rule of evidence, which sets the severity of a finding that is based on a missing object.
 //!
-//! Files are an incomplete view of a cluster. Two objects that contradict each other are a fault wherever they are read,
-//! but an absence is one only on a cluster, in a complete dump, or in an input where nothing could supply what is absent.
-//! Otherwise the finding is a note that says why it was not checked. Rules pass such findings through [`weigh`].
+//! Files are an incomplete view of a cluster. Two objects that contradict each other are a fault in any input. A missing object is a fault
+//! only on a cluster, in a complete dump, or in an input where nothing else could supply it. Otherwise the finding becomes a note that
+//! explains why it was not checked. Rules pass such findings through [`weigh`].
 
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
@@ -12,7 +12,7 @@ use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Severity;
 use crate::explain::snapshot::Snapshot;
 
-/// What a finding did not find.
+/// The missing object that a finding is based on.
 #[derive(Clone, Copy)]
 pub(crate) enum Absent<'a> {
     /// Pods with these labels, in the subject's namespace.
@@ -21,13 +21,13 @@ pub(crate) enum Absent<'a> {
     Autoscaler,
     /// The endpoints of a Service without a selector.
     Endpoints { workload: Fit },
-    /// A Service, for which `closest` was probably meant.
+    /// A Service. `closest` is the existing Service that was probably meant.
     Service { namespace: &'a str, name: &'a str, closest: Option<&'a Key> },
     /// A NetworkPolicy rule, in the subject's namespace, that allows some traffic.
     PolicyRule,
     /// A load balancer pool or an advertisement.
     Pool,
-    /// A node port range that has a port outside the assumed one.
+    /// A node port range that includes a port outside the assumed range.
     PortRange,
 }
 
@@ -44,7 +44,7 @@ impl Absent<'_> {
         }
     }
 
-    /// Whether it is often set up from elsewhere, which leaves no trace in the files.
+    /// Whether the missing object is often managed separately, which leaves no trace in the files.
     fn is_often_separate(self) -> bool {
         match self {
             Self::Service { .. } | Self::PolicyRule | Self::Pool | Self::PortRange => true,
@@ -58,13 +58,13 @@ impl Absent<'_> {
 /// How well the best workload in the input fits a Service that has no backends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fit {
-    /// No workload could be meant.
+    /// No workload could be the intended backend.
     None,
-    /// One could be meant.
+    /// A workload could be the intended backend.
     Possible,
-    /// One is alongside the Service and could serve its port.
+    /// A workload is defined alongside the Service and could serve its port.
     Likely,
-    /// One has nearly the Service's labels, or its name. The two objects contradict each other.
+    /// A workload has the Service's name, or labels that nearly match its selector. The two objects contradict each other.
     Certain,
 }
 
@@ -94,7 +94,7 @@ struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// Why the absence proves nothing.
+    /// Returns the reason why the absence is inconclusive, if there is one.
     fn doubt(&self) -> Option<String> {
         if let Some(policy) = self.other_policy() {
             return Some(format!("other kinds of policy, such as {policy}, may allow it"));
@@ -142,7 +142,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// Whether the subject has yet to be applied, possibly together with what it lacks.
+    /// Whether the subject has not been applied yet. The missing object may then be applied together with it.
     fn is_manifest(&self) -> bool {
         let related = &self.snapshot.related;
         if self.subject.kind == "Service" {
@@ -203,7 +203,7 @@ impl Evidence<'_> {
         related.operators.installer(namespace).filter(|_| !matches!(self.absent, Absent::Pool))
     }
 
-    /// A part of the cluster that these files visibly leave out.
+    /// Describes a part of the cluster that these files evidently do not cover.
     fn gap(&self, fit: Fit) -> Option<String> {
         let related = &self.snapshot.related;
         if let Absent::Service { namespace, closest: Some(closest), .. } = self.absent

@@ -21,7 +21,7 @@ const ANNOUNCER_REASONS: &str = "AddressConflict AnnouncerDegraded NoAdvertiseme
 const ASSIGNMENT_REASONS: &str = "AddressExcluded AddressInUse AddressReserved InvalidRequest NoPool NotSelected \
     OtherController OutsideOfPools PoolFull SharingConflict";
 
-/// By Service.
+/// The references to each Service.
 pub(super) type References<'a> = HashMap<&'a Key, Vec<(&'a ObjectId, &'a Reference)>>;
 
 pub(super) fn index(related: &Related) -> References<'_> {
@@ -39,7 +39,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         return;
     }
     let of_pools = case.lookup.balancers.of_service(case.key, case.object);
-    // These name the cause, which the Service's last warning would only repeat.
+    // The pool findings name the cause, which the Service's last warning Event would only repeat.
     if of_pools.is_empty() {
         found.extend(load_balancer(case));
     }
@@ -158,7 +158,7 @@ pub(super) fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     }
 }
 
-/// A Route names a port of the endpoints: its name is the Service port's, and its number the pod's.
+/// Checks the port of an OpenShift Route. A port name refers to the Service port, but a port number refers to the pod's port.
 fn openshift_route(case: &Case<'_, '_>, route: &str, reference: &Reference) -> Option<Finding> {
     let ports = &case.service.ports;
     let targets =

@@ -1,4 +1,4 @@
-//! The Services whose traffic manifests may change without changing the Services or their pods.
+//! Finds the Services whose traffic the manifests may affect without changing the Services or their pods.
 
 use foldhash::HashSet;
 

@@ -1,4 +1,4 @@
-//! Cluster IPs and node ports that are missing, shared, or against a pool, reservation or range.
+//! Cluster IPs and node ports that are missing, are used twice, or violate a pool, reservation or range.
 
 use foldhash::HashMap;
 use service_allocators::non_canonical_addresses;

@@ -1,7 +1,7 @@
 //! Load balancer addresses from pools: where they come from, and why they are not assigned or not announced.
 //!
-//! The evidence for a stored Service is its conditions. If a manifest changes the Service or the pools, those describe an
-//! earlier state, so the Service is planned as the controller would plan it.
+//! The evidence for a stored Service is its conditions. If a manifest changes the Service or the pools, the conditions describe an earlier
+//! state, so the Service is planned as the controller would plan it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -87,7 +87,7 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Gives a Service's load balancer addresses their origin, and adds the planned ones.
+    /// Sets the origin of a Service's load balancer addresses in `facts`, and adds the planned addresses.
     pub(crate) fn describe(&self, key: &Key, service: &Service, facts: &mut Vec<AddressFacts>) {
         for address in self.addresses(key, service) {
             let Some(message) = self.origin(service, address) else { continue };
@@ -97,7 +97,7 @@ impl<'a> Balancers<'a> {
         }
     }
 
-    /// Why no new Service can get an address of a pool that no Service has.
+    /// Returns the reason why an unused address of a pool cannot be assigned to a new Service, if there is one.
     pub(crate) fn obstacle(&self, address: IpAddr) -> Option<String> {
         let spec = ServiceSpec { load_balancer_ip: Some(address.to_string()), ..ServiceSpec::default() };
         let service = Service { spec: Some(spec), ..Service::default() };
@@ -147,7 +147,7 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// The reason and message of a failed assignment, and whether the facts that it was planned from are known.
+    /// Returns the reason and message of a failed assignment, and whether the inputs that the failure depends on are known.
     fn assignment<'s>(&'s self, key: &Key, service: &'s Service) -> Option<(&'s str, &'s str, bool)> {
         let Some(planned) = self.planned.get(key) else {
             let stored = condition(service, ASSIGNED_CONDITION).filter(|own| own.reason != "Assigned")?;
@@ -207,7 +207,8 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// The last announcer to stop leaves the condition as it was. The lab runs announcers without pods.
+    /// Warns if the cluster has no announcer pod, because the last announcer to stop leaves the condition unchanged. The lab is exempt,
+    /// because it runs announcers without pods.
     fn without_announcers(&self, subject: &str) -> Option<Finding> {
         let related = &self.snapshot.related;
         (related.lacks_announcers && !related.pools.nodes.values().any(Node::is_simulated)).then(|| {
@@ -229,7 +230,7 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// A sentence about the nodes that a label keeps from announcing, as kubeadm's does for the control plane.
+    /// Returns a sentence that names the nodes which a label excludes from announcing. kubeadm sets that label on control plane nodes.
     fn excluded_nodes(&self) -> Option<String> {
         let nodes = self.snapshot.related.pools.nodes.iter();
         let names = listed(
@@ -240,7 +241,8 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Why the advertisements of a pool let no node announce, for a Service with these labels or for any.
+    /// Returns a finding if the advertisements of a pool allow no node to announce its addresses. `service` is the labels of the Service to
+    /// check, or `None` for any Service.
     fn silence(&self, subject: &str, pool: &Pool, service: Option<&Labels>) -> Option<Finding> {
         let objects = &self.snapshot.related.pools;
         let is_own = pool.kind == PoolKind::LoadBalancerPool;
@@ -309,7 +311,7 @@ impl<'a> Balancers<'a> {
             .flat_map(|(key, service)| self.addresses(key, service))
             .collect();
         let valid = self.allocator.pools().enumerate().filter_map(move |(position, pool)| {
-            // An allocator compares the pool with all its others, so one that overlaps none gets its own.
+            // An allocator compares a pool with all of its other pools. To avoid that cost, a pool without overlaps gets its own allocator.
             let mut alone = LoadBalancers::default();
             let allocator = if overlapping.contains(&position) {
                 &self.allocator
@@ -326,7 +328,7 @@ impl<'a> Balancers<'a> {
             if pool.ranges.is_empty() && found.is_empty() {
                 found.push(Code::PoolInvalid.problem("spec.addresses is missing or empty."));
             }
-            // Otherwise its Services have the finding.
+            // If the pool is in use, the finding is reported on its Services instead.
             if pool.ranges.iter().all(|range| used.range(range.first..=range.last).next().is_none()) {
                 found.extend(self.silence("the pool's addresses", pool, None));
             }

@@ -12,7 +12,7 @@ const EFFECTS: [(Code, &[Code]); 4] = [
     (Code::NoPods, &[Code::LocalPolicyDrops]),
 ];
 
-/// Keeps an effect if it is more severe than its cause.
+/// Removes each finding that follows from another one, unless it is more severe than its cause.
 pub(super) fn drop_effects(found: &mut Vec<Finding>) {
     for (cause, effects) in EFFECTS {
         let causes = found.iter().filter(|finding| finding.reason == cause.name());

@@ -12,7 +12,7 @@ use crate::explain::profile::{Meaning, Setting, image_ports, is_for_browser, is_
 use crate::explain::related::Key;
 use crate::words::listed;
 
-/// The most findings about the clients of one Service.
+/// The maximum number of findings about the clients of one Service.
 const REPORTED: usize = 3;
 
 /// A setting that points at a Service.
@@ -37,7 +37,7 @@ enum Link {
 
 pub(super) type Clients<'s> = HashMap<&'s Key, Vec<Client<'s>>>;
 
-/// Returns the clients of each Service, and the hosts that lead to none.
+/// Returns the clients of each Service, and the hosts that resolve to no Service.
 pub(super) fn index<'s>(lookup: &Lookup<'s>) -> (Clients<'s>, Vec<(Application<'s>, &'s str)>) {
     let (mut clients, mut unresolved) = (Clients::default(), Vec::new());
     let mut resolved = HashMap::default();
@@ -247,7 +247,7 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     if let Some(why) = wrong_port(case, client) {
         return Some(Code::ClientPortMismatch.warning(message(&why)));
     }
-    // A server tells its clients the address that it advertises, and does not connect to it.
+    // A server sends its advertised address to its clients, and does not connect to that address itself.
     if client.setting.key.contains("advertise") {
         return None;
     }

@@ -1,4 +1,4 @@
-//! Findings on the objects around Services: references and selectors that lead nowhere, and failing cluster components.
+//! Findings on objects other than Services: dangling references, selectors that match nothing, and failing cluster components.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(crate) struct Dangling<'s> {
     pub service: Option<&'s Key>,
 }
 
-/// Items by namespace and label, so that a selector is not tried on all of them. The empty namespace has all.
+/// An index of items by namespace and label, so that a selector is not tested against all of them. The empty namespace contains every item.
 struct Labeled<'a, T>(HashMap<(&'a str, &'a str, &'a str), Vec<T>>);
 
 impl<'a, T: Copy> Labeled<'a, T> {
@@ -71,7 +71,7 @@ pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
     found
 }
 
-/// The likely Service for a name that has none, and a sentence that says so.
+/// Returns the Service that an unknown name was probably meant for, and a sentence that suggests it.
 fn suggestion<'s>(lookup: &Lookup<'s>, namespace: &'s str, name: &'s str) -> (Option<&'s Key>, String) {
     let names = lookup.names();
     let key = names.similar(namespace, name, None).or_else(|| names.anywhere(name, namespace));
@@ -107,7 +107,8 @@ fn references<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
     }
 }
 
-/// Addresses that can only mean a Service, in a namespace that has none like it. One client is named for each.
+/// Reports client addresses that can only refer to a Service, if the namespace has no such Service and no similar one. One client is named
+/// for each address.
 fn clients<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
     let mut missing = BTreeMap::new();
     for (app, host) in &lookup.unresolved {

@@ -155,11 +155,11 @@ fn chained(case: &Case<'_, '_>) -> Option<Finding> {
     )
 }
 
-/// Judges a Service by its slices and Endpoints alone.
+/// Checks a Service using only its EndpointSlices and Endpoints object.
 fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
     let subsets = manual_subsets(case);
-    // A mirror says nothing more than its source, which may be newer.
+    // A mirrored slice adds no information to its Endpoints object, which may be newer.
     let slices = case.explanation.slices.iter().filter(|slice| {
         slice.state != SliceState::ToDelete
             && (object.is_none() || slice.managed_by.as_deref() != Some(keys::MIRROR_MANAGER))
@@ -236,7 +236,7 @@ fn is_unpublished(case: &Case<'_, '_>) -> bool {
     let in_slices =
         explanation.slices.iter().any(|slice| slice.state != SliceState::ToCreate && slice.ready > 0);
     let in_endpoints = explanation.endpoints.as_ref().is_some_and(|object| object.ready > 0);
-    // Files may have these kinds for other namespaces only.
+    // Files may contain EndpointSlices and Endpoints only for other namespaces.
     let is_proven = (snapshot.of_server && snapshot.knows(Kind::EndpointSlice))
         || (!in_endpoints && snapshot.published_in.contains(&case.key.0));
     is_proven

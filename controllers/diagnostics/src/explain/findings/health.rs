@@ -17,7 +17,7 @@ use crate::explain::snapshot::Snapshot;
 use crate::keys;
 use crate::words::listed;
 
-/// How late the repetition of a warning may be, including the difference between the clocks.
+/// The maximum delay with which a warning Event may be repeated, including clock skew.
 const SLACK_SECONDS: i64 = 300;
 
 /// The findings for each slice of a Service that has any.
@@ -126,7 +126,7 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let has_unready =
         endpoints().any(|one| one.conditions.as_ref().is_some_and(|own| own.ready == Some(false)));
     match latest(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {
-        // By default these stay ready, so their conditions say nothing.
+        // By default, endpoints stay ready if all of them are unhealthy, so their conditions do not show the failure.
         Some(event) if event.reason == "AllEndpointsUnhealthy" => {
             found.push(Code::AllEndpointsUnhealthy.problem(quoted(event)));
         }
@@ -149,7 +149,7 @@ fn latest<'a>(
     let own = events.filter(|event| event.slice_uid == uid && reasons.contains(&&*event.facts.reason));
     // Times are whole seconds, but the names end in nanoseconds.
     let event = &own.max_by_key(|event| (&event.facts.time, &event.name))?.facts;
-    // A warning can end without an Event while no controller runs, but it is then no longer repeated.
+    // A fault can end without an Event while no controller runs, but its warning is then no longer repeated.
     let age = snapshot.now - event.time.parse::<k8s_openapi::jiff::Timestamp>().ok()?.as_second();
     let is_repeated = age <= REPEAT_WARNINGS.as_secs().cast_signed() + SLACK_SECONDS;
     (event.r#type == "Warning" && (is_repeated || !snapshot.of_server)).then_some(event)

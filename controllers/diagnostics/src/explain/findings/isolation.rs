@@ -182,7 +182,7 @@ pub(super) fn between(
     })
 }
 
-/// Whether a peer of a policy in namespace `home` matches a pod. IP blocks and unknown namespace labels may.
+/// Whether a peer of a policy in namespace `home` may match a pod. IP blocks and unknown namespace labels are assumed to match.
 fn may_match(related: &Related, peer: &Peer, home: &str, app: &Application<'_>) -> bool {
     let namespace = &**app.namespace;
     let in_namespace = match (&peer.namespaces, related.namespace_labels.get(namespace)) {

@@ -19,7 +19,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             on_loopback(app, server, target).or_else(|| elsewhere(case, app, server, port, target))
         })
     });
-    // One setting or command usually decides for all ports.
+    // A single setting or command usually determines all ports, so each code is reported once.
     let mut of_ports: Vec<Finding> = of_ports.collect();
     of_ports.sort_by_key(Finding::rank);
     of_ports.dedup_by_key(|finding| finding.reason);
@@ -37,7 +37,7 @@ pub(super) fn is_confirmed(app: &Application<'_>, port: u16) -> bool {
 
 fn on_loopback(app: &Application<'_>, server: &Container, target: u16) -> Option<Finding> {
     let configuration = app.configuration(server);
-    // Another container may proxy to this one, so a setting without a port counts only if there is none.
+    // Another container may proxy to this one, so a setting without a port counts only if the pod has a single container.
     let applies = |setting: &&Setting| {
         setting.meaning == Meaning::Loopback
             && configuration.port_of(setting).map_or(app.profile.containers.len() == 1, |port| port == target)
@@ -135,7 +135,8 @@ fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
             });
         }
         let port = probe.port.filter(|port| !containers.iter().any(|any| any.ports.contains(port)))?;
-        // Many servers have a separate health port that they do not declare. A copied probe has a common one.
+        // Many servers have a separate health port that they do not declare. A probe copied from another workload usually has a common
+        // port.
         let suspect =
             matches!(port, 80 | 443 | 3000 | 5000 | 8000 | 8080) || !image_ports(&container.image).is_empty();
         let plausible = (!suspect && container.ports.len() > 1)

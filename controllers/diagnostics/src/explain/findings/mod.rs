@@ -1,6 +1,6 @@
 //! The findings for a Service. `check`, `explain`, `simulate` and the web UI all get them from here.
 //!
-//! Each child module is a group of rules over one [`Case`]. A rule looks only at its Service and at the indexes in
+//! Each child module is a group of rules over one [`Case`]. A rule reads only its Service and at the indexes in
 //! [`Lookup`], so checking every Service takes linear time.
 
 pub(crate) mod absence;
@@ -56,7 +56,7 @@ pub(crate) struct Lookup<'a> {
     policies: isolation::Policies<'a>,
     applications: Vec<Application<'a>>,
     clients: clients::Clients<'a>,
-    /// Clients with an address that leads to no Service.
+    /// Clients with an address that resolves to no Service.
     unresolved: Vec<(Application<'a>, &'a str)>,
     /// Sorted by Service.
     pub(crate) dangling: Vec<Dangling<'a>>,
@@ -126,14 +126,15 @@ impl<'a> Lookup<'a> {
             })
     }
 
-    /// Scans the namespace, so it is only for confirming a suspicion.
+    /// Returns the Services that select `app`. This scans the namespace, so call it only to confirm a suspected fault.
     fn services_of(&self, app: &Application<'_>) -> impl Iterator<Item = &'a Key> {
         let from =
             self.snapshot.services.range((app.namespace.to_string(), String::new())..).map(|(key, _)| key);
         from.take_while(|key| key.0 == **app.namespace).filter(|key| self.selects(key, app))
     }
 
-    /// The findings on objects that are probably meant for a Service. That is a guess, so none is a problem of the Service.
+    /// The findings on objects that were probably meant to refer to a Service. The association is a guess, so their severity is at most a
+    /// warning.
     pub(super) fn meant_for(&self, key: &Key) -> impl Iterator<Item = Finding> {
         let from = &self.dangling[self.dangling.partition_point(|found| found.service < Some(key))..];
         let own = from.iter().take_while(move |found| found.service == Some(key));
@@ -183,12 +184,12 @@ impl<'s> Case<'_, 's> {
         self.snapshot.related.changed.contains(self.key)
     }
 
-    /// Applies the rule of evidence to a finding about the Service that rests on an absence.
+    /// Applies the rule of evidence to a finding about the Service that is based on a missing object.
     fn lacking(&self, absent: Absent<'_>, finding: Finding) -> Finding {
         absence::weigh(self.snapshot, &ObjectId::service(self.key), absent, finding)
     }
 
-    /// In seconds since 1970.
+    /// The Service's creation time, in seconds since the Unix epoch.
     fn created(&self) -> Option<i64> {
         self.object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second())
     }
@@ -240,7 +241,7 @@ pub(super) fn of_service(
     };
 
     let mut found = Vec::new();
-    // A reference is checked together with the object that makes it, but reported on the Service.
+    // A reference is checked together with the referring object, but reported on the Service.
     access::references(&case, &mut found);
     clients::check(&case, &mut found);
     if snapshot.related.is_context(&ObjectId::service(key)) {
@@ -313,7 +314,7 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
     found
 }
 
-/// The most notes about replaced definitions besides those of a Service's backends. They all have the same fix.
+/// The maximum number of notes about replaced definitions, not counting those for a Service's backends. They all have the same fix.
 const MAX_REPLACED: usize = 3;
 
 /// A definition that was replaced is not kept, so it may have affected any Service of its namespace.

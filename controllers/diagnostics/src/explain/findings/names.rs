@@ -7,7 +7,7 @@ use service_api::service::{ports, spec_of};
 use crate::explain::related::Key;
 use crate::explain::snapshot::Snapshot;
 
-/// The most Services compared per index entry.
+/// The maximum number of Services compared per index entry.
 const CANDIDATES: usize = 20;
 
 type Entries<'a> = Vec<(&'a Key, &'a Service)>;
@@ -15,13 +15,13 @@ type Entries<'a> = Vec<(&'a Key, &'a Service)>;
 #[derive(Default)]
 pub(super) struct Names<'a> {
     named: HashMap<&'a str, Entries<'a>>,
-    /// By namespace and a word of the name. The empty word has all.
+    /// Services by namespace and by each word of their name. The empty word maps to all Services of the namespace.
     words: HashMap<(&'a str, &'a str), Entries<'a>>,
     /// By namespace and port.
     ports: HashMap<(&'a str, i32), Entries<'a>>,
 }
 
-/// The words of a name, except those that only say what kind of object it is.
+/// Splits a name into words, and omits those that only indicate the kind of object.
 pub(crate) fn words(name: &str) -> Vec<&str> {
     let kinds = [
         "service",

@@ -23,7 +23,7 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         missing.iter().filter(|value| !value.is_cluster_ip() || case.snapshot.knows_all_cidrs());
     let counted = case.lookup.capacity().shortage(case.object, labels.as_ref(), in_known_ranges.copied());
     let is_count_complete = labels.is_some() && missing.iter().all(|value| knows_usage(case, *value));
-    // An Event can outlast its cause, so it counts only if the objects leave the question open.
+    // An Event can outlast its cause, so it is used only if the objects are inconclusive.
     let shortage = if is_count_complete { counted } else { counted.or_else(|| reported_shortage(case)) };
     Some(match shortage {
         Some(Shortage { message, fix }) => code.problem(format!("{waiting} {message}")).with_fix(fix),

@@ -53,7 +53,7 @@ fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
     }))
 }
 
-/// The pod's own reason, and its latest warning Event: only an Event says why a probe or a mount fails.
+/// Returns the reason from the pod's status and its latest warning Event, because only an Event explains why a probe or a mount fails.
 fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     let id = ObjectId { kind: "Pod".to_owned(), key: (case.key.0.clone(), pod.name.clone()) };
     let own = pod.message.trim_end_matches('.');
@@ -88,7 +88,7 @@ fn host_names(case: &Case<'_, '_>) -> Option<Finding> {
     case.explanation.service.headless.then(|| Code::HostnameNotPublished.note(message))
 }
 
-/// Two installations of one chart declare the same ports, so only their labels tell them apart.
+/// Reports a selector that matches two releases of one chart. They declare the same ports, so only their labels distinguish them.
 fn mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
     let first = case.labels_of(case.pods.first()?)?;
     let key = ["app.kubernetes.io/instance", "release"].into_iter().find(|key| first.get(key).is_some())?;

@@ -18,7 +18,7 @@ use crate::target_ports;
 use crate::text::{Labels, Text};
 use crate::words::listed;
 
-/// The most candidates scored per index entry. This bounds the cost of a suggestion, never the finding itself.
+/// The maximum number of candidates scored per index entry. This limits the cost of a suggestion, and never suppresses the finding itself.
 const CANDIDATES: usize = 50;
 
 /// Pods with the same labels, or a workload's pod template.
@@ -37,7 +37,7 @@ impl Candidate<'_> {
         ObjectId::described(self.namespace, &self.description)
     }
 
-    /// Whether it keeps running, but no Service selects it.
+    /// Whether the candidate is a long-running workload that no Service selects.
     fn lacks_service(&self) -> bool {
         !self.has_service && !matches!(self.description.split(' ').next(), Some("Job" | "CronJob"))
     }
@@ -140,7 +140,7 @@ impl<'a> LabelIndex<'a> {
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let selector = case.service.selector.as_ref().filter(|_| case.explanation.counts.selected == 0)?;
     let related = &case.snapshot.related;
-    // Without Pods, the selector can only be compared with templates, and published endpoints prove it right.
+    // Without Pods, the selector can only be compared with templates. Published endpoints prove that it is correct.
     if related.manual_endpoints.contains(case.key)
         || (!case.pods_known && (related.templates.is_empty() || case.snapshot.has_endpoints(case.service)))
     {
@@ -158,7 +158,7 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     Some(finding)
 }
 
-/// The selector matches a workload's template.
+/// The finding for a selector that matches the template of a workload without pods.
 fn without_replicas(workload: &str, template: &Template) -> Finding {
     let (cause, fix) = match &template.failure {
         _ if template.replicas == Some(0) => (format!("{workload} is scaled to 0 replicas."), Fix::ScaleUp),
@@ -168,7 +168,8 @@ fn without_replicas(workload: &str, template: &Template) -> Finding {
     Code::NoPods.problem_if(template.stored, cause).with_fix(fix)
 }
 
-/// The selector matches nothing in its namespace. `None` if the input says too little about a stored Service.
+/// The finding for a selector that matches nothing in its namespace. Returns `None` if the input has too little information about a stored
+/// Service.
 fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels) -> Option<Finding> {
     let (namespace, name) = case.key;
     let related = &case.snapshot.related;
@@ -253,7 +254,8 @@ fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'
     }
 }
 
-/// Whether the mistake is in the template of a manifest, which is reported because its own selector misses it too.
+/// Whether the mistake is in the pod template of a manifest. That is reported separately, because the workload's own selector does not
+/// match the template either.
 fn is_rejected_for_labels(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
     let id = other.id();
     let own = other.template.and_then(|template| template.selector.as_ref());

@@ -1,4 +1,4 @@
-//! ServicePools of which a part cannot be used.
+//! ServicePools that are partly unusable.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Selectors that match the wrong workload, or more than the right one, where the ports do not show it.
+//! Selectors that match the wrong workload or additional workloads, in cases that the port checks do not detect.
 
 use super::{Application, Case};
 use crate::cache::TargetPort;
@@ -22,7 +22,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     }
 }
 
-/// A selector copied from another Service leaves the workload with this Service's name without any.
+/// Detects a selector copied from another Service, which leaves the workload that has this Service's name without any Service.
 fn namesake(case: &Case<'_, '_>) -> Option<Finding> {
     let (lookup, selected) = (case.lookup, case.applications.first()?);
     if selected.workload() == case.key.1 || !case.snapshot.has_all_services() {

@@ -1,4 +1,4 @@
-//! What a pod spec says about the application in it: where it listens, what it connects to and how it is probed.
+//! Infers from a pod spec where its application listens, what it connects to and how it is probed.
 
 mod defaults;
 mod settings;
@@ -17,7 +17,7 @@ use crate::objects::IntOrText;
 /// The settings under each key of each ConfigMap, by namespace and name.
 pub(crate) type ConfigMaps = HashMap<(String, String), BTreeMap<String, Settings>>;
 
-/// One is shared by the replicas of a workload.
+/// The properties of an application that are inferred from its pod spec. The replicas of a workload share one profile.
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
     /// Containers, then sidecars.
@@ -30,7 +30,7 @@ pub(crate) struct Profile {
     pub host_network: bool,
     /// What the init containers wait for.
     pub waits: Vec<waits::Wait>,
-    /// Whether a manifest asks for sidecars, or declines them.
+    /// Whether a manifest enables or disables sidecar injection.
     pub injection: Option<bool>,
 }
 
@@ -88,7 +88,7 @@ fn command_line(container: &Value) -> String {
     words.map(text).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether the labels or annotations of a pod or namespace ask a webhook for sidecars, or decline them.
+/// Whether the labels or annotations of a pod or namespace enable or disable sidecar injection.
 pub(crate) fn injection(metadata: &Value) -> Option<bool> {
     let pairs =
         ["labels", "annotations"].into_iter().filter_map(|field| metadata[field].as_object()).flatten();

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most settings used of one container or ConfigMap key.
+/// The maximum number of settings that are used from one container or ConfigMap key.
 pub(super) const MAX_SETTINGS: usize = 200;
 /// Longer text is data rather than configuration.
 const MAX_TEXT: usize = 64 << 10;
@@ -28,7 +28,7 @@ const PASSIVE_KEYS: &str =
 const CREDENTIAL_KEYS: &str =
     "apikey auth credential credentials creds login passwd pwd user userinfo userpass users";
 
-/// What a setting says.
+/// The interpretation of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
     /// A port of this server or of another. `main` if the key is a common one for the server's own.
@@ -174,7 +174,7 @@ impl Settings {
                     continue;
                 }
                 let key = bare(before);
-                // In free text, a plain word is too weak a sign of a host name unless its key says so.
+                // In free text, a plain word is not treated as a host name unless its key indicates one.
                 if !(before.starts_with("--")
                     || key.ends_with("host")
                     || word.contains([':', '.'])
@@ -251,7 +251,7 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
             && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
     };
     let host = host.trim_end_matches('.');
-    // What remains of `$(POD).web.shop.svc`.
+    // The remainder of a host such as `$(POD).web.shop.svc` after the variable.
     let of_pods = host.strip_prefix('.').filter(|rest| rest.split('.').nth(2) == Some("svc"));
     if !is_address
         || host.len() > 253

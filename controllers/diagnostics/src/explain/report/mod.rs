@@ -1,6 +1,6 @@
-//! What an explanation consists of, as it is printed in JSON and YAML: the schema of `docs/explain.md`.
+//! The parts of an explanation as they are printed in JSON and YAML. `docs/explain.md` describes this schema.
 //!
-//! Owns the shape and the names only. A name that stands here does not change its meaning within [`API_VERSION`]; fields
+//! This module defines only the structure and the field names. The meaning of a field does not change within an [`API_VERSION`], but fields
 //! may be added.
 
 pub mod others;

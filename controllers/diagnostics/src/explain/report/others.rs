@@ -1,6 +1,6 @@
-//! What an explanation of anything but a Service consists of.
+//! The types for explanations of objects other than Services.
 //!
-//! Owns the shape and the names only, as its parent.
+//! Like its parent module, this module defines only the structure and the field names.
 
 use std::collections::BTreeMap;
 
@@ -98,7 +98,7 @@ pub enum Holding {
 pub(crate) const PORT_RANGE: &str = "Node port range";
 
 impl Holding {
-    /// Whether the verdict stands although the kinds in `unknown` are missing. If not, it is printed as `Unknown`.
+    /// Whether the result is reliable even though the kinds in `unknown` are missing. If not, it is printed as `Unknown`.
     #[must_use]
     pub fn is_certain(self, unknown: &[Unknown]) -> bool {
         let lacks = |kind: &str| unknown.iter().any(|unknown| unknown.kind == kind);

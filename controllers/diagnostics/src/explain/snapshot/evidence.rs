@@ -1,4 +1,5 @@
-//! What a snapshot can and cannot tell. Unknown is not empty: a conclusion needs the objects that support it.
+//! Which conclusions a snapshot supports. A kind that was not read is unknown rather than empty, so each conclusion requires the objects
+//! that it is based on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,9 +102,9 @@ impl Snapshot {
         Some(if nets.len() > 1 { ClusterFamilies::dual(primary) } else { ClusterFamilies::single(primary) })
     }
 
-    /// The API server's node port range, unless a NodePortRange stands for it.
+    /// The API server's node port range, unless a NodePortRange represents it.
     ///
-    /// The API does not publish the range. Without the user's word it is the default, widened to the ports in use.
+    /// The API does not publish the range. Unless the user specifies it, it is the default range, widened to include the ports in use.
     pub(crate) fn server_port_range(&self) -> Option<NodePortRange> {
         if self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE)) {
             return None;
@@ -126,7 +127,7 @@ impl Snapshot {
             && !self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE))
     }
 
-    /// All node port ranges, with no port taken.
+    /// All node port ranges, with no port allocated.
     pub(crate) fn port_ledger(&self) -> PortLedger {
         PortLedger::effective(
             self.server_port_range().unwrap_or_default(),
@@ -141,7 +142,7 @@ impl Snapshot {
         self.related.namespace_labels.get(namespace).cloned().or_else(|| (!needed()).then(BTreeMap::new))
     }
 
-    /// All Services but the manifests that would be rejected.
+    /// All Services except those from manifests that the API server would reject.
     pub(crate) fn accepted_services(&self) -> impl Iterator<Item = (&Key, &core::Service)> {
         self.services.iter().filter(|(key, _)| !self.related.rejected.contains(*key))
     }
@@ -160,7 +161,7 @@ impl Snapshot {
         !self.of_server || !matches!(self.subject, Subject::Service { .. }) || self.lists_services
     }
 
-    /// Whether a Service's condition says that a node announces its address.
+    /// Whether any Service has the condition Announced set to true.
     #[must_use]
     pub fn expects_announcers(&self) -> bool {
         let mut conditions = self.services.values().filter_map(|own| condition(own, ANNOUNCED_CONDITION));

@@ -156,7 +156,7 @@ pub struct Snapshot {
     has_redacted_pods: bool,
     lists_services: bool,
     replicas: pods::Replicas,
-    /// Pods that wait for [`Self::settle`], with their namespace and labels.
+    /// Pods that are added to the index in [`Self::settle`], with their namespace and labels.
     deferred: Option<Vec<(Text, Pod, Labels)>>,
     pub(crate) cidrs: Vec<ServiceCIDR>,
     pub(crate) addresses: BTreeMap<IpAddr, IPAddress>,

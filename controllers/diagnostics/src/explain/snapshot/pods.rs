@@ -1,4 +1,4 @@
-//! How pods enter a snapshot.
+//! Adds pods to a snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -21,10 +21,10 @@ use crate::objects::{
 };
 use crate::text::{Labels, Text};
 
-/// The restarts of one container from which a ready pod is reported.
+/// The restart count of a container at which a ready pod is reported.
 const MANY_RESTARTS: usize = 5;
 
-/// Profiles by what the replicas of a workload share: namespace, name prefix, and labels or StatefulSet revision.
+/// Profiles, keyed by the properties that the replicas of a workload share: namespace, name prefix, and labels or StatefulSet revision.
 pub(super) type Replicas = foldhash::HashMap<(Text, String, Option<Labels>), Arc<Profile>>;
 
 #[derive(Deserialize)]
@@ -33,7 +33,7 @@ struct SpecOnly {
     spec: serde_json::Value,
 }
 
-/// The highest restart count in a pod. A search spares every healthy pod a second parse.
+/// Returns the highest restart count in a pod. It searches the JSON text, so that healthy pods need not be parsed a second time.
 fn restarts(json: &[u8]) -> usize {
     static FIELD: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(br#""restartCount":"#));
     let counts = FIELD.find_iter(json).filter_map(|at| {
@@ -133,7 +133,7 @@ impl Snapshot {
     }
 
     pub(super) fn add_pod(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
-        // Of other namespaces the labels are enough, and those stand at the beginning of a large object.
+        // For pods in other namespaces only the labels are needed, and those are at the beginning of a large object.
         let (wire, is_in) = if self.subject.namespace().is_none() {
             (read(json)?, true)
         } else {

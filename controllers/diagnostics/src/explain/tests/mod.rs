@@ -1,4 +1,4 @@
-//! What an explanation says is in a slice is in a slice of the plan, with those conditions and hints, and the reverse.
+//! Checks that an explanation and the slice plan agree on the slice, conditions and hints of every endpoint.
 
 mod selected;
 
@@ -26,7 +26,7 @@ struct PodDraft {
     named_port: bool,
 }
 
-/// The Service `n/s`, and what is around it.
+/// The Service `n/s`, with its pods and nodes.
 #[derive(Clone, Debug)]
 struct Draft {
     pods: Vec<PodDraft>,
@@ -134,7 +134,7 @@ impl Draft {
         Question { max_endpoints_per_slice: self.max, ..Question::default() }
     }
 
-    /// The same with the slices that the plan makes, as they are on the wire.
+    /// Like `snapshot`, but with the slices that the plan creates. Also returns those slices as JSON.
     fn carried_out(&self) -> (Snapshot, Vec<Value>) {
         let mut snapshot = self.snapshot();
         let service = snapshot.index.service("n", "s").unwrap().clone();
@@ -208,7 +208,7 @@ fn placed_as_explained(explanation: &ServiceExplanation) -> Placed {
 
 proptest! {
     #[test]
-    fn what_is_explained_is_what_is_written(draft in draft()) {
+    fn the_explanation_matches_the_written_slices(draft in draft()) {
         let (snapshot, written) = draft.carried_out();
         let explanation = explained(&snapshot, &draft);
         prop_assert_eq!(placed_as_explained(&explanation), placed_on_the_wire(&written));
@@ -220,7 +220,7 @@ proptest! {
     }
 
     #[test]
-    fn before_anything_is_written_the_verdicts_are_the_same(draft in draft()) {
+    fn verdicts_are_the_same_before_and_after_slices_are_written(draft in draft()) {
         let (before, after) = (explained(&draft.snapshot(), &draft), explained(&draft.carried_out().0, &draft));
         for (before, after) in before.pods.iter().zip(&after.pods) {
             prop_assert_eq!((&before.name, before.state, before.reason), (&after.name, after.state, after.reason));
@@ -232,7 +232,7 @@ proptest! {
     }
 
     #[test]
-    fn each_reason_is_one_that_the_objects_bear_out(draft in draft()) {
+    fn each_reason_is_supported_by_the_objects(draft in draft()) {
         let explanation = explained(&draft.carried_out().0, &draft);
         for pod in &explanation.pods {
             let number: usize = pod.name[1..].parse().unwrap();
@@ -280,7 +280,7 @@ fn good_pod() -> PodDraft {
 }
 
 #[test]
-fn a_gate_is_told_from_a_condition() {
+fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
     for (condition, gate, reason, said) in [
         ("True", "example.com/lb", Reason::ReadinessGate, "readiness gate example.com/lb is not True"),
         (
@@ -330,7 +330,7 @@ fn pods_that_almost_match_are_found() {
 }
 
 #[test]
-fn of_unknown_nodes_and_slices_it_is_said_so() {
+fn unreadable_nodes_are_reported_as_unknown() {
     let draft = plain(vec![good_pod()]);
     let mut snapshot = Snapshot::new(Subject::Service { namespace: "n".into(), name: "s".into() });
     add(&mut snapshot, Kind::Service, &draft.service());
@@ -345,7 +345,7 @@ fn of_unknown_nodes_and_slices_it_is_said_so() {
 }
 
 #[test]
-fn names_that_do_not_exist_have_near_ones() {
+fn similar_names_are_suggested_for_an_unknown_service() {
     let mut snapshot = plain(Vec::new()).snapshot();
     for (namespace, name) in [("n", "hello"), ("n", "hello-np"), ("n", "registry"), ("m", "helo")] {
         add(&mut snapshot, Kind::Service, &json!({"metadata": {"name": name, "namespace": namespace}}));
@@ -354,9 +354,9 @@ fn names_that_do_not_exist_have_near_ones() {
     assert_eq!(near_services(&snapshot, "n", "zzzzz"), Vec::<String>::new());
 }
 
-/// The page has every reason, and the schema beside it is that of the code.
+/// `docs/explain.md` lists every reason, and `docs/explain.schema.json` matches the code.
 #[test]
-fn the_page_and_the_schema_are_current() {
+fn the_documentation_and_the_schema_are_current() {
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let page = std::fs::read_to_string(docs.join("explain.md")).unwrap();
     for reason in Reason::ALL {
@@ -386,7 +386,7 @@ fn the_page_and_the_schema_are_current() {
     );
 }
 
-/// A snapshot for a question about values, with the Service `n/s` that has 10.96.0.9 and the node port 30080.
+/// A snapshot for explaining an address, a node port or a ServiceCIDR. Its Service `n/s` has 10.96.0.9 and the node port 30080.
 fn with_values(subject: Subject) -> Snapshot {
     let mut snapshot = Snapshot::new(subject);
     let mut object = plain(Vec::new()).service();
@@ -405,7 +405,7 @@ fn with_values(subject: Subject) -> Snapshot {
 }
 
 #[test]
-fn who_has_a_value_and_what_frees_it() {
+fn addresses_and_node_ports_are_explained_with_their_holder() {
     use super::report::others::Holding;
     for (ip, holding, words) in [
         (
@@ -438,7 +438,7 @@ fn who_has_a_value_and_what_frees_it() {
 }
 
 #[test]
-fn a_pod_knows_its_services_and_those_that_nearly_are() {
+fn a_pod_explanation_lists_selecting_and_nearly_selecting_services() {
     let mut snapshot = Snapshot::new(Subject::Pod { namespace: "n".into(), name: "p00".into() });
     let draft = plain(vec![PodDraft { ready: false, ..good_pod() }]);
     add(&mut snapshot, Kind::Node, &json!({"metadata": {"name": "node-0"}}));

@@ -1,12 +1,12 @@
-//! What is asked for by labels, and what is known of who changed what.
+//! Explanations of objects that are selected by labels, and the change history of objects.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-/// What is asked for by labels is explained as what is asked for by its name, in whatever order objects come.
+/// An object selected by labels gets the same explanation as one selected by name, regardless of the order in which objects are added.
 #[test]
-fn what_labels_select_is_explained_as_by_its_name() {
+fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
     let managed = |object: &Value, manager: &str, time: &str| {
         let mut object = object.clone();
         object["metadata"]["managedFields"] =
@@ -76,7 +76,7 @@ fn event(kind: &str, name: &str, reason: &str) -> Value {
 }
 
 #[test]
-fn the_history_of_a_value_is_that_of_who_has_it_too() {
+fn the_history_of_an_address_or_port_includes_its_service() {
     let mut holder = plain(Vec::new()).service();
     holder["spec"]["ports"][0]["nodePort"] = 30080.into();
     holder["metadata"]["managedFields"] =
@@ -101,9 +101,9 @@ fn the_history_of_a_value_is_that_of_who_has_it_too() {
     assert_eq!(changed(node_port(&snapshot, 30080).changes), ["Service n/s"]);
 }
 
-/// What a server does not say of who changed an object is not left out by kubectl.
+/// kubectl omits `managedFields` from a dump by default, but an API server always returns them.
 #[test]
-fn a_dump_without_field_managers_says_so_and_a_server_does_not() {
+fn missing_managed_fields_are_reported_only_for_a_dump() {
     let unknown = |mut snapshot: Snapshot| {
         let object = json!({"metadata": {"name": "30080", "creationTimestamp": "2026-01-01T00:00:00Z"},
             "spec": {"parentRef": {"resource": "services", "namespace": "n", "name": "s"}, "protocols": ["TCP"]}});

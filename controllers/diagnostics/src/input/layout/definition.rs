@@ -90,7 +90,7 @@ pub(super) enum Name {
 pub(super) struct Links {
     pub names: Vec<Name>,
     pub references: Vec<Name>,
-    /// Objects of which the rules need only a few, to tell what was meant.
+    /// Objects of which the rules need only a few, to suggest what a wrong reference was meant for.
     pub hints: Vec<Name>,
     /// A workload's pod labels, or the labels that a Service or a NetworkPolicy selects, and then the empty label.
     pub labels: Vec<String>,
@@ -109,8 +109,8 @@ impl Definition {
         strict::parse(&self.json).unwrap_or_default()
     }
 
-    /// What its alternatives have in common. Workloads `web-dev` in `dev/` and `web-prod` in `prod/` are alternatives,
-    /// unless their pod labels let a selector choose the environment.
+    /// The identity that this definition shares with its alternatives. Workloads `web-dev` in `dev/` and `web-prod` in `prod/` are
+    /// alternatives, unless their pod labels let a selector choose the environment.
     pub(super) fn identity(&self, file: &File) -> ObjectId {
         let mut id = self.id.clone();
         if self.role == Role::Workload

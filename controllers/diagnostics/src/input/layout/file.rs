@@ -25,7 +25,7 @@ impl File {
         self.environment.is_none() || other.environment.is_none() || self.environment == other.environment
     }
 
-    /// Greatest for the file itself, then for its folder, its subfolders and each enclosing folder in turn.
+    /// A sort key that is greatest for the file itself, then for its folder, its subfolders and each enclosing folder in turn.
     pub(super) fn closeness(&self, other: &Self) -> (usize, bool, bool) {
         let shared = self.path.iter().zip(&other.path).take_while(|(own, others)| own == others).count();
         let same_environment = self.environment.is_some() && self.environment == other.environment;

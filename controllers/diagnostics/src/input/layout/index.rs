@@ -9,10 +9,10 @@ use foldhash::{HashMap, HashSet};
 use super::definition::{Definition, Links, Name, Role};
 use super::file::File;
 
-/// The most hints taken for one name on either side of a file, in the order of paths.
+/// The maximum number of hints taken for one name on each side of a file, in path order.
 const HINTS: usize = 16;
 
-/// By object, the different definitions that references lead to.
+/// For each object, the distinct definitions that references resolve to.
 pub(super) type Resolved = BTreeMap<usize, Vec<usize>>;
 
 pub(super) struct Index<'a> {
@@ -64,7 +64,7 @@ impl<'a> Index<'a> {
         self.by_name.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// A name has only one label of a selector, so this compares the others.
+    /// Whether the definition `to` matches a reference. A name contains only one label of a selector, so this compares the others.
     fn matches(&self, from: usize, name: &Name, to: usize) -> bool {
         let (own, other) = (&self.links[from], &self.links[to]);
         let has_labels = match name {
@@ -177,7 +177,8 @@ impl<'a> Index<'a> {
         resolved
     }
 
-    /// What the rules read together with a target: a Service's pods, and a workload's Services, ConfigMaps and policies.
+    /// The related objects that the rules read together with a target: a Service's pods, and a workload's Services, ConfigMaps and
+    /// policies.
     fn surroundings(&self, target: usize) -> impl Iterator<Item = (usize, Name)> {
         let names = self.links[target].references.iter().chain(&self.links[target].hints);
         names

@@ -105,7 +105,7 @@ struct Selection {
 }
 
 impl Layout {
-    /// Adds an object of a file. `is_rendered` says that the file is a kustomization.
+    /// Adds an object from a file. `is_rendered` is true if the file is a kustomization.
     pub fn add(&mut self, object: Object<'_>, is_rendered: bool) {
         let file = *self.positions.entry(object.file.to_owned()).or_insert_with_key(|name| {
             let path = file::components(name);
@@ -184,7 +184,7 @@ impl Layout {
             if matches!(own.role, Role::Ambient | Role::Unrelated) {
                 return position;
             }
-            // A manifest is applied on top of a stored object, so it is no alternative to it.
+            // A manifest is applied on top of a stored object, so it is not an alternative to it.
             *first.entry((own.identity(&self.files[own.file]), own.is_stored)).or_insert_with(|| {
                 // Services of different types that expose the same pods on the same node port are variants of one.
                 let value = if own.role == Role::Service { own.value() } else { Value::Null };
@@ -256,7 +256,7 @@ impl Layout {
         selections
     }
 
-    /// Selects one definition of each object. Equally near ones take turns.
+    /// Selects one definition of each object. If several are equally near, `turn` chooses among them.
     fn take_turn(&self, subjects: &[usize], resolved: &index::Resolved, turn: usize) -> Selection {
         let mut selection = Selection { subjects: subjects.to_vec(), ..Selection::default() };
         selection.view.is_repeat = turn > 0;
