@@ -1,4 +1,4 @@
-//! Writes generated files without overwriting anyone else's.
+//! Writes generated files without overwriting files that this program did not generate.
 
 use std::{fs, io, path::Path};
 

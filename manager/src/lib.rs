@@ -35,14 +35,14 @@ use service_controllers::shadow;
 use service_telemetry::process_metrics;
 pub use service_telemetry::{admin, levels, logfmt, logs, otlp, trace};
 
-/// What a shell expects of a program that was called wrongly.
+/// The conventional exit status for a usage error.
 const WRONG_USE: u8 = 2;
-/// The rest.
+/// The exit status for any other failure.
 const FAILED: u8 = 1;
-/// How long the end waits for threads that wait themselves, such as for a command that gives credentials.
+/// How long the process waits at exit for blocked threads, such as one that waits for a credential plugin.
 const LAST: Duration = Duration::from_secs(1);
 
-/// Does what the process's arguments say.
+/// Runs the command in the process's arguments.
 pub fn main() -> ExitCode {
     main_with(std::env::args_os())
 }
@@ -52,7 +52,7 @@ pub fn main_built_from(commit: Option<&str>) -> ExitCode {
     dispatch(std::env::args_os().collect(), commit)
 }
 
-/// Does what the arguments say; the first is the program's name.
+/// Runs the command in these arguments. The first one is the program's name.
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     dispatch(arguments.into_iter().collect(), None)
 }
@@ -70,7 +70,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     let called_as = CalledAs::of(arguments.first().map(OsString::as_os_str));
     if called_as == CalledAs::Completion {
         let words = arguments.into_iter().skip(1).collect();
-        // A closed pipe is no reason to complain.
+        // A closed pipe is not an error.
         let _ = io::stdout().lock().write_all(plugin::complete(words).as_bytes());
         return ExitCode::SUCCESS;
     }
@@ -96,7 +96,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
             run_to_completion(async { cmd::install_crds::run(&args).await.map(|()| true) }, FAILED)
         }
         Err(error) if !error.use_stderr() => {
-            // Help and version; a closed pipe is no reason to complain.
+            // This prints the help or the version. A closed pipe is not an error.
             let _ = error.print();
             ExitCode::SUCCESS
         }
@@ -108,7 +108,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     }
 }
 
-/// What the program is in pods of the lab under another name.
+/// Runs one of the tools that this binary provides in the lab's pods, where it is invoked under that tool's name.
 #[allow(clippy::print_stdout, clippy::print_stderr)]
 #[cfg(target_os = "linux")]
 fn in_a_pod(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) -> ExitCode {
@@ -125,7 +125,7 @@ fn in_a_pod(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) ->
     }
 }
 
-/// Runs a command that returns whether it succeeded, and exits with `on_error` if it cannot tell.
+/// Runs a command that returns whether it passed. If it returns an error, the exit status is `on_error`.
 fn run_to_completion<E: std::fmt::Display>(
     command: impl Future<Output = Result<bool, E>>,
     on_error: u8,
@@ -157,7 +157,7 @@ fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
         cli.command.logging().is_some_and(|logging| logging.log_format != args::LogFormat::Text);
     let ended = runtime.block_on(cmd::run_with(cli.command, flags));
     runtime.shutdown_timeout(LAST);
-    // As diff(1): 1 is a difference, 2 is trouble.
+    // As with diff(1), status 1 means that there are differences, and status 2 means an error.
     let failed = match &ended {
         Err(cmd::CommandError::Differences(_)) => FAILED,
         _ if compares => WRONG_USE,
@@ -172,8 +172,8 @@ fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
     }
 }
 
-/// The lab and the webhook serve many clients at once. The controllers wait for one server most of the time and share one index: on one
-/// thread an event costs a third less, since nothing has to be woken on another.
+/// Builds the runtime for a command. The lab and the webhook serve many clients concurrently, so they use several threads. The controllers
+/// mostly wait for one server and share one index. On a single thread an event costs a third less, because no other thread has to be woken.
 fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> {
     match command {
         args::Command::Lab(_) | args::Command::Webhook(_) => tokio::runtime::Runtime::new(),
@@ -189,7 +189,7 @@ fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> 
     }
 }
 
-/// Says in one line why the process ends; what some libraries print below theirs, such as an excerpt of a file, is left out.
+/// Prints a fatal error in one line. Further lines that some libraries add, such as an excerpt of a file, are omitted.
 #[allow(clippy::print_stderr)]
 fn complain(text: &str, code: u8) -> ExitCode {
     eprintln!("error: {}", first_line(text));

@@ -1,6 +1,6 @@
-//! What commands print for people and for programs.
+//! Prints the results of commands.
 //!
-//! Owns the two forms for programs; the text is each command's own.
+//! This module implements JSON and YAML output. Each command provides its own text format.
 
 use std::io::{self, Write as _};
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::args::ExplainFormat;
 
-/// What was found in the form that is asked for.
+/// Formats a result in the requested output format. `text` produces the text format.
 pub(crate) fn printed<T: Serialize>(
     format: ExplainFormat,
     found: &T,

@@ -1,6 +1,6 @@
-//! The page of `lab` and `run`: where it is, and who may look at it.
+//! The URL path and the access control of the web UI of `lab` and `run`.
 //!
-//! Owns no path and no row: those are in `service-page`.
+//! The routes and the content of the web UI are in `service-page`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,20 +10,20 @@ use service_page::{Authority, Later, Refused};
 
 use crate::admin::Access;
 
-/// The watches of the page go on for so long after the last viewer has gone.
+/// How long the web UI's watches keep running after the last viewer has left.
 pub(crate) const LINGER: Duration = Duration::from_mins(1);
-/// All of the page is below this path.
+/// The URL path prefix of the web UI.
 pub(crate) const ROOT: &str = "/page";
-/// The path that stands for all of the page where the API server is asked who may look.
+/// The non-resource path that represents the whole web UI in authorization requests to the API server.
 const PATH: &str = "/page/";
-/// What the sign-in page tells a visitor of the lab, whose API server also serves the links.
+/// The sign-in message in the lab, whose API server also serves the links.
 const SIGN_IN_TO_LAB: &str = "the web UI requires the lab's token or the link that the lab printed; \
     `kubectl get --raw /page/link` prints another";
-/// What it tells a visitor of `run`, which kubectl does not reach.
+/// The sign-in message for `run`, whose port kubectl does not reach.
 const SIGN_IN_TO_RUN: &str = "the web UI requires the token of a user who may get the path /page/; \
     `kubectl create token NAME` prints one for a service account";
 
-/// Whoever holds the lab's token may look.
+/// Grants access to anyone who has the lab's token.
 pub(crate) struct HoldersOf(pub(crate) Token);
 
 impl Authority for HoldersOf {
@@ -36,7 +36,7 @@ impl Authority for HoldersOf {
     }
 }
 
-/// Whoever may `get` the path `/page/`, by the API server's word, may look.
+/// Grants access to the users whom the API server authorizes to `get` the path `/page/`.
 pub(crate) struct Reviewed(pub(crate) Arc<Access>);
 
 impl Authority for Reviewed {
@@ -51,7 +51,7 @@ impl Authority for Reviewed {
             let checked = self.0.check(&http::Method::GET, PATH, &headers).await;
             checked.map_err(|denied| match token {
                 Some(_) => Refused { status: denied.status(), message: denied.to_string() },
-                // A visitor without a token has yet to sign in, whatever the API server says about anonymous users.
+                // A visitor without a token must sign in first, so the API server's response for anonymous users is not shown.
                 None => {
                     Refused { status: http::StatusCode::UNAUTHORIZED, message: SIGN_IN_TO_RUN.to_owned() }
                 }

@@ -1,6 +1,6 @@
-//! Colours on terminals, and tables.
+//! Terminal colours and tables.
 //!
-//! Owns when there are colours and how columns are aligned.
+//! This module decides when colours are used and how columns are aligned.
 
 use std::io::IsTerminal as _;
 
@@ -9,20 +9,20 @@ use service_controllers::explain::report::Severity;
 
 use crate::args::ColorMode;
 
-/// How a piece of text looks.
+/// The style of a piece of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// As it is.
+    /// Unstyled text.
     Plain,
     /// A heading.
     Bold,
-    /// Good.
+    /// A healthy state.
     Green,
-    /// Worth a look.
+    /// A warning.
     Yellow,
-    /// Bad.
+    /// A problem.
     Red,
-    /// Beside the point.
+    /// Secondary information.
     Faint,
 }
 
@@ -36,12 +36,12 @@ impl From<Severity> for Look {
     }
 }
 
-/// Whether text is painted.
+/// Whether output is coloured.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Paint(bool);
 
 impl Paint {
-    /// As the flag says; `auto` asks whether the standard output is a terminal, and for `NO_COLOR` (no-color.org).
+    /// Applies `--color`. With `auto`, colours are used if standard output is a terminal and `NO_COLOR` (no-color.org) is unset or empty.
     pub(crate) fn of(mode: ColorMode) -> Self {
         let off = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Self(match mode {
@@ -71,7 +71,7 @@ impl Paint {
         if self.0 && !text.is_empty() { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.into_owned() }
     }
 
-    /// Rows in columns that are as wide as their widest cell, indented; the last one is not padded.
+    /// Formats rows as an indented table. Each column is as wide as its widest cell, and the last one is not padded.
     pub(crate) fn table(self, rows: &[Vec<(Look, String)>]) -> String {
         let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
         let width = |column: usize| {

@@ -1,7 +1,7 @@
-//! The binary as a plugin of kubectl: linked as `kubectl-svcplane` it is `kubectl svcplane`, and linked as
-//! `kubectl_complete-svcplane` it completes what is typed there.
+//! Lets the binary act as a kubectl plugin. Linked as `kubectl-svcplane`, it runs as `kubectl svcplane`. Linked as
+//! `kubectl_complete-svcplane`, it provides that plugin's shell completions.
 //!
-//! Owns what a name of the binary means; the command line is the same.
+//! This module interprets the name by which the binary was invoked. The command line is the same under every name.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -13,26 +13,26 @@ use clap::{Command, CommandFactory as _};
 
 use crate::args::Program;
 
-/// What kubectl calls the plugin.
+/// The command by which users invoke the plugin.
 pub(crate) const NAME: &str = "kubectl svcplane";
-/// kubectl's word for "no file names", beside those that are given.
+/// The completion directive that tells the shell not to add file names to the candidates.
 const NO_FILES: u8 = 4;
-/// And for "no blank behind it".
+/// The completion directive that tells the shell not to append a space.
 const NO_BLANK: u8 = 2;
 
-/// By which name the binary was called.
+/// The name by which the binary was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CalledAs {
-    /// Its own, or any other.
+    /// Its own name, or any unrecognized one.
     Itself,
-    /// As a plugin of kubectl.
+    /// The name of the kubectl plugin.
     Plugin,
-    /// To complete what is typed for that plugin.
+    /// The name of that plugin's completion helper.
     Completion,
 }
 
 impl CalledAs {
-    /// By the first of a process's arguments.
+    /// Detects the name from the process's first argument.
     #[must_use]
     pub(crate) fn of(program: Option<&OsStr>) -> Self {
         match program.and_then(|program| Path::new(program).file_name()).and_then(OsStr::to_str) {
@@ -42,7 +42,7 @@ impl CalledAs {
         }
     }
 
-    /// The command line, as it calls itself when called so.
+    /// Returns the command-line definition, with the program name that help and usage errors should show.
     #[must_use]
     pub(crate) fn command(self) -> Command {
         match self {
@@ -52,8 +52,8 @@ impl CalledAs {
     }
 }
 
-/// What can follow the words that were typed, of which the last is not finished, in the form in which kubectl reads it: one
-/// a line, each with what it means behind a tab, and at the end what the shell is to do.
+/// Returns the completions for the last of the typed words, in kubectl's format: one candidate per line with its description after a tab,
+/// and then a line with the directive for the shell.
 #[must_use]
 pub(crate) fn complete(words: Vec<OsString>) -> String {
     let words: Vec<OsString> = std::iter::once(OsString::from(NAME)).chain(words).collect();
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_says_what_is_meant() {
+    fn the_program_name_selects_the_mode() {
         let of = |name: &str| CalledAs::of(Some(OsStr::new(name)));
         assert_eq!(of("/usr/local/bin/service-controller-manager"), CalledAs::Itself);
         assert_eq!(of("/home/a/.krew/bin/kubectl-svcplane"), CalledAs::Plugin);

@@ -1,6 +1,6 @@
-//! How far something has come that takes longer than a second: one line on the standard error, if that is a terminal.
+//! Shows the progress of a task that takes longer than a second, as one line on standard error if that is a terminal.
 //!
-//! It is taken away again at the end, so that nothing of it is in what is kept.
+//! The line is erased when the task finishes, so it leaves nothing in the output.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -12,12 +12,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Nothing is shown before.
+/// The delay before progress is first shown.
 const AFTER: Duration = Duration::from_secs(1);
-/// And then it is shown anew so often.
+/// The interval at which the line is redrawn.
 const EVERY: Duration = Duration::from_millis(200);
 
-/// Something that is under way, until this is dropped.
+/// The progress indicator of a running task. Dropping it erases the line.
 #[derive(Debug)]
 pub(crate) struct Progress {
     state: Arc<State>,
@@ -31,7 +31,7 @@ struct State {
 }
 
 impl Progress {
-    /// Something begins of which so many `what` are done.
+    /// Starts an indicator. `what` describes the items that are counted, such as `objects read`.
     #[must_use]
     pub(crate) fn new(what: &'static str) -> Self {
         let state = Arc::new(State::default());
@@ -42,12 +42,12 @@ impl Progress {
         Self { state, shown_by }
     }
 
-    /// So many are done.
+    /// Sets the count.
     pub(crate) fn set(&self, done: u64) {
         self.state.done.store(done, Ordering::Relaxed);
     }
 
-    /// So many more are done.
+    /// Adds to the count.
     pub(crate) fn add(&self, more: u64) {
         self.state.done.fetch_add(more, Ordering::Relaxed);
     }
@@ -63,7 +63,7 @@ impl Drop for Progress {
     }
 }
 
-/// Shows how far it is until it ends, and takes that away again. A terminal that does not take it is no reason to stop.
+/// Redraws the progress line until the task finishes, and then erases it. Write errors are ignored.
 fn show(state: &State, what: &str, out: &mut impl io::Write) {
     let begun = Instant::now();
     let mut shown = false;
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_ends_within_a_second_shows_nothing() {
+    fn a_task_that_finishes_within_a_second_shows_no_progress() {
         let (state, mut out) = (State::default(), Vec::new());
         state.ended.store(true, Ordering::Relaxed);
         show(&state, "objects", &mut out);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_how_far_it_is() {
+    fn progress_shows_the_count_and_the_elapsed_time() {
         assert_eq!(text(512, "objects listed", Duration::from_millis(2300)), "512 objects listed, 2 s");
     }
 }

@@ -1,11 +1,11 @@
-//! When the process is asked to end.
+//! Handles the signals that ask the process to shut down.
 
 use std::{fs, io};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// A token that is cancelled by SIGTERM or Ctrl-C. A second signal ends the process at once, for a stop that hangs.
+/// Returns a token that is cancelled by SIGTERM or Ctrl-C. A second signal exits the process immediately, in case the shutdown hangs.
 pub fn on_signal() -> io::Result<CancellationToken> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let token = CancellationToken::new();
@@ -29,7 +29,7 @@ pub fn on_signal() -> io::Result<CancellationToken> {
 
 /// Like [`on_signal`], and also cancelled when the terminal is closed, for a command that has something to clean up.
 ///
-/// A closing terminal may send SIGHUP twice, so it never ends the process at once.
+/// A closing terminal may send SIGHUP twice, so that signal never causes an immediate exit.
 pub(crate) fn on_signal_or_hangup() -> io::Result<CancellationToken> {
     let token = on_signal()?;
     if is_ended_by_hangup() {
@@ -43,7 +43,8 @@ pub(crate) fn on_signal_or_hangup() -> io::Result<CancellationToken> {
     Ok(token)
 }
 
-/// Whether SIGHUP is known not to be ignored. A handler would undo `nohup`, and only Linux can be asked without unsafe code.
+/// Whether SIGHUP is known not to be ignored. Installing a handler would defeat `nohup`, and only Linux exposes the ignored signals without
+/// unsafe code.
 fn is_ended_by_hangup() -> bool {
     const HANGUP_BIT: u128 = 1;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The binary's command line from outside: help, one-line errors, and the reference page.
+//! Black-box tests of the binary's command line: help, one-line errors, and the reference page.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -58,7 +58,7 @@ fn call(arguments: &[&str]) -> (Option<i32>, String, String) {
 #[case(&["check", "--exclude", "[a"], "invalid range pattern")]
 #[case(&["check", "-k", "src"], "src: no kustomization found")]
 #[case(&["check", "--kubeconfig", "missing"], "kubeconfig missing: No such file")]
-fn wrong_flags_are_refused_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
+fn invalid_flags_are_rejected_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
     let (code, out, err) = call(arguments);
     assert_eq!(code, Some(2), "{err}");
     assert_eq!(out, "");
@@ -70,14 +70,14 @@ fn wrong_flags_are_refused_in_one_line(#[case] arguments: &[&str], #[case] part:
 #[case(&["lab", "--token", "abc"], "the token must be 4 or more")]
 #[case(&["lab", "--zones", "a,b"], "--zones requires --nodes or --demo")]
 #[case(&["run", "--leader-elect-lease-duration", "1s"], "--leader-elect-lease-duration must be longer")]
-fn flags_that_do_not_go_together_are_refused_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
+fn inconsistent_flags_are_rejected_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
     let (code, out, err) = call(arguments);
     assert_eq!((code, out.as_str()), (Some(1), ""), "{err}");
     assert_eq!(err.lines().count(), 1, "{err}");
     assert!(err.starts_with("error: ") && err.contains(part), "{err}");
 }
 
-/// What comes of something in a minute, if something does.
+/// Polls `of` for up to a minute, and returns the first value that it produces.
 fn soon<T>(mut of: impl FnMut() -> Option<T>) -> Option<T> {
     (0..3000).find_map(|_| {
         let found = of();
@@ -89,10 +89,10 @@ fn soon<T>(mut of: impl FnMut() -> Option<T>) -> Option<T> {
 }
 
 #[test]
-fn a_process_whose_command_for_credentials_hangs_ends_when_told_to() {
+fn sigterm_stops_a_process_whose_credential_plugin_hangs() {
     let dir = tempfile::tempdir().unwrap();
     let (login, go, file) = (dir.path().join("login"), dir.path().join("go"), dir.path().join("kubeconfig"));
-    // It waits until something is written for it.
+    // The credential plugin blocks until something is written to the FIFO.
     std::fs::write(&login, format!("#!/bin/sh\nmkfifo {0}\nexec cat {0}\n", go.display())).unwrap();
     std::fs::set_permissions(&login, std::fs::Permissions::from_mode(0o700)).unwrap();
     let text = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
@@ -160,7 +160,7 @@ fn the_reference_page_is_current() {
 #[case("bash", "complete -F")]
 #[case("zsh", "#compdef service-controller-manager")]
 #[case("fish", "complete -c service-controller-manager")]
-fn shells_are_told_what_can_be_said(#[case] shell: &str, #[case] part: &str) {
+fn completion_scripts_are_generated_for_each_shell(#[case] shell: &str, #[case] part: &str) {
     let (code, out, err) = call(&["completion", shell]);
     assert_eq!((code, err.as_str()), (Some(0), ""));
     assert!(out.contains(part) && out.contains("service-cluster-ip-range"), "{out}");
@@ -193,7 +193,7 @@ fn call_as(name: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn it_is_a_plugin_of_kubectl_by_its_name() {
+fn the_binary_acts_as_a_kubectl_plugin_under_the_plugin_name() {
     let (code, out, _) = call_as("kubectl-svcplane", &["ranges", "--help"]);
     assert!(code == Some(0) && out.contains("Usage: kubectl svcplane ranges"), "{out}");
     let (code, out, _) = call_as("kubectl_complete-svcplane", &["ranges", "--output", "j"]);

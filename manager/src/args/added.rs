@@ -39,7 +39,7 @@ pub(crate) struct AddedFlags {
     pub(crate) proxy: Vec<ProxyFlag>,
     pub(crate) explain: ExplainFlags,
     pub(crate) simulate: SimulateFlags,
-    /// How `run` and `webhook` reach the API server.
+    /// The flags with which `run` and `webhook` connect to the API server.
     pub(crate) connection: ConnectionFlags,
     /// The flags of kube-controller-manager that only `run` takes.
     pub(crate) upstream: UpstreamFlags,

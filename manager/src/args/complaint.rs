@@ -44,7 +44,7 @@ pub(crate) fn usage_error(error: &clap::Error, root: &Command, arguments: &[OsSt
     format!("{line}; {next}")
 }
 
-/// Rewords the errors of integer parsers, which speak of Rust's types and ranges.
+/// Rewords the errors of integer parsers, which use Rust's terms for types and ranges.
 fn plain_cause(cause: &(dyn Error + 'static)) -> String {
     match cause.downcast_ref::<ParseIntError>().map(ParseIntError::kind) {
         Some(IntErrorKind::Zero) => "must be at least 1".to_owned(),

@@ -1,4 +1,4 @@
-//! Which controllers run: the list of `--controllers`, with kube-controller-manager's names and meaning.
+//! Parses `--controllers`, which selects the controllers to run, with the same names and semantics as kube-controller-manager.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -23,39 +23,39 @@ pub struct ControllersArg {
     pub selection: ControllerSelection,
 }
 
-/// A controller of ours.
+/// A controller of this project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Controller {
-    /// Keeps the EndpointSlices of Services with a selector.
+    /// Manages the EndpointSlices of Services with a selector.
     EndpointSlice,
-    /// Keeps the legacy Endpoints objects.
+    /// Manages the legacy Endpoints objects.
     Endpoints,
-    /// Mirrors Endpoints written by hand into EndpointSlices.
+    /// Mirrors manually written Endpoints into EndpointSlices.
     EndpointSliceMirroring,
-    /// Keeps the finalizers and conditions of ServiceCIDRs.
+    /// Manages the finalizers and conditions of ServiceCIDRs.
     ServiceCidr,
-    /// Allocates the addresses and ports of Services, where the API server does not.
+    /// Allocates the addresses and ports of Services, if the API server does not.
     ServiceAllocation,
     /// Compares IPAddresses with Services and ServiceCIDRs.
     IpAddressAudit,
-    /// Keeps a NodePort for each node port of a Service.
+    /// Maintains a NodePort object for each node port of a Service.
     NodePortAudit,
-    /// Keeps the finalizers and conditions of NodePortRanges.
+    /// Manages the finalizers and conditions of NodePortRanges.
     NodePortRange,
     /// Reports how full ServicePools are.
     ServicePool,
-    /// Deletes what owners leave behind; only in the lab.
+    /// Deletes objects whose owners no longer exist. It runs only in the lab.
     GarbageCollector,
-    /// Empties namespaces that are deleted; only in the lab.
+    /// Deletes the contents of terminating namespaces. It runs only in the lab.
     Namespace,
-    /// Gives every namespace its ServiceAccount `default`; only in the lab.
+    /// Creates the ServiceAccount `default` in every namespace. It runs only in the lab.
     ServiceAccount,
-    /// Gives every namespace the ConfigMap `kube-root-ca.crt`; only in the lab.
+    /// Creates the ConfigMap `kube-root-ca.crt` in every namespace. It runs only in the lab.
     RootCa,
 }
 
 impl Controller {
-    /// All of them.
+    /// Every variant.
     pub const ALL: [Self; 13] = [
         Self::EndpointSlice,
         Self::Endpoints,
@@ -72,7 +72,7 @@ impl Controller {
         Self::RootCa,
     ];
 
-    /// Those that `*` does not stand for: they need kinds that a cluster has only once they are installed.
+    /// The controllers that `*` does not enable, because they need CRDs that must be installed first.
     const BY_NAME: [Self; 5] = [
         Self::ServiceAllocation,
         Self::IpAddressAudit,
@@ -81,7 +81,7 @@ impl Controller {
         Self::ServicePool,
     ];
 
-    /// Those that replace the endpoint controllers of kube-controller-manager.
+    /// The controllers that replace the endpoint controllers of kube-controller-manager.
     pub(crate) const ENDPOINTS: [Self; 3] =
         [Self::EndpointSlice, Self::Endpoints, Self::EndpointSliceMirroring];
 
@@ -104,7 +104,7 @@ impl Controller {
         }
     }
 
-    /// The name that kube-controller-manager had before and still takes.
+    /// The short name. For upstream's controllers, it is the legacy name that kube-controller-manager still accepts.
     const fn alias(self) -> &'static str {
         match self {
             Self::EndpointSlice => "endpointslice",
@@ -196,7 +196,7 @@ const OTHERS: &[&str] = &[
     "volumeattributesclass-protection-controller",
 ];
 
-/// The names that those had before, and that kube-controller-manager still takes.
+/// The legacy names of those controllers, which kube-controller-manager still accepts.
 const OTHERS_BEFORE: &[&str] = &[
     "attachdetach",
     "bootstrapsigner",
@@ -241,7 +241,7 @@ pub enum SelectionError {
     /// A name is unknown.
     #[error("unknown controller {0:?}; expected one of {known}", known = names().join(", "))]
     Unknown(String),
-    /// `none` and something else.
+    /// `none` is combined with other names.
     #[error("`none` cannot be combined with other names")]
     NoneWithOthers,
     /// A name is empty.
@@ -262,7 +262,7 @@ pub struct ControllerSelection {
 }
 
 impl ControllerSelection {
-    /// Whether a controller is to run.
+    /// Whether a controller is enabled.
     pub fn enables(&self, controller: Controller) -> bool {
         self.enabled.contains(&controller)
     }
@@ -286,7 +286,7 @@ impl ControllerSelection {
         self.text.split(',').any(|entry| entry.trim() == "*")
     }
 
-    /// The controllers that are to run.
+    /// The enabled controllers.
     pub fn enabled(&self) -> impl Iterator<Item = Controller> + '_ {
         self.enabled.iter().copied()
     }
@@ -376,12 +376,12 @@ mod tests {
         &["endpointslice-controller", "endpointslice-mirroring-controller"])]
     #[case("endpoints-controller,-endpoints-controller", &["endpoints-controller"])]
     #[case("-endpoints-controller,endpoints-controller", &[])]
-    fn lists(#[case] text: &str, #[case] expected: &[&str]) {
+    fn a_list_enables_the_expected_controllers(#[case] text: &str, #[case] expected: &[&str]) {
         assert_eq!(enabled(text), expected);
     }
 
     #[test]
-    fn a_star_is_everything_that_a_cluster_has_the_kinds_for() {
+    fn a_star_enables_the_controllers_that_need_no_crds() {
         assert_eq!(enabled("*").len(), Controller::ALL.len() - Controller::BY_NAME.len());
         assert!(enabled("*,node-port-audit-controller").contains(&"node-port-audit-controller"));
         let left =
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_others_are_kept_for_a_warning() {
+    fn upstream_controller_names_are_kept_for_a_warning() {
         let selection: ControllerSelection =
             "endpoints-controller,job-controller,-ttl-controller,nodelifecycle".parse().unwrap();
         assert_eq!(selection.not_ours(), ["job-controller", "nodelifecycle"]);
@@ -417,7 +417,7 @@ mod tests {
     #[case("")]
     #[case("endpoints-controller,,endpointslice-controller")]
     #[case("none,endpoints-controller")]
-    fn rejected(#[case] text: &str) {
+    fn an_invalid_list_is_rejected(#[case] text: &str) {
         assert!(text.parse::<ControllerSelection>().is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Examples that `--help` ends with. Each line that begins with the program's name is a command line as it can be given.
+//! The examples at the end of `--help`. Each line that begins with the program's name is a valid command line.
 
 pub(super) const LAB: &str = "\
 Examples:

@@ -1,4 +1,4 @@
-//! `explain`: why pods are endpoints or are not, and where addresses and ports come from.
+//! The flags of `explain`, which shows why pods are or are not endpoints, and where addresses and ports come from.
 
 use std::{net::IpAddr, num::NonZeroUsize, path::PathBuf};
 
@@ -74,7 +74,7 @@ pub enum ColorMode {
     Never,
 }
 
-/// What can not be asked about.
+/// Why the arguments do not identify an object to explain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubjectError {
     /// An unknown kind.
@@ -82,28 +82,28 @@ pub enum SubjectError {
         "unknown kind {0:?}: expected service, pod, endpointslice, ip, node-port, servicecidr, nodeportrange or servicepool before the name, as in `explain service NAME`"
     )]
     Kind(String),
-    /// A kind alone.
+    /// A kind without a name.
     #[error("a name is required, as in `explain {0} {1}`")]
     NoName(String, &'static str),
-    /// No address.
+    /// An invalid IP address.
     #[error("{0:?} is not a valid IP address")]
     Address(String),
-    /// No port.
+    /// An invalid port.
     #[error("{0:?} is not a port from 1 to 65535")]
     Port(String),
-    /// A name, and labels in its place.
+    /// Both a name and a selector.
     #[error("name cannot be provided when a selector is specified")]
     NameAndSelector,
-    /// Labels of what is not selected by labels.
+    /// A selector for a kind that does not support one.
     #[error("--selector works for services and pods, not {0}")]
     Unlabelled(String),
-    /// Two namespaces.
+    /// The namespace in the name conflicts with `--namespace`.
     #[error("namespace {0:?} in the name conflicts with --namespace {1:?}")]
     Namespaces(String, String),
 }
 
 impl ExplainArgs {
-    /// What is asked about, with a namespace for a name that has none.
+    /// Returns the subject to explain. `default_namespace` applies if the arguments specify no namespace.
     pub fn subject(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
         match &self.selector {
             Some(selector) => self.selected(selector, default_namespace),
@@ -269,12 +269,12 @@ mod tests {
     #[case(&["ip", "fd00::1"], Subject::Address("fd00::1".parse().unwrap()))]
     #[case(&["10.96.0.10"], Subject::Address("10.96.0.10".parse().unwrap()))]
     #[case(&["servicecidr", "kubernetes"], Subject::Cidr("kubernetes".to_owned()))]
-    fn what_is_asked_is_understood(#[case] arguments: &[&str], #[case] expected: Subject) {
+    fn valid_targets_are_parsed(#[case] arguments: &[&str], #[case] expected: Subject) {
         assert_eq!(subject(arguments).unwrap(), expected);
     }
 
     #[test]
-    fn labels_can_stand_in_the_place_of_a_name() {
+    fn a_selector_can_replace_the_name() {
         let selector = Selector::parse("app=web,tier!=db").unwrap();
         let expected = Subject::Selected { kind: Kind::Pod, namespace: "demo".to_owned(), selector };
         assert_eq!(subject(&["pods", "-l", "app=web,tier!=db", "-n", "demo"]).unwrap(), expected);
@@ -295,7 +295,7 @@ mod tests {
     #[case(&["svc", "hello", "-l", "app=web"], "name cannot be provided when a selector is specified")]
     #[case(&["svc/hello", "-l", "app=web"], "name cannot be provided when a selector is specified")]
     #[case(&["ip", "-l", "app=web"], "works for services and pods, not ip")]
-    fn what_is_not_is_said(#[case] arguments: &[&str], #[case] message: &str) {
+    fn invalid_targets_are_rejected_with_a_reason(#[case] arguments: &[&str], #[case] message: &str) {
         let said = subject(arguments).unwrap_err().to_string();
         assert!(said.contains(message), "{said}");
     }

@@ -8,7 +8,7 @@ const WIDTH: usize = 80;
 /// How far clap indents a flag's description in `--help`.
 const INDENT: usize = 10;
 
-/// What `-h` shows of a command.
+/// The parts of a command's help that `-h` shows.
 struct Summary {
     command: &'static str,
     about: &'static str,
@@ -25,7 +25,7 @@ const DUMP: (&str, &str) = ("dump", "Read files, not a cluster");
 const CONTROLLERS: (&str, &str) = ("controllers", "Controllers to run: *, NAME or -NAME");
 const VERBOSITY: (&str, &str) = ("v", "Log level; 4 adds decisions");
 
-/// In the order in which the commands are listed.
+/// The summaries, in the order in which the commands are listed.
 const SUMMARIES: &[Summary] = &[
     Summary {
         command: "lab",

@@ -1,4 +1,4 @@
-//! `lab`: the embedded API server. Flags carry kube-apiserver's names where it has them.
+//! The flags of `lab`, which runs the embedded API server. They use kube-apiserver's flag names where those exist.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -10,7 +10,7 @@ use service_allocators::{NodePortRange, PortSharing};
 
 use super::{ControllersArg, GoDuration, LoggingArgs, ServiceRanges, SyncArgs};
 
-/// The fewest characters of a token: one that can be guessed is none.
+/// The minimum length of a token. A shorter one would be too easy to guess.
 const SHORTEST_TOKEN: usize = 4;
 
 /// Flags of `lab`.
@@ -119,29 +119,29 @@ impl From<NodePortSharing> for PortSharing {
     }
 }
 
-/// Settings that cannot work.
+/// Why the flags of `lab` are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
-    /// Unreadable token file.
+    /// The token file cannot be read.
     #[error("--token-file {file}: {source}")]
     TokenFile {
         /// The file.
         file: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// No proper token.
+    /// The token is too short or contains invalid characters.
     #[error("the token must be {SHORTEST_TOKEN} or more printable characters without spaces")]
     Token,
-    /// A network, and nothing to be in it.
+    /// `--network` is set, but the lab has no nodes.
     #[error("--network requires --nodes or --demo")]
     NetworkWithoutNodes,
-    /// Zones, and nothing to be in them.
+    /// `--zones` is set, but the lab has no nodes.
     #[error("--zones requires --nodes or --demo")]
     ZonesWithoutNodes,
 }
 
-/// What follows from the flags.
+/// The settings that are derived from the flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LabSettings {
     /// The token, if one was given.
@@ -149,7 +149,7 @@ pub struct LabSettings {
 }
 
 impl LabArgs {
-    /// Checks what one flag alone cannot show, and reads the token.
+    /// Validates the combination of flags, and reads the token.
     pub fn settings(&self) -> Result<LabSettings, LabError> {
         if !self.zones.is_empty() && self.nodes == 0 && !self.demo {
             return Err(LabError::ZonesWithoutNodes);
@@ -191,7 +191,7 @@ mod tests {
     #[case(&["--network"], false)]
     #[case(&["--network", "--nodes", "2"], true)]
     #[case(&[], true)]
-    fn zones_and_networks_go_with_nodes(#[case] flags: &[&str], #[case] taken: bool) {
+    fn zones_and_network_require_nodes(#[case] flags: &[&str], #[case] taken: bool) {
         let line = ["service-controller-manager", "lab"].iter().chain(flags);
         let Command::Lab(args) = Cli::parse_from(line).command else { panic!("this is `lab`") };
         let settings = args.settings();

@@ -1,4 +1,4 @@
-//! `logs`: what of a log is shown, and how.
+//! The flags of `logs`, which select log lines and their output format.
 
 use std::path::PathBuf;
 
@@ -69,7 +69,7 @@ pub enum LinesFormat {
     Logfmt,
 }
 
-/// A selector as it is spelt, once it can be read.
+/// Validates a label selector, and returns its text unchanged.
 fn spelt(text: &str) -> Result<String, String> {
     selector(text).map(|_| text.to_owned())
 }

@@ -1,4 +1,4 @@
-//! The command line: what can be said, and the one-line errors for what cannot. Values are checked here, at the edge.
+//! The command-line definition and its one-line usage errors. Flag values are validated here, before any command runs.
 
 mod added;
 mod announce;
@@ -111,7 +111,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// What is logged and how, by a command that has a log.
+    /// The logging flags, if the command has any.
     #[must_use]
     pub const fn logging(&self) -> Option<&LoggingArgs> {
         match self {
@@ -128,7 +128,7 @@ impl Command {
     }
 }
 
-/// Reads labels as kubectl's `-l` takes them.
+/// Parses a label selector in the syntax of kubectl's `-l`.
 fn selector(text: &str) -> Result<Selector, String> {
     Selector::parse(text).map_err(|error| error.to_string())
 }
@@ -144,7 +144,7 @@ mod tests {
         Program::command().debug_assert();
     }
 
-    /// The command lines of some help, without what a shell does with their output.
+    /// Extracts this program's command lines from a help text, without pipes and redirections.
     fn command_lines(help: &str) -> Vec<Vec<&str>> {
         let lines = help.lines().filter_map(|line| line.trim_start().split(" | ").last());
         let ours = lines.filter(|line| line.starts_with("service-controller-manager "));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_has_examples_that_can_be_given() {
+    fn every_command_has_valid_examples() {
         for command in Program::command().get_subcommands() {
             let help =
                 command.get_after_help().unwrap_or_else(|| panic!("{}", command.get_name())).to_string();
@@ -169,7 +169,7 @@ mod tests {
     #[case("-v=4")]
     #[case("-v4")]
     #[case("--v=4")]
-    fn the_log_is_set_as_that_of_kube_controller_manager(#[case] level: &str) {
+    fn logging_flags_use_the_syntax_of_kube_controller_manager(#[case] level: &str) {
         let line = ["service-controller-manager", "run", level, "--logging-format=json"];
         let cli = Cli::try_parse_from(line).unwrap();
         let logging = cli.command.logging().unwrap();

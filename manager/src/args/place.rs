@@ -1,4 +1,4 @@
-//! Where a command that a person gives finds the API server: as kubectl does.
+//! The flags that locate the API server. Interactive commands find it in the same way as kubectl.
 
 use std::path::PathBuf;
 

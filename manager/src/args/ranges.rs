@@ -1,42 +1,42 @@
-//! The service CIDRs that are given on the command line; node ports are read by the allocators' own type.
+//! Parses the Service CIDRs on the command line. Node port ranges are parsed by the allocators' own type.
 
 use std::{fmt, str::FromStr};
 
 use ipnet::IpNet;
 
-/// IPv6 ranges must be at least this long, as in kube-apiserver: an allocator counts with 64 bits.
+/// The minimum prefix length of an IPv6 range. It is the same as in kube-apiserver, because an allocator counts with 64 bits.
 const SHORTEST_IPV6_PREFIX: u8 = 64;
 
-/// Length of the prefix `::ffff:0:0/96`, below which IPv4 addresses are mapped.
+/// The length of the prefix `::ffff:0:0/96`, which contains the IPv4-mapped addresses.
 const MAPPED_PREFIX: u8 = 96;
 
-/// A range that cannot be served.
+/// Why a Service IP range is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
-    /// No CIDR.
+    /// The text is not a valid CIDR.
     #[error("{0:?} is not a valid CIDR such as 10.96.0.0/12")]
     NoCidr(String),
-    /// An address inside the range instead of its first.
+    /// The CIDR has host bits set.
     #[error("{0} has host bits set: did you mean {1}?")]
     HostBits(IpNet, IpNet),
-    /// IPv4 addresses in the spelling of IPv6: no client would send to them.
+    /// The range consists of IPv4-mapped IPv6 addresses, to which no client would send packets.
     #[error("{0} is an IPv4-mapped IPv6 range: write the range in IPv4, without ::ffff:")]
     Mapped(IpNet),
-    /// Too large.
+    /// The IPv6 range is too large.
     #[error("{0} is too large: an IPv6 range must be /{SHORTEST_IPV6_PREFIX} or longer")]
     TooLarge(IpNet),
-    /// No usable address.
+    /// The range has no usable address.
     #[error("{0} is too small: it has no usable addresses")]
     TooSmall(IpNet),
-    /// More than a dual stack.
+    /// There are more than two ranges.
     #[error("{0} ranges were given; expected one, or one per IP family")]
     Count(usize),
-    /// Two of one family.
+    /// Both ranges have the same IP family.
     #[error("{0} and {1} have the same IP family; dual stack needs one range per family")]
     SameFamily(IpNet, IpNet),
 }
 
-/// The ranges of the first ServiceCIDR: one, or one of each family; the first is the primary one.
+/// The ranges of the default ServiceCIDR: a single range, or one for each IP family with the primary family first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceRanges(Vec<IpNet>);
 
@@ -83,7 +83,7 @@ fn cidr(text: &str) -> Result<IpNet, RangeError> {
     if range.addr().is_ipv6() && range.prefix_len() < SHORTEST_IPV6_PREFIX {
         return Err(RangeError::TooLarge(range));
     }
-    // Without the network address, and in IPv4 the broadcast address, something must be left.
+    // At least one address must remain after excluding the network address and, in IPv4, the broadcast address.
     let shortest_useless = if range.addr().is_ipv4() { 31 } else { 128 };
     if range.prefix_len() >= shortest_useless {
         return Err(RangeError::TooSmall(range));
@@ -105,7 +105,7 @@ mod tests {
     #[case("fd00::/127")]
     #[case("10.96.0.0/12,fd00:10:96::/112")]
     #[case("fd00:10:96::/112,10.96.0.0/12")]
-    fn ranges(#[case] text: &str) {
+    fn valid_ranges_round_trip(#[case] text: &str) {
         assert_eq!(text.parse::<ServiceRanges>().unwrap().to_string(), text);
     }
 
@@ -128,7 +128,7 @@ mod tests {
         "10.0.0.0/16 and 10.1.0.0/16 have the same IP family; dual stack needs one range per family"
     )]
     #[case("10.0.0.0/16,fd00::/64,fd01::/64", "3 ranges were given; expected one, or one per IP family")]
-    fn bad_ranges(#[case] text: &str, #[case] message: &str) {
+    fn invalid_ranges_are_rejected_with_a_reason(#[case] text: &str, #[case] message: &str) {
         assert_eq!(text.parse::<ServiceRanges>().unwrap_err().to_string(), message);
     }
 }

@@ -1,4 +1,4 @@
-//! The reference page of the command line, made from its definition.
+//! Generates the command-line reference, `docs/cli.md`, from the flag definitions.
 
 use std::fmt::Write as _;
 
@@ -14,7 +14,7 @@ const HEAD: &str = "\
 Every flag has an environment variable. If both are set, the flag takes precedence.
 ";
 
-/// The page in Markdown.
+/// Returns the command-line reference in Markdown.
 pub fn reference() -> String {
     let mut page = HEAD.to_owned();
     let mut root = Program::command();

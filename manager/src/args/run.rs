@@ -1,4 +1,4 @@
-//! `run`: the controllers against any API server. Flags carry kube-controller-manager's names.
+//! The flags of `run`, which runs the controllers against any API server. They use kube-controller-manager's flag names.
 
 use std::{net::IpAddr, num::NonZeroU16, path::PathBuf};
 
@@ -264,19 +264,19 @@ fn own_namespace() -> String {
     kube::Config::incluster().map_or_else(|_| "kube-system".to_owned(), |pod| pod.default_namespace)
 }
 
-/// Lease times that cannot work together.
+/// Why the leader election durations are inconsistent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
-    /// The leader would go on after another took over.
+    /// The old leader could still be writing after another replica has taken over.
     #[error("--leader-elect-lease-duration must be longer than --leader-elect-renew-deadline")]
     Deadline,
-    /// No second try fits.
+    /// The renew deadline leaves no time for a retry.
     #[error("--leader-elect-renew-deadline must be longer than 1.2 times --leader-elect-retry-period")]
     Retry,
 }
 
 impl LeaseArgs {
-    /// Checks the times against each other, as client-go does.
+    /// Validates the durations against each other, as client-go does.
     pub fn check(&self) -> Result<(), LeaseError> {
         if self.leader_elect_lease_duration <= self.leader_elect_renew_deadline {
             return Err(LeaseError::Deadline);

@@ -1,4 +1,4 @@
-//! What makes the binary at home in a shell: completions and manual pages.
+//! The arguments of the commands that generate shell completions and manual pages.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `simulate`: what the controllers would write, and what that costs, without a server that is written to.
+//! The flags of `simulate`, which predicts the controllers' writes and their cost without writing to a server.
 
 use std::{num::NonZeroUsize, path::PathBuf};
 

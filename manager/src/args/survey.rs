@@ -1,4 +1,4 @@
-//! `ranges`: what the address and port ranges of a cluster look like.
+//! The flags of `ranges`, which reports on a cluster's IP address and node port ranges.
 
 use std::{num::NonZeroUsize, path::PathBuf};
 

@@ -6,13 +6,14 @@ use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
 
 use super::{Controller, ControllerSelection};
 
-/// The port of every example. The default is also kube-controller-manager's, which exits if it cannot listen there.
+/// The port that all examples use. The default port is also that of kube-controller-manager, which exits if it cannot listen there.
 const SUGGESTED_PORT: u16 = 10270;
-/// With upstream's values, we would disable the controllers that it has left to us, and take its port and its Lease.
+/// The flags that must not be copied. With kube-controller-manager's values, this program would disable the controllers that it is meant to
+/// take over, and would use the same port and Lease.
 const NOT_SHARED: [&str; 4] =
     ["--controllers", "--secure-port", "--leader-elect-resource-name", "--leader-elect-resource-namespace"];
 
-/// The flags of kube-controller-manager that `run` does not have. `*` stands for any ending.
+/// The flags of kube-controller-manager that `run` does not have. `*` matches any suffix.
 const INAPPLICABLE: &str = "
     allocate-node-cidrs allow-metric-* allow-untagged-cloud attach-detach-reconcile-sync-period authentication-*
     authorization-kubeconfig authorization-webhook-* cert-dir cidr-allocator-type client-ca-file cloud-*
@@ -60,7 +61,7 @@ impl UpstreamFlags {
     }
 }
 
-/// If the arguments of `run` include a flag that only upstream has, names everything that is wrong and the corrected command.
+/// If the arguments of `run` include a flag that only upstream has, returns a message with every error and the corrected command.
 pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<String> {
     let words: Vec<&str> = arguments.iter().map(|word| word.to_str()).collect::<Option<_>>()?;
     let [program, "run", words @ ..] = &words[..] else { return None };
@@ -251,7 +252,7 @@ mod tests {
         "--tls-cert-file=a --tls-private-key-file=c"
     )]
     #[case("--allow-untagged-cloud=true --v=2", "--v=2")]
-    fn one_correction_is_enough(#[case] given: &str, #[case] kept: &str) {
+    fn one_correction_fixes_every_flag(#[case] given: &str, #[case] kept: &str) {
         assert_eq!(suggestion(given), format!("{kept} {ENDPOINTS} --secure-port=10270"));
     }
 

@@ -60,7 +60,7 @@ pub struct WebhookArgs {
 }
 
 impl WebhookArgs {
-    /// The part of the free values that this replica chooses from.
+    /// Returns the share of the free addresses and ports from which this replica allocates.
     pub fn share(&self) -> Result<Share, ShareError> {
         Share::new(self.replica_index, self.replicas)
     }
@@ -100,7 +100,7 @@ pub struct ServiceName {
     pub name: String,
 }
 
-/// A text that names no Service.
+/// The error for text that is not a valid `NAMESPACE/NAME` of a Service.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a valid NAMESPACE/NAME of a Service, such as kube-system/service-webhook")]
 pub struct ServiceNameError(String);
@@ -120,12 +120,12 @@ impl std::str::FromStr for ServiceName {
 }
 
 impl ServiceName {
-    /// What the API server calls it.
+    /// Returns the DNS name by which the API server calls the webhook.
     pub fn for_the_api_server(&self) -> String {
         format!("{}.{}.svc", self.name, self.namespace)
     }
 
-    /// What it is called in the cluster, and what this machine calls itself.
+    /// Returns the names for the serving certificate: the Service's DNS names in the cluster, and this machine's loopback names.
     pub fn names(&self) -> Vec<String> {
         let Self { namespace, name } = self;
         let short = format!("{name}.{namespace}");
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_named_by_both_its_names() {
+    fn a_service_name_requires_a_namespace_and_a_name() {
         let name: ServiceName = "kube-system/service-webhook".parse().unwrap();
         assert_eq!(name.for_the_api_server(), "service-webhook.kube-system.svc");
         assert!(name.names().contains(&name.for_the_api_server()));

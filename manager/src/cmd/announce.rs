@@ -27,7 +27,7 @@ pub(crate) enum AnnounceError {
     Announcer(#[from] service_announcer::Error),
 }
 
-/// Runs until a signal comes and the addresses are handed over.
+/// Runs the announcer until a signal arrives and its addresses have been handed over.
 pub(crate) async fn run(args: AnnounceArgs, levels: &[crate::levels::Level]) -> Result<(), AnnounceError> {
     let mut settings = Settings::new(&args.node_name);
     settings.timers = Timers::new(args.heartbeat_interval.0, args.failover_timeout.0)?;
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: AnnounceArgs, levels: &[crate::levels::Level]) -> 
     Ok(service_announcer::run(client?, settings, shutdown).await?)
 }
 
-/// Connects to the API server, and serves the secure port until the process ends.
+/// Connects to the API server, and serves the secure port until the process exits.
 async fn connect_and_serve(
     args: AnnounceArgs,
     levels: &[crate::levels::Level],
@@ -59,7 +59,7 @@ async fn connect_and_serve(
     let watched = Watched { requests, renewed: Arc::clone(&settings.renewed) };
     let place = cluster::Place { file: args.kubeconfig, context: args.connection.context, server: None };
     let client = cluster::connect_with(place, watched, args.connection.kube_api_content_type).await?;
-    // The port is shared with the process that this one replaces, so it is bound only when it can be served at once.
+    // The port is shared with the process that this one replaces, so it is bound only when it can be served immediately.
     let ServingArgs { bind_address, secure_port, authorization_always_allow_paths, .. } = args.serving;
     let admin = admin::bind_shared(bind_address, secure_port, certificate.server_config()?)?;
     // The kernel prefers a socket with the exact address. Without this one, a previous process that listens on 127.0.0.1

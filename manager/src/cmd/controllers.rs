@@ -1,4 +1,4 @@
-//! From flags to the set of controllers that `run`, `lab` and `diff` start.
+//! Builds the set of controllers that `run`, `lab` and `diff` start from their flags.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ const fn in_set(controller: Controller) -> Option<controller::Controller> {
     }
 }
 
-/// The controller of the ledger, if it is one.
+/// The corresponding controller of the ledger, if there is one.
 const fn of_the_ledger(controller: Controller) -> Option<controller::Controller> {
     match controller {
         Controller::ServiceAllocation => Some(controller::Controller::Allocation),
@@ -84,7 +84,7 @@ pub(super) fn ledger_settings(
     }
 }
 
-/// What the audits do about their findings.
+/// Converts `--repair` to the audit controllers' repair mode.
 pub(super) const fn repair(mode: RepairMode) -> allocation::Repair {
     match mode {
         RepairMode::Off => allocation::Repair::Off,

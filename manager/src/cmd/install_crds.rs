@@ -67,7 +67,7 @@ pub(crate) async fn run(args: &InstallCrdsArgs) -> Result<(), InstallError> {
     Ok(())
 }
 
-/// Installs one CRD and returns the outcome in kubectl's words.
+/// Installs one CRD and returns the outcome, worded as `kubectl apply` would.
 async fn install(
     api: &Api<CustomResourceDefinition>,
     mut definition: CustomResourceDefinition,

@@ -1,4 +1,4 @@
-//! `lab`: the embedded API server, the controllers in it, and where a person finds it.
+//! `lab`: starts the embedded API server and its controllers, and prints how to connect to it.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -40,7 +40,7 @@ use crate::{
     page, shutdown,
 };
 
-/// The lab's controllers wait so long before a range goes that nothing holds.
+/// How long the lab's controllers wait before they remove a terminating ServiceCIDR that is no longer in use.
 const LAB_GRACE: Duration = Duration::from_secs(1);
 const KUBECONFIG: &str = "kubeconfig";
 const DEMO_NODES: usize = 3;
@@ -54,7 +54,7 @@ const WORKLOADS: [(&str, &str); 5] = [
     ("batch", "jobs"),
 ];
 
-/// Serves until a signal comes.
+/// Runs the lab until a signal arrives.
 pub(super) async fn run(
     args: LabArgs,
     optional: &OptionalFlags,
@@ -85,7 +85,7 @@ pub(super) async fn run(
     let page = page(&args, &bound, client.clone(), reconciles.clone(), shutdown.clone());
     bound.serve_beside(page::ROOT, page.router());
     announce(&args, node_count, &bound, &place.file, &page);
-    // A link works once, so the demo ends with another.
+    // A link can be used only once, so the demo prints a new one at its end.
     let demo_link = args.demo.then(|| page.link(&bound.url(), bound.token().reveal()));
     let prober = network.as_ref().map(lab_network::Network::prober);
     let networked = network.map(|network| {
@@ -119,7 +119,7 @@ pub(super) async fn run(
     }
     let worked = working.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     shutdown.cancel();
-    // The server ends by the signal alone; a panic in it ends the process.
+    // The server stops only on the shutdown signal. A panic in one of these tasks terminates the process.
     for task in [Some(serving), Some(simulating), networked].into_iter().flatten() {
         task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     }
@@ -166,7 +166,7 @@ async fn install_pool_definition(client: Client) {
     }
 }
 
-/// How programs of this machine reach a server that listens here.
+/// Returns the address at which local programs reach a server that listens on `listens`.
 pub(super) fn reachable(listens: SocketAddr) -> SocketAddr {
     let ip = match listens.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -176,7 +176,7 @@ pub(super) fn reachable(listens: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listens.port())
 }
 
-/// A client that goes straight into the server, without a port and without TLS.
+/// Creates an in-process client that calls the server's router directly, without a port or TLS.
 fn client(bound: &Bound) -> Client {
     let bearer = header::HeaderValue::from_str(&format!("Bearer {}", bound.token().reveal()));
     let service = bound.router().map_request(move |mut request: Request<kube::client::Body>| {
@@ -188,7 +188,7 @@ fn client(bound: &Bound) -> Client {
     Client::new(service, "default")
 }
 
-/// The page to look at; it sees what the client sees.
+/// Creates the web UI, which reads the cluster through `client`.
 fn page(
     args: &LabArgs,
     bound: &Bound,
@@ -208,7 +208,7 @@ fn page(
     Page::new(client, holders, Some(Arc::new(explains)), reconciles, settings)
 }
 
-/// The controllers of the Service control plane, if any is to run; they end with the server.
+/// Returns a future that runs the enabled controllers of the Service control plane until the server shuts down.
 fn work(
     args: &LabArgs,
     optional: &OptionalFlags,
@@ -216,7 +216,7 @@ fn work(
     shutdown: CancellationToken,
 ) -> impl Future<Output = Result<(), service_controllers::error::Error>> + use<> {
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
-    // The lab's allocator sees each change of a range at once.
+    // The lab's allocator sees every change to a range immediately.
     settings.service_cidr_grace = LAB_GRACE;
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
     let mut of_ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
@@ -226,8 +226,8 @@ fn work(
     Box::pin(set.run(client, shutdown))
 }
 
-/// The controllers of the ledger that `*` stands for in the lab, which has all their kinds; and the one that allocates,
-/// where the server does not.
+/// The additional ledger controllers that `*` enables in the lab, which has all their CRDs. This includes the allocation controller if the
+/// server does not allocate.
 fn of_the_lab(args: &LabArgs) -> Vec<controller::Controller> {
     let selection = &args.controllers.selection;
     let mut all = Vec::new();
@@ -283,7 +283,7 @@ fn nodes(args: &LabArgs) -> nodes::Settings {
     nodes::Settings { count, zones }
 }
 
-/// The nodes of the data directory, unless it has none or the flags ask for others.
+/// The nodes stored in the data directory, unless it has none or the flags specify others.
 fn resumed_nodes(args: &LabArgs, bound: &Bound) -> Option<Vec<nodes::SimulatedNode>> {
     if args.nodes > 0 || !args.zones.is_empty() {
         return None;
@@ -323,7 +323,7 @@ fn announce(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path,
     println!("Press Ctrl-C to stop.");
 }
 
-/// How other machines reach a server that listens on all addresses, of which some are known.
+/// Describes how other machines reach a server that listens on all addresses. `known` lists the addresses that were detected.
 fn elsewhere(known: &[SocketAddr], port: u16) -> String {
     let named: Vec<String> = known.iter().map(|address| format!("https://{address}")).collect();
     if named.is_empty() {
@@ -337,7 +337,7 @@ fn elsewhere(known: &[SocketAddr], port: u16) -> String {
     )
 }
 
-/// Where the kubeconfig goes; a temporary directory is removed at the end.
+/// The location of the kubeconfig. A temporary directory is removed when this is dropped.
 struct KubeconfigPlace {
     file: PathBuf,
     _temporary: Option<PrivateDirectory>,
@@ -375,7 +375,7 @@ mod tests {
     #[case::none("none", false)]
     #[case::another("endpointslice-controller", false)]
     #[case::without("*,-service-allocation-controller", false)]
-    fn who_allocates_is_a_controller_as_the_others(#[case] selection: &str, #[case] runs: bool) {
+    fn the_allocation_controller_follows_the_controllers_flag(#[case] selection: &str, #[case] runs: bool) {
         let line = ["lab", "--allocation=reconcile", "--controllers", selection];
         let of_ledger = of_the_lab(&Line::parse_from(line).lab);
         assert_eq!(of_ledger.contains(&controller::Controller::Allocation), runs);
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_on_all_addresses_names_those_it_knows() {
+    fn a_server_on_all_addresses_lists_the_known_ones() {
         let known = ["192.0.2.7:6443".parse().unwrap(), "[2001:db8::7]:6443".parse().unwrap()];
         let said = elsewhere(&known, 6443);
         assert!(

@@ -11,7 +11,7 @@ use service_page::Reconciles;
 
 use crate::args::{Controller, LabArgs};
 
-/// How many log lines the replacement of a pod takes at most.
+/// The maximum number of log lines that the replacement of a pod produces.
 const LOG_LINES: usize = 4;
 
 pub(super) struct Demo<'a> {
@@ -37,7 +37,7 @@ impl Demo<'_> {
         demo::suggest_with(&mut out, self.access, &program(), Some(&self.link), announced)
     }
 
-    /// Prints the main fields of what the EndpointSlice controller has logged since a pod left the Service `hello`.
+    /// Prints the main fields of the lines that the EndpointSlice controller has logged since a pod left the Service `hello`.
     fn show_log(&self, out: &mut impl Write) -> io::Result<()> {
         let lines: Vec<Value> = serde_json::from_str(&self.reconciles.since(0))?;
         let replacement = lines

@@ -1,4 +1,4 @@
-//! `lab --network`: the nodes' and pods' namespaces, each node's proxy and announcer, and the kubelets' way to the pods.
+//! `lab --network`: the network namespaces of nodes and pods, each node's proxy and announcer, and the kubelets' access to the pods.
 
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -28,11 +28,11 @@ const HEALTH: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Ad
 const METRICS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 10249);
 const SYNC_PERIOD: Duration = Duration::from_secs(30);
 
-/// Where the configuration of the proxies is shown.
+/// The namespace and name of the ConfigMap that shows the proxies' configuration.
 const SYSTEM: &str = "kube-system";
 const PROXY: &str = "kube-proxy";
 
-/// A network that was made.
+/// The lab's network, after it has been created.
 pub(super) struct Network {
     fabric: Fabric,
     pods: Pods,
@@ -43,19 +43,19 @@ pub(super) struct Network {
     load_balancer: Option<LoadBalancerFlags>,
 }
 
-/// Why there is no network.
+/// Why the network could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum LabNetworkError {
-    /// It cannot be made.
+    /// The network cannot be created.
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// The kernel takes no rules.
+    /// The kernel does not accept nftables rules.
     #[error("--network requires nftables; failed to program a node's rules: {0}")]
     Rules(io::Error),
 }
 
-/// Makes the network of these nodes; whoever gives them their rules is our proxy, or the program of this command line.
-/// With `load_balancer`, each node also runs an announcer.
+/// Creates the network for these nodes. Their rules are programmed by the built-in proxy, or by the program in `command` if that is not
+/// empty. With `load_balancer`, each node also runs an announcer.
 pub(super) async fn make(
     api: Arc<Api>,
     nodes: &[SimulatedNode],
@@ -72,7 +72,7 @@ pub(super) async fn make(
     let families: Vec<Family> = services.iter().map(|range| Family::of(range.addr())).collect();
     let local = Local::new(api, "kubelet");
     let fabric = Fabric::make(settings).await?;
-    // There is nothing to remove yet: a kernel that takes this takes rules.
+    // There are no rules to remove yet, so this cleanup only tests whether the kernel supports nftables.
     let takes =
         |namespace: &Namespace| namespace.within(|| agent::clean_up(&families).map_err(io::Error::other));
     if let Some(Err(error)) = fabric.nodes().values().next().map(takes) {
@@ -84,7 +84,7 @@ pub(super) async fn make(
 }
 
 impl Network {
-    /// Says how a person gets in; this is the command's output, not its log.
+    /// Prints how to reach the network. This is the command's output, not its log.
     pub(super) fn announce(&self) {
         let machine: Vec<_> = self.fabric.machine_addresses().iter().map(ToString::to_string).collect();
         println!(
@@ -100,17 +100,17 @@ impl Network {
         }
     }
 
-    /// What answers for the pods.
+    /// Returns the handler to which the API server forwards requests for running pods.
     pub(super) fn pods(&self) -> Arc<dyn PodServer> {
         Arc::new(self.pods.clone())
     }
 
-    /// What asks the probes of the pods.
+    /// Returns the prober that runs the pods' probes.
     pub(super) fn prober(&self) -> Arc<dyn Prober> {
         Arc::new(PodProber(self.pods.clone()))
     }
 
-    /// Runs the proxies and announcers and follows the pods, until `shutdown`; then everything that was made is removed.
+    /// Runs the proxies and announcers and keeps the pods' networking in sync until `shutdown`. Then it removes the network.
     pub(super) async fn run(
         self,
         api_server: SocketAddr,
@@ -152,7 +152,7 @@ impl Network {
         self.fabric.remove().await;
     }
 
-    /// The ConfigMap in which people look for how kube-proxy is set up.
+    /// Publishes the `kube-proxy` ConfigMap, where users expect to find the proxy's configuration.
     fn publish_configuration(&self) -> Result<(), ApiError> {
         let configuration = node_proxy::configuration(&self.settings(""));
         let text = serde_saphyr::to_string(&configuration).unwrap_or_else(|_| configuration.to_string());
@@ -199,7 +199,7 @@ fn start_announcer(
     })
 }
 
-/// The kubelets' way to the pods.
+/// Lets the simulated kubelets probe the pods and observe their termination.
 struct PodProber(Pods);
 
 impl Prober for PodProber {

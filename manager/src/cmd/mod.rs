@@ -1,4 +1,4 @@
-//! What each subcommand does, from checked flags to the end of the process.
+//! The implementation of each subcommand, which starts from the validated flags.
 
 #[cfg_attr(not(target_os = "linux"), path = "announce_unsupported.rs")]
 pub(crate) mod announce;
@@ -40,16 +40,16 @@ use crate::{
     trace::{self, TraceError},
 };
 
-/// Why a command ends before it was told to.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// Flags that do not work together.
+    /// The flags of `lab` are inconsistent.
     #[error(transparent)]
     Lab(#[from] LabError),
-    /// No log.
+    /// Logging cannot be set up.
     #[error(transparent)]
     Trace(#[from] TraceError),
-    /// No signals.
+    /// The signal handlers cannot be installed.
     #[error("cannot listen for signals: {0}")]
     Signals(io::Error),
     /// The server cannot start.
@@ -58,30 +58,30 @@ pub enum CommandError {
     /// The nodes cannot be simulated.
     #[error(transparent)]
     Nodes(#[from] SettingsError),
-    /// What was written last is not known to be on disk.
+    /// The store cannot be closed, so the last writes may not be on disk.
     #[error("cannot close the store: {0}")]
     Store(#[from] StoreError),
-    /// A place for the kubeconfig cannot be made.
+    /// The temporary directory for the kubeconfig cannot be created.
     #[error(
         "cannot create a temporary directory for the kubeconfig: {0}; choose a file with --kubeconfig-out"
     )]
     TemporaryDirectory(io::Error),
-    /// Lease times that do not work together.
+    /// The leader election durations are inconsistent.
     #[error(transparent)]
     Lease(#[from] LeaseError),
-    /// The port for metrics and readiness cannot be had.
+    /// The port for metrics and readiness cannot be bound.
     #[error(transparent)]
     Admin(#[from] BindError),
-    /// No certificate for it.
+    /// The serving certificate for that port cannot be loaded or generated.
     #[error(transparent)]
     Tls(#[from] CertificateError),
     /// The API server cannot be used.
     #[error("{}", crate::cluster::with_next_step(.0))]
     Cluster(#[from] ClusterError),
-    /// The controllers ended.
+    /// The controllers stopped with an error.
     #[error(transparent)]
     Controllers(#[from] service_controllers::error::Error),
-    /// The node's rules cannot be made.
+    /// The proxy failed.
     #[error(transparent)]
     Proxy(#[from] proxy::ProxyError),
     /// Objects cannot be listed.
@@ -90,40 +90,40 @@ pub enum CommandError {
     /// Input files cannot be read.
     #[error(transparent)]
     Dump(#[from] DumpError),
-    /// Nothing can be explained.
+    /// `explain` failed.
     #[error(transparent)]
     Explain(#[from] explain::ExplainError),
-    /// Nothing can be simulated.
+    /// `simulate` failed.
     #[error(transparent)]
     Simulate(#[from] simulate::SimulateError),
-    /// A replica that there is not.
+    /// `--replica-index` is not valid for `--replicas`.
     #[error("--replica-index and --replicas: {0}")]
     Share(#[from] service_allocators::pools::ShareError),
-    /// No certificate for the webhook.
+    /// The webhook's certificate cannot be set up.
     #[error(transparent)]
     Certificate(#[from] webhook::WebhookCertificateError),
-    /// What is to be printed cannot be.
+    /// Standard output cannot be written.
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
-    /// The lab's network cannot be made.
+    /// The lab's network cannot be created.
     #[error(transparent)]
     Network(#[from] lab_network::LabNetworkError),
-    /// A log that cannot be read.
+    /// A log cannot be read.
     #[error(transparent)]
     Logs(#[from] logs::ReadError),
-    /// Labels of which no lines can be shown.
+    /// The `--selector` of `logs` cannot be resolved.
     #[error(transparent)]
     Select(#[from] logs::SelectError),
-    /// Traces that are not configured as they have to be.
+    /// The tracing configuration is invalid.
     #[error(transparent)]
     Tracing(#[from] TracingError),
-    /// No manual pages.
+    /// The manual pages cannot be written.
     #[error(transparent)]
     Man(#[from] shell::ManError),
     /// `diff` could not compare everything, and has logged why.
     #[error("the comparison is incomplete")]
     NotCompared,
-    /// `diff` found some.
+    /// `diff` found this number of differences.
     #[error("{} between plan and cluster", if *.0 == 1 { "1 difference".to_owned() } else { format!("{} differences", .0) })]
     Differences(usize),
     /// The demo's objects cannot be created or shown.
@@ -142,7 +142,7 @@ impl CommandError {
     }
 }
 
-/// The error of a start, with the flag that helps.
+/// Formats a startup error, with the flag that can fix it.
 fn start_hint(error: &BuildError) -> String {
     match error {
         BuildError::Listen { .. } => format!("{error}; choose another port with --secure-port"),
@@ -151,7 +151,7 @@ fn start_hint(error: &BuildError) -> String {
     }
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub async fn run(command: Command) -> Result<(), CommandError> {
     Box::pin(run_with(command, AddedFlags::default())).await
 }

@@ -1,4 +1,5 @@
-//! What gives a node of `lab --network` its rules: our proxy on a thread in the node's namespace, or another program there.
+//! Runs the proxy for a node of `lab --network`: either the built-in proxy on a thread in the node's network namespace, or an external
+//! program in that namespace.
 
 use std::{error::Error, io, path::Path, process::Stdio, thread, time::Duration};
 
@@ -11,24 +12,24 @@ use tokio_util::sync::CancellationToken;
 
 use super::private_directory::PrivateDirectory;
 
-/// How long a program that ended is not started again.
+/// The delay before a program that exited is restarted.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A node, and how its rules are to be.
+/// A node and the settings of its proxy.
 pub(super) struct NodeRules {
     /// Its name.
     pub node: String,
-    /// Its namespace.
+    /// Its network namespace.
     pub namespace: Namespace,
-    /// The settings.
+    /// The settings of its proxy.
     pub settings: agent::Settings,
 }
 
-/// What runs for one node.
+/// A component that is running on one node.
 pub(super) enum Running {
-    /// Our proxy or announcer.
+    /// The thread of the built-in proxy or announcer.
     Thread(thread::JoinHandle<()>),
-    /// Another program, and what starts it again.
+    /// The task that runs and restarts an external program.
     Program(JoinHandle<()>),
 }
 
@@ -53,7 +54,7 @@ impl Running {
         Ok(Self::Thread(thread))
     }
 
-    /// Waits for its end, which the token brings about.
+    /// Waits for the component to stop, which it does once the shutdown token is cancelled.
     pub(super) async fn ended(self) {
         match self {
             Self::Thread(thread) => {
@@ -67,15 +68,15 @@ impl Running {
 }
 
 impl NodeRules {
-    /// Starts our proxy on a thread that is in the node's namespace.
+    /// Starts the built-in proxy on a thread in the node's network namespace.
     pub(super) fn start(self, client: Client, shutdown: CancellationToken) -> io::Result<Running> {
         Running::thread("proxy", self.node, self.namespace, move || {
             agent::run(client, self.settings, shutdown)
         })
     }
 
-    /// Starts a program of kube-proxy's kind in the node's namespace, with `--config` and a file of kube-proxy's configuration; and again
-    /// whenever it ends.
+    /// Starts a kube-proxy-compatible program in the node's network namespace, with `--config` and a KubeProxyConfiguration file. The
+    /// program is restarted whenever it exits.
     pub(super) fn start_program(
         self,
         words: &[String],
@@ -126,7 +127,7 @@ impl NodeRules {
         }
     }
 
-    /// The configuration of a kube-proxy that does what ours would.
+    /// Returns the kube-proxy configuration that is equivalent to the built-in proxy's settings for this node.
     fn configuration(&self, kubeconfig: &Path) -> String {
         let mut configuration = configuration(&self.settings);
         configuration["hostnameOverride"] = json!(self.node);
@@ -135,7 +136,7 @@ impl NodeRules {
     }
 }
 
-/// What these settings are in kube-proxy's words (KubeProxyConfiguration).
+/// Converts these settings to a KubeProxyConfiguration.
 pub(super) fn configuration(settings: &agent::Settings) -> serde_json::Value {
     let networks: Vec<String> = match &settings.rules.local_traffic {
         service_nodeproxy::config::LocalTraffic::ClusterCidrs(networks) => {
@@ -149,7 +150,7 @@ pub(super) fn configuration(settings: &agent::Settings) -> serde_json::Value {
         "clusterCIDR": networks.join(","),
         "mode": "nftables",
         "nodePortAddresses": null,
-        // The machine's settings are not a node's to change.
+        // A simulated node must not change the host's conntrack settings.
         "conntrack": {"maxPerCore": 0, "min": 0},
         "healthzBindAddress": settings.health.map(|address| address.to_string()).unwrap_or_default(),
         "metricsBindAddress": settings.metrics.map(|address| address.to_string()).unwrap_or_default(),

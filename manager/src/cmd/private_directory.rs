@@ -1,6 +1,6 @@
-//! A temporary directory for what gives access, and the end of those that a killed process left behind.
+//! A temporary directory for credentials, and the cleanup of directories that a killed process left behind.
 //!
-//! A directory is in use while its lock is held, which ends with the process however it ends.
+//! A directory is in use while its lock is held. The lock is released when the process exits, even if it is killed.
 
 use std::{
     fs::{DirBuilder, File, TryLockError},
@@ -20,7 +20,7 @@ pub(super) struct PrivateDirectory {
 }
 
 impl PrivateDirectory {
-    /// A new one. It has its name only when it is locked, so that nobody takes it for an abandoned one.
+    /// Creates a directory. It gets its final name only once it is locked, so that no other process mistakes it for an abandoned one.
     pub(super) fn new(within: &Path) -> io::Result<Self> {
         let name = uuid::Uuid::new_v4();
         let (unlocked, path) =
@@ -45,7 +45,7 @@ impl Drop for PrivateDirectory {
     }
 }
 
-/// Removes the directories whose process is gone. Those of other users stay, and what cannot be removed.
+/// Removes the directories whose process has exited. Those of other users, and those that cannot be removed, are skipped.
 pub(super) fn remove_abandoned(within: &Path) {
     let Ok(entries) = std::fs::read_dir(within) else { return };
     for entry in entries.filter_map(Result::ok) {
@@ -54,7 +54,7 @@ pub(super) fn remove_abandoned(within: &Path) {
         if !ours || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             continue;
         }
-        // Without a lock file it is something else.
+        // A directory without a lock file was not created by this module.
         let Ok(lock) = File::open(path.join(LOCK)) else { continue };
         match lock.try_lock() {
             Ok(()) => {
@@ -73,12 +73,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_killed_process_left_goes_and_what_is_in_use_stays() {
+    fn abandoned_directories_are_removed_and_those_in_use_are_kept() {
         let within = tempfile::tempdir().unwrap();
         let used = PrivateDirectory::new(within.path()).unwrap();
         let mode = std::fs::metadata(used.path()).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
-        // As after SIGKILL: the lock is gone, the files are there.
+        // This simulates the state after SIGKILL: the lock is released, but the files remain.
         let abandoned = within.path().join("service-lab-abandoned");
         std::fs::create_dir(&abandoned).unwrap();
         std::fs::write(abandoned.join(LOCK), "").unwrap();

@@ -28,7 +28,7 @@ use crate::{
     trace::Verbosity,
 };
 
-/// Runs until a signal comes or the lease is lost.
+/// Runs the controllers until a signal arrives or the Lease is lost.
 pub(super) async fn run(
     args: RunArgs,
     connection: crate::args::ConnectionFlags,

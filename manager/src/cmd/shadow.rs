@@ -121,7 +121,7 @@ fn enabled(set: &ControllerSet) -> Vec<ControllerId> {
     enabled
 }
 
-/// Runs the controllers until they have planned everything, and each difference has ended or outlasted the grace period.
+/// Runs the controllers until they have planned everything, and each difference has disappeared or outlasted the grace period.
 async fn compare(
     set: ControllerSet,
     differences: &Arc<Differences>,
@@ -144,7 +144,7 @@ async fn compare(
         differences.all_planned(&enabled, move |left| progress.set(left as u64)).await;
         let progress = Progress::new("possible differences; waiting for the grace period");
         differences.all_decided(client, move |left| progress.set(left as u64)).await;
-        // Without its watch, a cache cannot show that a difference has ended.
+        // While its watch is failing, a cache cannot show that a difference has disappeared.
         while !watches.failures().is_empty() {
             sleep(POLL).await;
         }

@@ -1,4 +1,4 @@
-//! `completion` and `man`: made from the definition of the command line.
+//! `completion` and `man`, whose output is generated from the command-line definition.
 
 use std::{
     io::{self, Write as _},
@@ -21,13 +21,13 @@ pub struct ManError {
     source: io::Error,
 }
 
-/// Prints the completions of a shell.
+/// Prints the completion script for a shell.
 pub(super) fn completion(args: CompletionArgs) -> Result<(), CommandError> {
     let (mut script, mut command) = (Vec::new(), Program::command());
     let name = command.get_name().to_owned();
     clap_complete::aot::generate(args.shell, &mut command, name, &mut script);
     match io::stdout().lock().write_all(&script) {
-        // Whoever reads has enough.
+        // The reader, such as `head`, has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(CommandError::Output),
     }

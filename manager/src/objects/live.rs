@@ -5,12 +5,13 @@ use service_client::source::{self, Query, Sink};
 pub(crate) use service_client::source::{FetchError, Fetched};
 use service_controllers::explain::Kind;
 
-/// A [`Query`] that remembers its kind, which a metadata-only response does not name.
+/// A [`Query`] together with its kind, which a metadata-only response does not include.
 #[derive(Debug, Clone)]
 pub(crate) struct Want {
     pub(crate) kind: Kind,
     query: Query,
-    /// For one object, a list of that name. The web UI reads with the controllers' role, which has `list` but not `get`.
+    /// The fallback for a single object: a list filtered by its name. The web UI reads with the controllers' role, which has `list` but not
+    /// `get`.
     if_forbidden: Option<Query>,
 }
 

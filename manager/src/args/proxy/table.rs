@@ -1,4 +1,4 @@
-//! The flags of `proxy` that are kept as text, and read together with the configuration fields that they override.
+//! The flags of `proxy` that are kept as text, and parsed together with the configuration fields that they override.
 
 use std::sync::LazyLock;
 
@@ -112,7 +112,7 @@ pub(crate) struct ProxyFlag {
 }
 
 impl ProxyFlag {
-    /// Those of a whole command line; none unless the command is `proxy`.
+    /// Returns the table's flags that appear on a command line. The result is empty unless the command is `proxy`.
     pub(crate) fn given(matches: &ArgMatches) -> Vec<Self> {
         let Some(matches) = matches.subcommand_matches("proxy") else { return Vec::new() };
         rows()

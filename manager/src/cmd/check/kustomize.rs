@@ -10,7 +10,7 @@ use service_client::source::{self, Kustomization, printable};
 
 use crate::args::CheckArgs;
 
-/// The most characters shown of kubectl's error.
+/// The maximum number of characters of kubectl's error that are shown.
 const CAUSE_LENGTH: usize = 300;
 
 /// Why no kustomization can be checked.
@@ -27,7 +27,7 @@ pub(crate) enum KustomizeError {
 #[derive(Default)]
 pub(super) struct Found {
     pub all: Vec<Kustomization>,
-    /// Those that no other one builds on.
+    /// The kustomizations that no other one uses as a base.
     pub top_level: Vec<Kustomization>,
 }
 
@@ -62,7 +62,7 @@ pub(super) fn find(args: &CheckArgs, is_excluded: &dyn Fn(&Path) -> bool) -> Res
     Ok(found)
 }
 
-/// Renders a kustomization. The inner error is kubectl's complaint about it.
+/// Renders a kustomization. The inner error is kubectl's error message.
 pub(super) async fn render(
     kustomization: &Kustomization,
     enable_helm: bool,
@@ -81,7 +81,7 @@ pub(super) async fn render(
     if !enable_helm && errors.contains("must specify --enable-helm") {
         return Ok(Err("it uses helmCharts; pass --enable-helm to render them".to_owned()));
     }
-    // Older versions of kustomize run `helm version -c`, and then ask whether Helm is installed.
+    // Older versions of kustomize run `helm version -c`, and suggest that Helm is not installed when that fails.
     if errors.contains("unknown shorthand flag: 'c'") {
         return Ok(Err("this kubectl cannot run Helm 4; put Helm 3 first on PATH".to_owned()));
     }

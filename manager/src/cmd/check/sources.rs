@@ -21,7 +21,7 @@ pub(super) struct Unread {
     pub message: String,
     /// Whether it fails the run. A chart does not, because no flag would read it.
     pub is_failure: bool,
-    /// Whether no kustomization applies it, so that it supplies nothing that the others lack.
+    /// Whether no kustomization uses the path. If so, it cannot supply an object that the others lack.
     is_unused: bool,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Sources<'a> {
     /// The namespace of manifests that have none.
     namespace: &'a str,
     layout: Layout,
-    /// In the order in which the layout got them. The objects of a dump are not kept.
+    /// The objects, in the order in which they were added to the layout. The objects of a dump are not kept.
     objects: Vec<OwnedItem>,
     /// The files of the kustomizations that were rendered.
     rendered: HashSet<String>,
@@ -90,7 +90,7 @@ impl<'a> Sources<'a> {
         self.rendered.contains(file)
     }
 
-    /// The input for a batch, which is told what else was read.
+    /// Builds the input for a batch, and records in it which paths were not read.
     pub(super) fn input(&self, batch: Batch) -> Input {
         let mut input = match batch {
             Batch::Whole(input) => *input,
@@ -105,7 +105,7 @@ impl<'a> Sources<'a> {
                 }
                 if !self.args.from_server {
                     load::cover(&mut input, &Summary::default());
-                    // A set without Services still shows that its routes lead to none of the input's.
+                    // Services count as known even in a set without any, so that its routes to missing Services are reported.
                     input.snapshot().know(Kind::Service);
                 }
                 input

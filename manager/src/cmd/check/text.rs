@@ -33,7 +33,7 @@ pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String 
     out
 }
 
-/// What this input does not cover, as opposed to what no manifest or object can show.
+/// The gaps in this input, excluding the causes that no manifest or object can show.
 pub(super) fn gaps(report: &CheckReport) -> impl Iterator<Item = &Unknown> {
     report.unknown.iter().filter(|unknown| !unknown.is_next_step() && unknown.kind != "Cluster")
 }

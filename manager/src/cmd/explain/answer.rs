@@ -1,6 +1,6 @@
-//! Explanations for the page: what the command prints with `-o json`.
+//! Provides the web UI with explanations, in the same JSON that the command prints with `-o json`.
 //!
-//! Owns that they hold nobody up: objects are read and plans made on a thread of their own, a few at once.
+//! Objects are loaded and plans are computed on blocking threads, with limited concurrency, so that explanations do not delay other tasks.
 
 use http::StatusCode;
 use jiff::Timestamp;
@@ -15,10 +15,10 @@ use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
 
 use super::{ExplainError, load, missing, qualified};
 
-/// So many explanations are made at once; others wait.
+/// The maximum number of explanations that are computed concurrently. Further requests wait.
 const AT_ONCE: usize = 2;
 
-/// Explains what a client can read.
+/// Explains the objects that a client can read.
 pub(crate) struct Explains {
     client: Client,
     max_endpoints_per_slice: usize,
@@ -26,7 +26,7 @@ pub(crate) struct Explains {
 }
 
 impl Explains {
-    /// Explains by a client, for controllers that put so many endpoints into one slice.
+    /// Creates an explainer that reads through `client`. `max_endpoints_per_slice` must match the controllers' setting.
     pub(crate) fn new(client: Client, max_endpoints_per_slice: usize) -> Self {
         Self { client, max_endpoints_per_slice, places: Semaphore::new(AT_ONCE) }
     }
@@ -37,7 +37,7 @@ impl Explains {
             now: Timestamp::now().as_second(),
         };
         let (client, handle) = (self.client.clone(), Handle::current());
-        // It is never closed.
+        // The semaphore is never closed, so this cannot fail.
         let _place = self.places.acquire().await;
         let explaining = spawn_blocking(move || {
             let input = if subject == Subject::All {
@@ -81,7 +81,7 @@ impl Explainer for Explains {
     }
 }
 
-/// What is asked about, by the words of the page; none if they say nothing.
+/// Parses the subject of a web UI request. Returns `None` if the kind or the name is invalid.
 fn subject(kind: &str, namespace: &str, name: &str) -> Option<Subject> {
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     match kind {
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_the_page_are_understood() {
+    fn web_ui_subjects_are_parsed() {
         let service = Subject::Service { namespace: "demo".to_owned(), name: "hello".to_owned() };
         assert_eq!(subject("service", "demo", "hello"), Some(service));
         assert_eq!(subject("ip", "", "fd00::1"), Some(Subject::Address("fd00::1".parse().unwrap())));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_said_with_names_that_are_like_it() {
+    fn a_missing_object_returns_404_with_similar_names() {
         let near = vec!["demo/hello".to_owned()];
         let said = refused(&ExplainError::NotFound { what: "Service demo/helo".to_owned(), near });
         assert_eq!(said.status, StatusCode::NOT_FOUND);

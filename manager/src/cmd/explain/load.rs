@@ -17,9 +17,9 @@ use crate::objects::dump::{self, DumpError, Summary};
 use crate::objects::live::{FetchError, Fetched, Want, fetch};
 use crate::progress::Progress;
 
-/// The most pods fetched from other namespaces for a selector that matches nothing.
+/// The maximum number of pods fetched from other namespaces for a selector that matches nothing.
 const ELSEWHERE: usize = 200;
-/// The most selectors that are tried in other namespaces.
+/// The maximum number of selectors that are tried in other namespaces.
 const SEARCHES: usize = 20;
 const NAMESPACES: &str = "/api/v1/namespaces";
 
@@ -47,7 +47,7 @@ const CALLERS: [Resource; 3] = [
 
 type Added = Result<(), serde_json::Error>;
 
-/// Where loaded objects go.
+/// The destination of loaded objects.
 pub(in crate::cmd) trait Target {
     fn input(&mut self) -> &mut Input;
     fn put(&mut self, object: Object<'_>) -> Added;
@@ -80,7 +80,7 @@ pub(in crate::cmd) fn located(item: Item<'_>, sink: &mut dyn FnMut(Object<'_>) -
     )
 }
 
-/// Reads files that stand for a whole cluster.
+/// Reads files that represent a whole cluster.
 pub(in crate::cmd) fn from_files(
     snapshot: Snapshot,
     namespace: &str,
@@ -100,7 +100,7 @@ pub(in crate::cmd) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> R
 /// Records which kinds the files cover.
 pub(in crate::cmd) fn cover(input: &mut Input, summary: &Summary) {
     for kind in Kind::ALL {
-        // An empty list says that the cluster has no such objects. A manifest says nothing about the cluster.
+        // An empty list shows that the cluster has no such objects. A manifest gives no information about the cluster.
         if summary.has(kind.group(), kind.name()) && !input.has_manifest(kind) {
             input.snapshot().know(kind);
         } else if wanted(input.snapshot().subject(), kind) {
@@ -214,7 +214,7 @@ pub(in crate::cmd) async fn around_manifests(
         loader.target.lock().input().miss_related("Services of other namespaces", why);
     }
     if loader.target.lock().input().snapshot().has_policy_manifests() {
-        // Without their labels, the report says that pool membership was not checked.
+        // If the Namespaces' labels cannot be read, the report states that pool membership was not checked.
         let mut put = |item: Item<'_>| loader.put("", "Namespace", item);
         source::fetch(client, &Query::list(NAMESPACES), &mut put).await?;
     }
@@ -277,7 +277,8 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Authorization precedes routing, so a list is forbidden even if its group is not installed.
+    /// Whether the server serves an API group. Authorization precedes routing, so a list can be forbidden even if its group is not
+    /// installed.
     async fn serves(&self, group: &str) -> bool {
         let query = Query::one("/apis", group);
         !matches!(source::fetch(self.client, &query, &mut |_: Item<'_>| Ok(())).await, Ok(Fetched::NotFound))
@@ -298,7 +299,7 @@ impl<'a> Loader<'a> {
         self.announcers().await;
     }
 
-    /// Looks for a pod of the announcer if a Service says that its address is announced.
+    /// Searches for an announcer pod if any Service has the condition Announced set to true.
     async fn announcers(&self) {
         if !self.target.lock().input().snapshot().expects_announcers() {
             return;
@@ -329,7 +330,7 @@ impl<'a> Loader<'a> {
                 source::fetch(self.client, &query, &mut |item: Item<'_>| self.put(group, kind, item)).await;
             let is_extension = !matches!(group, "" | "apps" | "networking.k8s.io");
             let why = match fetched {
-                // Namespaces matter only to pools, and the snapshot says when those lack them.
+                // Namespaces matter only to pools, and the snapshot reports it separately if a pool needs their labels.
                 Ok(Fetched::Refused(why))
                     if kind != "Namespace" && (!is_extension || self.serves(group).await) =>
                 {
@@ -496,7 +497,7 @@ mod tests {
 
     type Asked = Arc<Mutex<Vec<String>>>;
 
-    /// A server with one Service and two pods, that does not let nodes be read and does not have our own kinds.
+    /// A fake server with one Service and two pods. It denies access to Nodes and does not have this project's CRDs.
     fn answer(path: &str) -> (u16, Value) {
         let pod = |name: &str, tier: &str| {
             json!({"metadata": {"name": name, "namespace": "demo", "labels": {"app": "web", "tier": tier}},
@@ -539,7 +540,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_kind_is_asked_for_once_and_what_is_refused_is_named() {
+    async fn each_kind_is_requested_once_and_forbidden_kinds_are_reported() {
         let asked = Asked::default();
         let snapshot = from_server(&client(&asked), subject("web")).await.unwrap().finish(0);
         let found = service(&snapshot, "demo", "web", &Question::default()).unwrap();
@@ -560,7 +561,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_all_that_labels_select_each_kind_is_asked_for_once() {
+    async fn each_kind_is_requested_once_for_a_label_selector() {
         for kind in [Kind::Service, Kind::Pod] {
             let asked = Asked::default();
             let selector = service_api::labels::Selector::parse("app=web").unwrap();
@@ -577,7 +578,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_a_service_that_is_not_there_the_names_are_asked_for() {
+    async fn similar_names_are_loaded_for_a_missing_service() {
         let snapshot = from_server(&client(&Asked::default()), subject("wbe")).await.unwrap().finish(0);
         assert_eq!(service_controllers::explain::near_names(&snapshot, snapshot.subject()), ["web"]);
     }

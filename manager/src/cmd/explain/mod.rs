@@ -17,7 +17,7 @@ use crate::objects::live::{FetchError, Want, fetch};
 use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
 
-/// Why nothing is explained.
+/// Why `explain` failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ExplainError {
     /// The arguments do not name a subject.
@@ -53,7 +53,7 @@ pub enum ExplainError {
     Unknown {
         /// Its kind and name.
         what: String,
-        /// Why not.
+        /// The reason why they cannot be read.
         why: String,
     },
 }
@@ -123,7 +123,7 @@ async fn namesakes(client: &kube::Client, subject: &Subject) -> Vec<String> {
     found
 }
 
-/// The explanation of an address or port for programs. An uncertain `holding` is printed as `Unknown`.
+/// The explanation of an address or port as a JSON value. An uncertain `holding` is printed as `Unknown`.
 fn qualified(found: &impl Serialize, certain: bool) -> serde_json::Value {
     let mut value = serde_json::to_value(found).unwrap_or_default();
     if !certain {
@@ -203,7 +203,7 @@ fn non_empty<T>(snapshot: &Snapshot, kind: Kind, found: Vec<T>) -> Result<Vec<T>
     })
 }
 
-/// Several explanations: one after the other for people, a list for programs.
+/// Formats several explanations: concatenated as text, or as a list object in JSON and YAML.
 fn list<T: Serialize>(
     format: ExplainFormat,
     kind: &'static str,

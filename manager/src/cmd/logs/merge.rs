@@ -24,7 +24,7 @@ pub(super) struct Merge<'a> {
     heads: BTreeMap<(Option<Timestamp>, usize), Entry>,
     /// The inputs that lack a head. Reading them is deferred, so that a stream's line is printed before the next arrives.
     to_read: Vec<usize>,
-    /// A failed input does not end the others, because a log rotation can remove a file or leave half an archive.
+    /// The read errors. A failed input does not stop the others, because a log rotation can remove a file or leave a partial archive.
     pub(super) errors: Vec<ReadError>,
 }
 

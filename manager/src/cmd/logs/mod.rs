@@ -125,7 +125,7 @@ fn print<'a>(
     Ok(summary)
 }
 
-/// The objects that `--object` can mean.
+/// The objects that `--object` may refer to.
 fn named(args: &LogsArgs) -> Option<ObjectNames> {
     let object = args.object.clone()?;
     // `svc/web` may also be an object in the namespace `svc`, so both readings match.

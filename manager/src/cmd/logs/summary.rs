@@ -12,7 +12,7 @@ use crate::{
     logs::{Entry, Selection},
 };
 
-/// The most controllers that a hint names.
+/// The maximum number of controllers that a hint names.
 const HINTED_CONTROLLERS: usize = 20;
 /// The threads of one process can log slightly out of order.
 const TOLERATED_DISORDER: SignedDuration = SignedDuration::from_secs(1);

@@ -12,10 +12,10 @@ use service_controllers::probe::Objects;
 use super::ProbeError;
 use crate::objects::live::Fetched;
 
-/// The most pods that are read to learn their nodes.
+/// The maximum number of pods that are read to find their nodes.
 const PODS: usize = 50;
 
-/// Returns nothing if the Service does not exist.
+/// Loads the objects for a probe. Returns `None` if the Service does not exist.
 pub(super) async fn load(
     client: &Client,
     namespace: &str,

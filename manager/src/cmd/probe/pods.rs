@@ -67,7 +67,7 @@ pub(crate) fn describe(error: &kube::Error) -> String {
     }
 }
 
-/// A 403 comes from authorization or from admission, and only the API server's message tells which.
+/// Whether authorization denied the request. A 403 can also come from admission, and only the API server's message distinguishes them.
 pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
     is_status(error, 403) && describe(error).contains(" is forbidden: User ")
 }
@@ -88,7 +88,7 @@ fn is_status(error: &kube::Error, code: u16) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == code)
 }
 
-/// The objects of one probe. Call [`Self::remove`] whatever [`Self::create`] returns.
+/// The objects of one probe. Call [`Self::remove`] even if [`Self::create`] fails.
 pub(crate) struct Pods<'a> {
     client: &'a Client,
     api: Api<Pod>,
@@ -98,7 +98,7 @@ pub(crate) struct Pods<'a> {
     resources: Option<Value>,
     labels: BTreeMap<String, String>,
     deadline: Instant,
-    /// What may exist. It is set before each request, because one that fails may still have taken effect.
+    /// Whether the Job may exist. Like `started`, it is set before the request, because a failed request may still have taken effect.
     has_job: bool,
     started: usize,
     job_uid: Option<String>,
@@ -302,7 +302,7 @@ impl<'a> Pods<'a> {
         PodError::Timeout { pod, why: in_a_line(&why) }
     }
 
-    /// A failure only prints a warning, so that it hides neither the results nor an earlier error.
+    /// Deletes the pods and the Job. A failure only prints a warning, so that it hides neither the results nor an earlier error.
     pub(crate) async fn remove(self) {
         let names: Vec<_> = (0..self.started).map(|index| self.template.pod_name(index)).collect();
         let pods = join_all(names.iter().map(|name| delete(&self.api, name))).await;
@@ -314,7 +314,7 @@ impl<'a> Pods<'a> {
     }
 }
 
-/// A container's termination message, or why there will be none. Returns nothing while that is open.
+/// Returns a container's termination message, or the reason why there will be none. Returns `None` while the outcome is still undecided.
 fn ended(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String, PodError>> {
     let pod = pod.to_owned();
     let why = |reason: &Option<String>, message: &Option<String>| {

@@ -1,4 +1,4 @@
-//! The result of a probe as text: the findings, then a table of who reached what.
+//! Formats the result of a probe as text: the findings, then a table of clients and targets.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

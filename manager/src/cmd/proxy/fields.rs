@@ -1,4 +1,4 @@
-//! Configuration fields and flags as one set of values. Reading a value removes it, so what is left has had no effect.
+//! Configuration fields and flags as one set of values. Reading a value removes it, so the remaining values are those that had no effect.
 
 use std::{collections::BTreeMap, str::FromStr, time::Duration};
 
@@ -56,7 +56,7 @@ impl Given {
 pub(super) struct Fields {
     unread: BTreeMap<String, Given>,
     ignored_gates: Vec<String>,
-    /// What has been read, defaults included, as a KubeProxyConfiguration.
+    /// The values that have been read, including defaults, as a KubeProxyConfiguration.
     pub(super) effective: Value,
 }
 
@@ -175,8 +175,8 @@ impl Fields {
         Ok(found)
     }
 
-    /// Names what was not read: settings without effect, and unknown fields. Generated files spell out every field, so
-    /// zero values are not named.
+    /// Returns the names of the unread values: the settings without effect, and the unknown fields. Generated files contain every field, so
+    /// zero values are omitted.
     pub(super) fn unread(&self) -> Result<(Vec<String>, Vec<String>), InvalidValue> {
         let (mut ignored, mut unknown) = (self.ignored_gates.clone(), Vec::new());
         for (path, given) in &self.unread {

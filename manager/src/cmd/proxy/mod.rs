@@ -42,7 +42,7 @@ use resolve::{Action, Resolved, resolve};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_POLL: Duration = Duration::from_secs(2);
-/// How soon an edit that failed its check is tried again. The cause may pass, as when the API server is unreachable.
+/// The delay before an edit that failed its check is retried. The cause may be temporary, such as an unreachable API server.
 const CONFIG_RETRY: Duration = Duration::from_mins(1);
 /// The size limit of a ConfigMap.
 const CONFIG_LIMIT: u64 = 1 << 20;
@@ -176,7 +176,7 @@ fn read_config(file: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// Completes when the file has changed and the proxy would work after a restart. An edited ConfigMap reaches all nodes at once,
+/// Completes when the file has changed and the proxy would work after a restart. An edited ConfigMap reaches all nodes at the same time,
 /// so exiting for a mistake would freeze the rules of the whole cluster.
 ///
 /// Polling also sees a ConfigMap volume swap its symbolic link.

@@ -1,4 +1,4 @@
-//! `nodePortAddresses`: any mixture of CIDRs and keywords. Pure.
+//! Parses `nodePortAddresses`, which is any mixture of CIDRs and keywords.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -10,7 +10,7 @@ use super::fields::items;
 #[derive(Debug)]
 pub(super) struct NodePorts {
     pub(super) addresses: NodePortAddresses,
-    /// `primary` was listed beside other entries.
+    /// Whether `primary` was listed together with other entries.
     pub(super) with_primary: bool,
 }
 

@@ -1,4 +1,4 @@
-//! From flags and kube-proxy's configuration to the proxy's settings. Pure.
+//! Resolves the proxy's settings from flags and kube-proxy's configuration, without any I/O.
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -82,7 +82,7 @@ pub(super) fn resolve(
         options.layout =
             fields.read("--rule-layout", "kube-proxy", "kube-proxy or shared", |text| text.parse().ok())?;
     }
-    // kube-proxy's default applies to what was written for kube-proxy.
+    // kube-proxy's default mode applies if the file or the flags were written for kube-proxy.
     let inherited =
         file.is_some() || flags.iter().any(|flag| flag.name == "master" || flag.name.starts_with(IPTABLES));
     let default = if inherited { IPTABLES } else { options.backend.as_str() };
@@ -261,7 +261,7 @@ fn typed_flags(args: &ProxyArgs) -> impl Iterator<Item = ProxyFlag> {
     .filter_map(|(name, field, value)| Some(ProxyFlag { name, field, value: value? }))
 }
 
-/// Of several actions the most harmless wins.
+/// Chooses the action. If several are requested, the least invasive one wins.
 fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue> {
     if fields.text("--version").is_some_and(|value| value == "true" || value == "raw") {
         return Ok(Action::Version);
@@ -286,7 +286,7 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
     })
 }
 
-/// Decides where Services are reachable. The warning is about loopback addresses that are listed in vain.
+/// Decides on which addresses Services are reachable. The warning is about listed loopback addresses that will not be served.
 fn frontends(
     fields: &mut Fields,
     mode: &str,

@@ -107,7 +107,7 @@ fn installers_get_the_defaults_of_mode_iptables(
 #[case("--iptables-localhost-nodeports=false")]
 #[case("--proxy-mode=iptables --nodeport-addresses=10.0.0.0/8")]
 #[case("--proxy-mode=nftables --nodeport-addresses=0.0.0.0/0")]
-fn loopback_is_not_routed_without_need(#[case] flags: &str) {
+fn loopback_is_routed_only_if_node_ports_need_it(#[case] flags: &str) {
     assert!(!resolved(flags, "").unwrap().options.sysctls.route_localnet);
 }
 

@@ -1,4 +1,4 @@
-//! The objects of a report, from files or from an API server, and which kinds are unknown.
+//! Loads the objects for a report from files or from an API server, and records which kinds are unknown.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ pub(super) struct Input {
     pub(super) objects: Objects,
     pub(super) pools: PoolObjects,
     pub(super) namespaces: Vec<Namespace>,
-    /// False if the input says nothing about Services, as opposed to having none.
+    /// False if the input has no information about Services, as opposed to showing that there are none.
     pub(super) knows_services: bool,
     pub(super) notes: Vec<String>,
 }
@@ -63,7 +63,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
         match fetch(client, &query, &mut sink).await? {
             Fetched::Whole => listed.push(kind),
             Fetched::NotFound => {}
-            // These only add checks.
+            // These kinds are needed only for additional checks.
             Fetched::Refused(message) if matches!(kind, "Node" | "Namespace") => input.notes.push(message),
             Fetched::Refused(message) => return Err(ListError::Denied(message)),
         }

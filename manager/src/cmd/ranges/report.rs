@@ -1,4 +1,4 @@
-//! The allocators' report, with pool violations and with what the input leaves unknown.
+//! The allocators' report, extended with pool violations and the kinds that the input does not cover.
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -23,7 +23,7 @@ pub(super) struct FullReport {
     unknown: Vec<&'static str>,
 }
 
-/// The values of one kind in a ServicePool that no Service has.
+/// The unallocated addresses or ports of one kind in a ServicePool.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct PoolValues {
@@ -37,7 +37,7 @@ pub(super) struct PoolValues {
     pub(super) bands: [BandUsage; 2],
 }
 
-/// Takes the reserved and cooling values out of the pools' free values, and returns their counts.
+/// Subtracts the values that are reserved or cooling down from the pools' free values, and returns their counts.
 fn split_free_values(
     report: &mut Report,
     objects: &Objects,

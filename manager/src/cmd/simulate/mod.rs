@@ -1,6 +1,6 @@
-//! `simulate`: reads objects, plans without a server to write to, and prints what would be written.
+//! `simulate`: reads objects, plans without writing to a server, and prints the predicted writes.
 //!
-//! Owns where the objects come from and what is printed. What would be written is `service_controllers::simulate`'s.
+//! This module handles input and output. `service_controllers::simulate` computes the writes.
 
 mod text;
 

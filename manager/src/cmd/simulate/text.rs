@@ -1,6 +1,4 @@
-//! A simulation as text for people.
-//!
-//! Owns the order on the page.
+//! Formats a simulation as human-readable text.
 
 use std::fmt::Write as _;
 
@@ -11,7 +9,7 @@ use service_controllers::words::counted;
 
 use crate::paint::{Look, Paint};
 
-/// The page.
+/// Formats every step, followed by the gaps in the input.
 pub(super) fn render(found: &Simulation, paint: Paint, show: usize) -> String {
     let mut out = String::new();
     for (number, step) in found.steps.iter().enumerate() {
@@ -89,7 +87,7 @@ fn totals(totals: &Totals) -> String {
     format!("{} {writes} ({}), {}; {nodes}", totals.writes, kinds.join(", "), size(totals.bytes))
 }
 
-/// A number of bytes, as people read it.
+/// Formats a number of bytes with a binary unit, such as KiB.
 fn size(bytes: usize) -> String {
     const STEPS: [(usize, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match STEPS.into_iter().find(|(step, _)| bytes >= *step) {
@@ -104,14 +102,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_by_people() {
+    fn sizes_are_formatted_with_binary_units() {
         for (bytes, text) in [(7, "7 bytes"), (1536, "1.5 KiB"), (3 << 20, "3.0 MiB")] {
             assert_eq!(size(bytes), text);
         }
     }
 
     #[test]
-    fn a_step_says_what_it_writes_and_what_that_costs() {
+    fn a_step_shows_its_writes_and_their_cost() {
         let write = Write {
             verb: "Update",
             kind: "EndpointSlice",

@@ -18,7 +18,7 @@ use crate::paint::{Look, Paint};
 
 pub(super) use others::{address, cidr, node_port, pod, range, slice};
 
-/// The page of a Service.
+/// Formats the explanation of a Service.
 pub(super) fn service(found: &ServiceExplanation, can_probe: bool, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.head(found);
@@ -96,7 +96,7 @@ impl Page {
         }
     }
 
-    /// Says how many of `all` rows are not shown.
+    /// Prints how many of `all` rows are not shown.
     fn more(&mut self, all: usize) {
         if let Some(more) = all.checked_sub(self.show).filter(|more| *more > 0) {
             self.line(Look::Faint, &format!("and {more} more; --show {all} shows all"));

@@ -11,7 +11,7 @@ use service_controllers::explain::report::others::{
 use super::{Page, Row, SLICE_COLUMNS, named, plain, pod_row, slice_row, with_header};
 use crate::paint::{Look, Paint};
 
-/// The page of a pod.
+/// Formats the explanation of a pod.
 pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     let pod = &found.pod;
@@ -45,7 +45,7 @@ pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -
     page.out
 }
 
-/// The page of a slice.
+/// Formats the explanation of an EndpointSlice.
 pub(in super::super) fn slice(found: &SliceExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     let of = if found.service.is_empty() {
@@ -106,7 +106,7 @@ fn look(holding: Holding) -> Look {
     }
 }
 
-/// The page of an address.
+/// Formats the explanation of an address.
 pub(in super::super) fn address(found: &AddressExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.title(&found.address, "");
@@ -118,7 +118,7 @@ pub(in super::super) fn address(found: &AddressExplanation, paint: Paint, show: 
     page.out
 }
 
-/// The page of a node port.
+/// Formats the explanation of a node port.
 pub(in super::super) fn node_port(found: &NodePortExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.title(&format!("Node port {}", found.port), "");
@@ -132,7 +132,7 @@ pub(in super::super) fn node_port(found: &NodePortExplanation, paint: Paint, sho
     page.out
 }
 
-/// The page of a ServiceCIDR.
+/// Formats the explanation of a ServiceCIDR.
 pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.title(&format!("ServiceCIDR {}", found.name), "");
@@ -163,12 +163,12 @@ pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize)
     page.out
 }
 
-/// The page of a NodePortRange or a ServicePool.
+/// Formats the explanation of a NodePortRange or a ServicePool.
 pub(in super::super) fn range(kind: Kind, found: &RangeExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.title(&format!("{} {}", kind.name(), found.name), "");
     page.findings(&found.findings);
-    // The others have a finding.
+    // Entries with nothing free were already printed as findings.
     for usage in found.usage.iter().filter(|usage| usage.free > 0) {
         page.line(Look::Green, &usage.message);
     }
