@@ -1,22 +1,22 @@
-//! A line of the log, whatever form it came in.
+//! A parsed log line, independent of its original format.
 
 use jiff::Timestamp;
 
-/// A line of the log.
+/// A parsed log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     /// When it was written.
     pub time: Timestamp,
-    /// How grave it is.
+    /// Its severity.
     pub level: tracing::Level,
-    /// What it says.
+    /// Its message.
     pub message: String,
-    /// Its fields in their order; of spans, those that it has not itself.
+    /// Its fields in their original order, followed by the fields of its spans that the line itself does not have.
     pub fields: Vec<(String, String)>,
 }
 
 impl Line {
-    /// A field; nothing if it has none of that name.
+    /// Returns the value of a field, or `None` if the line does not have it.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&str> {
         self.fields.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
@@ -29,7 +29,7 @@ impl Line {
         }
     }
 
-    /// The object that it is about, as `NAMESPACE/NAME` or the name alone where there are no namespaces.
+    /// The object that the line is about, as `NAMESPACE/NAME`, or as the name alone for a cluster-scoped object.
     #[must_use]
     pub fn object(&self) -> Option<String> {
         let namespaced = self.field("namespace").zip(self.field("service"));

@@ -233,7 +233,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_text_without_quotes_ends_where_the_next_field_begins() {
+    fn an_unquoted_value_ends_where_the_next_field_begins() {
         let text = "2026-11-30T13:59:57Z  WARN the role lacks a right watch=\"pods\" why=rejected with code 403: a = b again=1.5s";
         let line = parse(text).unwrap();
         assert_eq!(line.message, "the role lacks a right");

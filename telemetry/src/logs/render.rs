@@ -1,4 +1,4 @@
-//! How lines are shown: for people, or in a form that programs read.
+//! Formats log lines as human-readable text, JSON or logfmt.
 
 use std::fmt::Write as _;
 
@@ -9,21 +9,21 @@ use tracing::Level;
 use super::Line;
 use crate::logfmt;
 
-/// How lines are shown.
+/// The output format for log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// For people, with colours or without.
+    /// Human-readable text, with or without colours.
     Text {
-        /// Whether there are colours.
+        /// Whether to use colours.
         colours: bool,
     },
-    /// One JSON object a line, as `--log-format json` writes it.
+    /// One JSON object per line, as `--log-format json` writes it.
     Json,
     /// As `--log-format logfmt` writes it.
     Logfmt,
 }
 
-/// A line as it is shown, with the ends of its lines.
+/// Formats a log line, including the trailing newline.
 #[must_use]
 pub fn render(line: &Line, form: Form) -> String {
     match form {
@@ -33,8 +33,7 @@ pub fn render(line: &Line, form: Form) -> String {
     }
 }
 
-/// What could not be read as it is shown, with the end of its line: nothing of it is lost, and what reads JSON or logfmt can
-/// still read it.
+/// Formats an unrecognized record, including the trailing newline. The whole record is kept, and JSON or logfmt output remains valid.
 #[must_use]
 pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
     let said = String::from_utf8_lossy(bytes);
@@ -59,7 +58,7 @@ pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
     }
 }
 
-/// What stands in a place of its own.
+/// The fields that have a fixed position in the text format. All others are appended as `key=value`.
 const PLACED: [&str; 19] = [
     "controller",
     "namespace",
@@ -82,7 +81,7 @@ const PLACED: [&str; 19] = [
     "key",
 ];
 
-/// One line with what happened; of a reconcile a second one with why, what exactly, and how long it took.
+/// Formats one line that describes the event. A reconcile gets a second line with its trigger, the written objects and the timings.
 fn text(line: &Line, colours: bool) -> String {
     let paint = |text: &str, code: &str| {
         if colours { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
@@ -116,7 +115,7 @@ fn text(line: &Line, colours: bool) -> String {
     out
 }
 
-/// What stands on the second line, if there is one.
+/// Formats the second line. The result is empty if the line has none of its fields.
 fn behind(line: &Line) -> String {
     let of = |name: &str, word: &str| line.field(name).map(|value| format!("{word}{value}"));
     let objects = line.field("slices").or_else(|| line.field("objects"));
@@ -166,7 +165,7 @@ mod tests {
     const WROTE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices="hello-x" versions="7->9" gathering=20ms queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
 
     #[test]
-    fn a_reconcile_is_two_lines_for_people() {
+    fn a_reconcile_is_rendered_as_two_lines_of_text() {
         let shown = render(&parse(WROTE).unwrap(), Form::Text { colours: false });
         assert_eq!(
             shown,
@@ -184,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_shown_in_every_form() {
+    fn an_unrecognized_record_is_rendered_in_every_format() {
         let bytes = b"panicked at \"x\"\xff";
         assert_eq!(unreadable(bytes, Form::Text { colours: false }), [&bytes[..], b"\n"].concat());
         let json: Value = serde_json::from_slice(&unreadable(bytes, Form::Json)).unwrap();
@@ -195,7 +194,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_shown_for_programs_reads_as_the_same_line(
+        fn json_and_logfmt_output_parses_back_to_the_same_line(
             message in any::<String>(),
             values in proptest::collection::vec(any::<String>(), 0..4),
             second in 0_i64..4_000_000_000,

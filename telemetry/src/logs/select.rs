@@ -258,17 +258,17 @@ impl ObjectNames {
 /// The conditions that a selected line must all meet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// About one of these objects.
+    /// The line is about one of these objects.
     pub objects: Option<ObjectNames>,
-    /// About what is in this namespace.
+    /// The line is about an object in this namespace.
     pub namespace: Option<String>,
-    /// Of this controller.
+    /// The line comes from this controller.
     pub controller: Option<String>,
-    /// Not older than this.
+    /// The line is not older than this time.
     pub since: Option<Timestamp>,
-    /// At least as severe as this.
+    /// The line is at least as severe as this level.
     pub level: Option<Level>,
-    /// Of the reconcile with this ID.
+    /// The line belongs to the reconcile with this ID.
     pub id: Option<String>,
 }
 
@@ -279,7 +279,7 @@ impl Selection {
         self.objects.is_some() || self.namespace.is_some() || self.controller.is_some() || self.id.is_some()
     }
 
-    /// Whether a line is wanted.
+    /// Whether a line meets all conditions.
     #[must_use]
     pub fn takes(&self, line: &Line) -> bool {
         let is = |wanted: &Option<String>, field| {
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_several_objects_is_enough_and_none_is_not() {
+    fn a_line_must_match_at_least_one_of_the_selected_objects() {
         let names = |texts: &[&str]| texts.iter().map(|text| text.parse::<ObjectName>().unwrap()).collect();
         let selects =
             |texts: &[&str]| Selection { objects: Some(names(texts)), ..Selection::default() }.takes(&line());
@@ -364,13 +364,13 @@ mod tests {
     #[case("hello", true)]
     #[case("web-4", true)]
     #[case("demo/web-5", true)]
-    fn an_object_is_found_by_all_that_names_it(#[case] object: &str, #[case] expected: bool) {
+    fn an_object_is_found_in_every_field_that_names_it(#[case] object: &str, #[case] expected: bool) {
         let selection = about(object);
         assert_eq!(selection.takes(&line()), expected);
     }
 
     #[test]
-    fn objects_of_the_cluster_and_of_requests_are_found() {
+    fn cluster_scoped_objects_and_request_targets_are_found() {
         let wants = about;
         let cidr = parse("2026-11-30T13:59:57Z  INFO wrote service CIDR servicecidr=\"extra\"").unwrap();
         assert!(wants("extra").takes(&cidr) && !wants("demo/extra").takes(&cidr));
