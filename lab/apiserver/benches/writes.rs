@@ -1,4 +1,4 @@
-//! What a write costs from the request's bytes to the answer, without a network: CPU time of the process.
+//! Measures the process CPU time of a write, from the request bytes to the response, without a network.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 use std::time::Duration;

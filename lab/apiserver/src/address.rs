@@ -1,23 +1,23 @@
-//! The address behind `default/kubernetes`: where the cluster is told that its API server is.
+//! Chooses the API server address that the `default/kubernetes` Service publishes.
 //!
-//! A cluster never publishes a loopback address, which the API itself refuses in Endpoints and EndpointSlices, and the address
-//! is of the Service's family. A server on loopback stands in the lab's own network beside its simulated nodes, at an address
-//! that leads as little anywhere as those of its pods do; clients on this machine use the kubeconfig.
+//! The address must have the Service's IP family, and it cannot be a loopback address, because the API rejects those in Endpoints
+//! and EndpointSlices. A server that listens on loopback therefore publishes an address in the network of the simulated nodes.
+//! That address is as unreachable as those of the simulated pods, so clients on this machine use the kubeconfig.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use service_allocators::Family;
 
-/// Where the lab's network has its API server.
+/// The address of the API server in the lab's simulated network.
 const SIMULATED_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 10);
 const SIMULATED_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x10);
 
-/// The address to publish for a server that listens at `bound`, for a Service of that family.
+/// Returns the address to publish for a server that listens on `bound`, for a Service of the given IP family.
 pub(crate) fn published(bound: SocketAddr, family: Family) -> SocketAddr {
     choose(bound, family, || own_address(family))
 }
 
-/// By which addresses of its own a server on all of them is reached from other machines, as far as they are known.
+/// Returns the known addresses at which other machines reach a server that listens on all addresses.
 pub(crate) fn of_machine(bound: SocketAddr) -> Vec<SocketAddr> {
     if !bound.ip().is_unspecified() {
         return Vec::new();
@@ -29,7 +29,8 @@ pub(crate) fn of_machine(bound: SocketAddr) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// The bound address if it is of use; for a server on all addresses, the machine's own; else one of the lab's network.
+/// Chooses the bound address, or the machine's own address if the server listens on all addresses. If that cannot be published,
+/// falls back to the address in the simulated network.
 fn choose(bound: SocketAddr, family: Family, own: impl FnOnce() -> Option<IpAddr>) -> SocketAddr {
     let useful = |ip: &IpAddr| {
         Family::of(*ip) == family && !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(*ip)
@@ -42,7 +43,7 @@ fn choose(bound: SocketAddr, family: Family, own: impl FnOnce() -> Option<IpAddr
     SocketAddr::new(ip.filter(useful).unwrap_or(simulated), bound.port())
 }
 
-/// Endpoints can not have such an address either.
+/// Endpoints cannot have link-local addresses either.
 fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
@@ -50,7 +51,7 @@ fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
-/// The address by which this machine goes to others. Nothing is sent: a datagram socket only picks its route.
+/// Returns the source address of this machine's outgoing traffic. Nothing is sent: connecting a UDP socket only selects a route.
 fn own_address(family: Family) -> Option<IpAddr> {
     let (any, far): (IpAddr, IpAddr) = match family {
         Family::V4 => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),

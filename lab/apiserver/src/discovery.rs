@@ -1,7 +1,6 @@
-//! What the server offers: the documents below `/api` and `/apis`, plain and aggregated, built from the table of
-//! kinds.
+//! Builds the plain and aggregated discovery documents under `/api` and `/apis` from the registry.
 //!
-//! Pure. The OpenAPI documents are elsewhere (`openapi`).
+//! These functions are pure. The OpenAPI documents are in the `openapi` module.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! The end of Events: each goes some time after it was last written (`--event-ttl` of kube-apiserver, there an hour too).
+//! Deletes each Event some time after its last write, like `--event-ttl` of kube-apiserver, which also defaults to one hour.
 //!
-//! Owns when an Event has had its time. It looks at an Event when it is written and when its time is over, never in
-//! between, and deletes it whatever finalizers or owners it has, as the lease of etcd does upstream.
+//! An Event is handled only when it is written and when it expires. It is deleted regardless of its finalizers and owners, as it
+//! is upstream when its etcd lease expires.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use crate::registry::object;
 use crate::registry::verbs::Api;
 use crate::store::{Event, EventType, ListWatch, ResourceId, Store, Stored, Update, View, WriteError};
 
-/// How long an Event stays after its last write unless something else is asked for.
+/// The default time for which an Event is kept after its last write.
 pub const DEFAULT_TTL: Duration = Duration::from_hours(1);
 
-/// So many are deleted in one transaction: other writers come in between.
+/// The maximum number of deletions in one transaction, so that other writers are not blocked for long.
 const AT_ONCE: usize = 500;
 
-/// After a disk refused the deletions, they are tried again after so long.
+/// The delay before failed deletions are retried.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// Deletes Events `ttl` after their last write, until `closing`; never, if `ttl` is zero.
+/// Deletes Events `ttl` after their last write, until `closing` is cancelled. A `ttl` of zero disables this.
 pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
     let Some(id) = api.registry.id("", "events").filter(|_| !ttl.is_zero()) else { return };
     let mut ends = Ends::new(ttl);
@@ -65,7 +65,7 @@ pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
     }
 }
 
-/// Deletes the Events that are as they were when their time began; the others have a new time.
+/// Deletes the expired Events, except those that have been written since and therefore have a new expiry time.
 fn delete(store: &Store<LabIndex>, id: ResourceId, due: &[(Key, u64)]) -> Result<(), WriteError<ApiError>> {
     store.write(|tx| {
         for (Key { namespace, name }, revision) in due {
@@ -92,12 +92,12 @@ impl Key {
     }
 }
 
-/// When which Event has had its time.
+/// The expiry times of all Events.
 #[derive(Debug)]
 struct Ends {
     ttl: Duration,
     order: BTreeSet<(Instant, Key)>,
-    /// When it ends, and the version that was written last.
+    /// The expiry time and the latest revision of each Event.
     of: HashMap<Key, (Instant, u64)>,
 }
 
@@ -118,7 +118,7 @@ impl Ends {
         }
     }
 
-    /// Events whose last write was not seen: their own times tell how long ago that was.
+    /// Adds listed Events. Their last write was not observed, so their age is taken from their timestamps.
     fn found(&mut self, stored: &[Arc<Stored>], now: Timestamp, at: Instant) {
         for stored in stored {
             let written = last_written(&object::parse(&stored.body)).unwrap_or(now);
@@ -140,7 +140,7 @@ impl Ends {
         self.order.first().map(|(end, _)| *end)
     }
 
-    /// Takes out those whose time is over, at most `most`.
+    /// Removes and returns at most `most` expired Events.
     fn due(&mut self, now: Instant, most: usize) -> Vec<(Key, u64)> {
         let mut due = Vec::new();
         while due.len() < most
@@ -164,7 +164,7 @@ impl Ends {
     }
 }
 
-/// The latest time in an Event that is one of a write.
+/// Returns the latest of the Event's timestamps that indicate a write.
 fn last_written(event: &Value) -> Option<Timestamp> {
     let times = ["/metadata/creationTimestamp", "/lastTimestamp", "/eventTime", "/series/lastObservedTime"];
     let own = times.iter().filter_map(|at| event.pointer(at));
@@ -214,17 +214,17 @@ mod tests {
             self.local.list(EVENTS, Some("default")).iter().map(names).collect()
         }
 
-        /// The Events that are left after some time.
+        /// Waits for `time`, then asserts which Events remain.
         async fn after(&self, time: Duration, left: &[&str]) {
             tokio::time::sleep(time).await;
-            // The paused clock does not go on while the deletions run on their thread.
+            // The paused clock does not advance while the deletions run on their blocking thread.
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert_eq!(self.names(), left);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_event_goes_after_its_last_write() {
+    async fn an_event_expires_after_its_last_write() {
         let scene = Scene::start(TTL, &["found"]);
         scene.write("once");
         scene.write("again");
@@ -236,14 +236,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn with_a_time_of_zero_none_goes() {
+    async fn a_zero_ttl_disables_expiry() {
         let scene = Scene::start(Duration::ZERO, &["found"]);
         scene.write("kept");
         scene.after(Duration::from_hours(1000), &["found", "kept"]).await;
     }
 
     #[tokio::test]
-    async fn an_event_that_was_written_meanwhile_stays() {
+    async fn an_event_that_was_updated_concurrently_is_kept() {
         let scene = Scene::start(Duration::ZERO, &["a", "b"]);
         let id = scene.api.registry.id("", "events").unwrap();
         let (found, _, _) = scene.api.store.list_and_watch(id, None);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_time_counts() {
+    fn last_written_returns_the_latest_timestamp() {
         let event = json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z", "managedFields": [
             {"time": "2026-01-01T00:00:05Z"}]}, "lastTimestamp": "2026-01-01T00:00:07Z", "eventTime": null,
             "series": {"lastObservedTime": "2026-01-01T00:00:09.5Z"}});
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_deleted_is_due_again() {
+    fn failed_deletions_are_retried() {
         let (mut ends, now) = (Ends::new(TTL), Instant::now());
         let key = |name: &str| Key { namespace: "default".into(), name: name.into() };
         for (at, name) in ["a", "b", "c"].iter().enumerate() {
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_was_found_old_is_due_at_once() {
+    fn a_listed_event_older_than_the_ttl_expires_immediately() {
         let stored = |name: &str, time: &str| {
             let body = json!({"metadata": {"name": name, "creationTimestamp": time}});
             Arc::new(Stored {

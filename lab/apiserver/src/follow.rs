@@ -1,7 +1,7 @@
-//! Events of several kinds as one stream, for what runs beside the API.
+//! Merges the watch events of several kinds into one stream, for the server's background tasks.
 //!
-//! It promises no completeness: a kind that fell behind goes on from now, so whoever follows must also look at everything
-//! now and then.
+//! The stream can miss events: a watch that falls behind resumes at the current revision. Consumers must therefore also resync
+//! periodically.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::store::{Event, ListWatch, ResourceId, Update, View};
 /// Batches of events.
 pub(crate) type Batches = SelectAll<Pin<Box<dyn Stream<Item = Vec<Arc<Event>>> + Send>>>;
 
-/// What happens to these kinds from now on.
+/// Returns the events of these kinds from the current revision on.
 pub(crate) fn follow(api: &Arc<Api>, ids: impl IntoIterator<Item = ResourceId>) -> Batches {
     let mut all = SelectAll::new();
     for id in ids {

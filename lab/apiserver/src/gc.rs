@@ -1,11 +1,11 @@
-//! Garbage collection by `metadata.ownerReferences`: upstream's `garbage-collector-controller`.
+//! Garbage collection by `metadata.ownerReferences`, like upstream's `garbage-collector-controller`.
 //!
-//! Owns what becomes of dependents when their owner goes: they are deleted after it (background), before it
-//! (foreground) or let go (orphan). It reads the store's owner index and acts through the ordinary verbs, so that each of
-//! its writes is checked and watched like a client's. It never looks at an object that nobody owns or that owns nobody.
+//! When an owner is deleted, its dependents are deleted after it (background), deleted before it (foreground), or orphaned. The
+//! collector reads the store's owner index and writes through the ordinary verbs, so each write is validated and watched like a
+//! client's. It leaves alone objects that have neither owners nor dependents.
 //!
 //! ```text
-//! event of any kind -> Task (an owner is gone | an object waits for its dependents | an object has owners) -> verbs
+//! event of any kind -> check (an owner was deleted | an object waits for its dependents | an object has owners) -> verbs
 //! ```
 
 use std::collections::{BTreeSet, HashSet};
@@ -26,13 +26,13 @@ use crate::registry::owner_index::ObjectKey;
 use crate::registry::verbs::{self, Api, Computed, FOREGROUND, ORPHAN, Rules};
 use crate::store::{Event, EventType, ResourceId, Stored};
 
-/// How often everything that has an owner is looked at again, whatever the events said.
+/// The interval at which all objects that have an owner are checked again, regardless of events.
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
 
-/// The User-Agent of upstream's collector, as field manager of its writes.
+/// The field manager of the collector's writes, which is the User-Agent of upstream's collector.
 const MANAGER: &str = "kube-controller-manager";
 
-/// Collects until `closing`.
+/// Runs the garbage collector until `closing` is cancelled.
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     let collector = Collector { api };
     let mut events = collector.events();
@@ -51,7 +51,7 @@ struct Collector {
 }
 
 impl Collector {
-    /// Events of all kinds; the next sweep finds what a kind that fell behind missed.
+    /// Returns the events of all kinds. If a watch falls behind, the next sweep finds the changes that it missed.
     fn events(&self) -> Batches {
         let registry = &self.api.registry;
         let built_in = (0..).map(ResourceId).take(registry.entries().len());
@@ -72,7 +72,7 @@ impl Collector {
         }
     }
 
-    /// Looks at everything that has an owner or waits for its dependents.
+    /// Checks every object that has an owner or is being deleted.
     fn sweep(&self) {
         let owned: BTreeSet<ObjectKey> = self.api.store.read(|view| {
             view.index().owners.owner_uids().flat_map(|(_, keys)| keys.iter().cloned()).collect()
@@ -92,7 +92,7 @@ impl Collector {
         }
     }
 
-    /// An object is gone: its dependents are looked at, and owners that wait for it.
+    /// Handles a deleted object: checks its dependents, and the owners that wait for its deletion.
     fn owner_gone(&self, event: &Event) {
         let has_uid = |uid: &str| self.api.store.read(|view| view.index().owners.has_dependents(uid));
         let owned = has_owners(&event.object);
@@ -116,7 +116,7 @@ impl Collector {
         self.api.store.read(|view| view.index().owners.dependents(uid).cloned().collect())
     }
 
-    /// Deletes an object none of whose owners is left, and drops references to owners that are gone.
+    /// Deletes an object if none of its owners remains. Otherwise, removes its references to deleted owners.
     fn check_owners(&self, place: &Place) {
         let Some(body) = self.read(place) else { return };
         if is_deleting(&body) {
@@ -142,7 +142,7 @@ impl Collector {
             }
             return;
         }
-        // An owner that waits is deleted in the foreground; so are the objects between it and its last dependents.
+        // Foreground deletion of an owner propagates to those of its dependents that have dependents themselves.
         let propagation = if waiting && self.has_dependents(&body) {
             Propagation::Foreground
         } else {
@@ -155,7 +155,7 @@ impl Collector {
         self.api.store.read(|view| view.index().owners.has_dependents(meta(body, "uid")))
     }
 
-    /// Takes the collector's finalizer off a deleted object when what it waits for is done.
+    /// Removes the collector's finalizer from an object that is being deleted, once its dependents are orphaned or deleted.
     fn finish(&self, place: &Place) {
         let Some(body) = self.read(place) else { return };
         if !is_deleting(&body) {
@@ -176,7 +176,7 @@ impl Collector {
             for key in dependents.iter().filter(blocking) {
                 self.check_owners(&Place::from(key));
             }
-            // Those that could be deleted at once are gone by now.
+            // The dependents that could be deleted immediately are gone by now.
             if !dependents.iter().any(|key| blocking(&key)) {
                 self.drop_finalizer(place, FOREGROUND);
             }
@@ -190,7 +190,7 @@ impl Collector {
 
     fn state_of(&self, owner: &Owner, dependent: &Value) -> Owned {
         let Some(place) = self.place_of_owner(owner, meta(dependent, "namespace")) else {
-            // A kind that this server does not know: nothing can be said, so nothing is done.
+            // This server does not know the owner's kind, so it assumes that the owner exists.
             return Owned::Here;
         };
         match self.read(&place) {
@@ -202,7 +202,7 @@ impl Collector {
         }
     }
 
-    /// Where an owner must be: in the dependent's namespace or in none.
+    /// Returns the location of an owner, which is either in the dependent's namespace or cluster-scoped.
     fn place_of_owner(&self, owner: &Owner, namespace: &str) -> Option<Place> {
         let id = self.api.registry.id_of_kind(&owner.api_version, &owner.kind)?;
         let namespace = if self.api.registry.info(id).namespaced() { namespace } else { "" };
@@ -262,21 +262,21 @@ impl Collector {
     }
 }
 
-/// What is gone or has changed meanwhile comes again as an event; the rest is worth a line.
+/// Logs an error, unless the object was deleted or changed concurrently, in which case another event follows.
 fn settle(place: &Place, result: Result<(), ApiError>) {
     if let Err(error) = result.or_else(|e| if matches!(e.code(), 404 | 409) { Ok(()) } else { Err(e) }) {
         tracing::warn!(namespace = %place.namespace, name = %place.name, %error, "garbage collection failed");
     }
 }
 
-/// How an owner stands to its dependent.
+/// The state of a dependent's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owned {
-    /// It is there.
+    /// The owner exists.
     Here,
-    /// It is being deleted and waits for this dependent.
+    /// The owner is being deleted in the foreground and waits for this dependent.
     Waits,
-    /// It is not there, or another object has its name.
+    /// The owner does not exist, or another object has its name.
     Gone,
 }
 
@@ -317,7 +317,7 @@ fn edit_owners(object: &mut Value, change: impl FnOnce(&mut Vec<Value>)) {
     }
 }
 
-/// The policy that finalizers already on an object ask for.
+/// Returns the propagation policy that the object's existing finalizers imply.
 fn finalizer_policy(object: &Value) -> Propagation {
     let finalizers = meta_list(object, "finalizers");
     if finalizers.contains(&ORPHAN) {
@@ -329,7 +329,7 @@ fn finalizer_policy(object: &Value) -> Propagation {
     }
 }
 
-/// Where an object is.
+/// The resource, namespace and name of an object.
 #[derive(Clone, Debug)]
 struct Place {
     id: ResourceId,

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_names_server_and_token() {
+    fn the_kubeconfig_contains_the_server_and_token() {
         let text = render("https://127.0.0.1:6443", "PEM", &Token::new("secret"));
         assert!(
             text.contains("https://127.0.0.1:6443") && text.contains("secret") && text.contains("UEVN"),

@@ -13,7 +13,7 @@
 
 #![cfg_attr(doc, doc(hidden))]
 
-// The crates below, by the names that they are spoken of.
+// Short aliases for the crates that this one builds on.
 use service_lab_machinery::{decode, managed_fields, patch, protobuf, schema};
 use service_lab_store as store;
 

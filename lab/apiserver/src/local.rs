@@ -1,8 +1,7 @@
-//! Requests from inside the process: the verbs of the API without HTTP, for the simulated nodes, the workloads and the
-//! demo.
+//! An in-process client that calls the API's verbs without HTTP, for the simulated nodes, the workloads and the demo.
 //!
-//! Every request takes the same steps as one that came over the network, validation and managed fields included; only
-//! the wire is left out. It never writes to the store beside the verbs.
+//! Every request takes the same steps as a network request, including validation and managed fields. The client never bypasses
+//! the verbs to write to the store.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use crate::registry::verbs::{self, Answer, Api, Computed, Rules, WriteOutcome};
 use crate::registry::{LabIndex, Target};
 use crate::store::{ResourceId, Stored, Watch};
 
-/// A client of the lab inside its process, under one name.
+/// An in-process client of the lab with a fixed field manager.
 #[derive(Clone)]
 pub struct Local {
     api: Arc<Api>,
@@ -48,12 +47,12 @@ pub const DEPLOYMENTS: GroupResource = ("apps", "deployments");
 pub const REPLICA_SETS: GroupResource = ("apps", "replicasets");
 
 impl Local {
-    /// A client whose writes are noted under `manager`.
+    /// Creates a client that writes as the field manager `manager`.
     pub fn new(api: Arc<Api>, manager: &'static str) -> Self {
         Self { api, manager }
     }
 
-    /// What it talks to.
+    /// Returns the API that the client calls.
     pub fn api(&self) -> &Api {
         &self.api
     }
@@ -89,7 +88,7 @@ impl Local {
         stored.iter().map(|stored| object::parse(&stored.body)).collect()
     }
 
-    /// The objects of a kind that name `uid` as an owner. Costs no look at the others.
+    /// Returns the objects of a kind that have `uid` as an owner. It uses the owner index, so it does not scan other objects.
     pub fn owned(&self, kind: GroupResource, uid: &str) -> Vec<Value> {
         let Ok(id) = self.id(kind) else { return Vec::new() };
         let stored: Vec<Arc<Stored>> = self.api.store.read(|view| {
@@ -99,7 +98,7 @@ impl Local {
         stored.iter().map(|stored| object::parse(&stored.body)).collect()
     }
 
-    /// All objects, and a watch of what happens after.
+    /// Returns all objects of a kind, and a watch of the later changes.
     ///
     /// # Errors
     /// When the lab does not serve the kind.
@@ -111,20 +110,20 @@ impl Local {
         Ok((objects, watch))
     }
 
-    /// Creates an object; `apiVersion` and `kind` may be left out.
+    /// Creates an object. `apiVersion` and `kind` are optional.
     ///
     /// # Errors
-    /// As the API refuses a POST.
+    /// The same as for a POST.
     pub fn create(&self, kind: GroupResource, namespace: &str, object: &Value) -> Result<Value, ApiError> {
         let target = self.target(kind, namespace, "")?;
         let object = self.complete(&target, object)?;
         value(verbs::create(&self.api, &target, object, &self.options(), Timestamp::now())?)
     }
 
-    /// Changes an object in one transaction; nothing is written when nothing changes.
+    /// Updates an object in one transaction. Nothing is written if the object is unchanged.
     ///
     /// # Errors
-    /// As the API refuses a PUT; 404 when there is none.
+    /// The same as for a PUT, and 404 if the object does not exist.
     pub fn update(
         &self,
         kind: GroupResource,
@@ -135,10 +134,10 @@ impl Local {
         self.change(&target, change)
     }
 
-    /// Changes the status of an object in one transaction.
+    /// Updates the status of an object in one transaction.
     ///
     /// # Errors
-    /// As the API refuses a PUT of the subresource.
+    /// The same as for a PUT of the subresource.
     pub fn update_status(
         &self,
         kind: GroupResource,
@@ -173,10 +172,10 @@ impl Local {
         Ok(())
     }
 
-    /// Deletes an object. `grace`: seconds it may live on; `uid`: only this one, not its successor of the same name.
+    /// Deletes an object. `grace` is the grace period in seconds. `uid` is a precondition that protects a newer object of the same name.
     ///
     /// # Errors
-    /// 404 when there is none, 409 when it is another one.
+    /// 404 if the object does not exist, and 409 if it has another UID.
     pub fn delete(
         &self,
         kind: GroupResource,
@@ -199,7 +198,7 @@ impl Local {
         self.api.info(target)
     }
 
-    /// The object in its printed form, with the defaults of its kind.
+    /// Normalizes an object and applies the defaults of its kind.
     fn complete(&self, target: &Target, object: &Value) -> Result<Value, ApiError> {
         let schema = self.api.registry.schema(target.id);
         let mut object = decode::normalise(schema, object).map_err(ApiError::bad_request)?;

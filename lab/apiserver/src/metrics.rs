@@ -1,7 +1,7 @@
-//! What `/metrics` says of address ranges and node ports: how full they are, and how often they were asked.
+//! The allocator metrics in `/metrics`: the usage of the IP and node port ranges, and the number of allocations.
 //!
-//! Nothing is kept for the gauges: each scrape reads the counters of the ledger, so they are right from the first scrape on,
-//! and a range that is gone has no series. The names and labels are upstream's.
+//! The gauges have no state of their own. Each scrape reads the ledger's counters, so they are correct from the first scrape, and
+//! a deleted range has no series. The names and labels are upstream's.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ pub fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
     Ok(text)
 }
 
-/// A moment's fill of all ranges.
+/// A snapshot of the usage of all ranges.
 #[derive(Debug)]
 struct Allocations(Usage);
 
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn gauges_follow_at_once_and_go_with_their_range() {
+    fn gauges_update_immediately_and_disappear_with_their_range() {
         let lab = lab(&["10.96.0.0/16"]);
         let text = render(&lab.store).unwrap();
         let gauges: Vec<&str> =
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_is_called_as_its_series_are() {
+    fn counter_metadata_uses_the_total_suffix() {
         let open = "# HELP hits Hits.\n# TYPE hits counter\n# UNIT hits seconds\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n# EOF\n";
         let expected = "# HELP hits_total Hits.\n# TYPE hits_total counter\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n";
         assert_eq!(plain(open), expected);

@@ -1,8 +1,8 @@
-//! What every namespace holds before anybody creates anything in it: the ServiceAccount `default` (upstream's
-//! `serviceaccount-controller`) and the ConfigMap `kube-root-ca.crt` (`root-ca-certificate-publisher-controller`).
+//! Creates the default objects of every namespace: the ServiceAccount `default` (like upstream's `serviceaccount-controller`) and
+//! the ConfigMap `kube-root-ca.crt` (like `root-ca-certificate-publisher-controller`).
 //!
-//! Operators and test suites wait for both. What is deleted comes back, an edited certificate is put right; namespaces that
-//! are being deleted are left alone. Other data of the ConfigMap is not kept, as upstream keeps none.
+//! Operators and test suites wait for both. Deleted objects are recreated, and an edited certificate is repaired. Terminating
+//! namespaces are skipped. Like upstream, this removes any other data from the ConfigMap.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,27 +19,27 @@ use crate::registry::object::{is_deleting, meta};
 use crate::registry::verbs::Api;
 use crate::store::Event;
 
-/// How often all namespaces are looked at, whatever the events said.
+/// The interval at which all namespaces are checked, regardless of events.
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
 const ACCOUNT: &str = "default";
 const ROOT_CA: &str = "kube-root-ca.crt";
 const KEY: &str = "ca.crt";
 const DESCRIPTION: &str = "kubernetes.io/description";
-/// What upstream writes there.
+/// Upstream's value of the description annotation.
 const ABOUT: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such \
                      as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across \
                      distributions of Kubernetes clusters.";
 
-/// What is put into namespaces.
+/// The default objects to create in each namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Defaults {
-    /// The ServiceAccount `default`.
+    /// Whether to create the ServiceAccount `default`.
     pub account: bool,
-    /// The certificate (PEM) by which the server is to be trusted, for `kube-root-ca.crt`; `None`: no such ConfigMap.
+    /// The server's CA certificate in PEM format, for `kube-root-ca.crt`. If it is `None`, the ConfigMap is not created.
     pub root_ca: Option<String>,
 }
 
-/// Fills namespaces until `closing`.
+/// Maintains the default objects of all namespaces until `closing` is cancelled.
 pub async fn run(api: Arc<Api>, defaults: Defaults, closing: CancellationToken) {
     let kinds = [NAMESPACES, SERVICE_ACCOUNTS, CONFIG_MAPS];
     let ids: Vec<_> = kinds.iter().filter_map(|(group, resource)| api.registry.id(group, resource)).collect();
@@ -113,7 +113,7 @@ fn create(local: &Local, kind: GroupResource, namespace: &str, object: &Value) {
     told(namespace, local.create(kind, namespace, object));
 }
 
-/// A namespace that ends meanwhile needs nothing any more, and what somebody else made is there.
+/// Logs an error, unless the namespace is being deleted or another client has already created the object.
 fn told<T>(namespace: &str, done: Result<T, ApiError>) {
     if let Err(error) = done
         && !matches!(error.code(), 403 | 404 | 409)
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_is_filled_once_and_put_right() {
+    fn default_objects_are_created_once_and_repaired() {
         let local = local();
         fill(&local, "default", &defaults());
         assert!(local.get(SERVICE_ACCOUNTS, "default", "default").is_some());
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_that_ends_is_left_alone() {
+    fn a_terminating_namespace_is_skipped() {
         let local = local();
         local.create(NAMESPACES, "", &json!({"metadata": {"name": "shop"}})).unwrap();
         local.delete(NAMESPACES, ("", "shop"), None, None).unwrap();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_deleted_comes_back() {
+    async fn deleted_default_objects_are_recreated() {
         let api = Arc::new(lab(&["10.96.0.0/12"]).into_api());
         let closing = CancellationToken::new();
         let running = tokio::spawn(run(Arc::clone(&api), defaults(), closing.clone()));

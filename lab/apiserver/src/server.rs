@@ -1,7 +1,7 @@
-//! The life of a server: what it needs to start, its port, its connections, its end.
+//! The lifecycle of a server: its configuration, startup, connections and shutdown.
 //!
-//! `build` opens the store, brings it up and binds the port; nothing is served before [`Bound::run`]. Several servers
-//! may share one [`Api`].
+//! `build` binds the port, and opens and initializes the store. Nothing is served before [`Bound::run`]. Several servers may
+//! share one [`Api`].
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ use crate::{
 /// How long a client may take to send the header of a request.
 const HEAD: Duration = Duration::from_secs(30);
 
-/// The controllers that belong to the API server's side and run in its process.
+/// The built-in controllers that run in the API server's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Controllers {
     /// `garbage-collector-controller`.
@@ -54,35 +54,35 @@ pub struct Controllers {
 impl Controllers {
     /// All of them.
     pub const ALL: Self = Self { garbage_collector: true, namespaces: true, accounts: true, root_ca: true };
-    /// None: nothing happens that no client asked for.
+    /// No controllers, so that objects change only on a client's request.
     pub const NONE: Self =
         Self { garbage_collector: false, namespaces: false, accounts: false, root_ca: false };
 }
 
-/// What a lab is to be.
+/// The configuration of a lab.
 #[derive(Clone, Debug)]
 pub struct LabConfig {
-    /// Where to listen.
+    /// The address to listen on.
     pub bind_address: IpAddr,
     /// The port; 0 takes any free one.
     pub port: u16,
     /// One range of cluster IPs, or two of different families.
     pub service_cidrs: Vec<IpNet>,
-    /// Where these ranges come from.
+    /// Whether these ranges come from the flag or from its default.
     pub range_origin: RangeOrigin,
     /// The range of node ports.
     pub node_ports: NodePortRange,
-    /// Whether several Services may hold one node port, each for protocols of its own.
+    /// Whether several Services may share a node port if they use different protocols.
     pub port_sharing: PortSharing,
-    /// Who gives Services their addresses and ports.
+    /// The component that allocates the addresses and ports of Services.
     pub allocation: Allocation,
-    /// Where objects and the certificate authority are kept; `None`: in memory.
+    /// The directory for the objects and the CA. If it is `None`, both are kept in memory.
     pub data_dir: Option<PathBuf>,
-    /// The bearer token; `None`: a new random one.
+    /// The bearer token. If it is `None`, a random one is generated.
     pub token: Option<Token>,
     /// Which controllers run.
     pub controllers: Controllers,
-    /// How long an Event stays after its last write; zero: for ever.
+    /// How long an Event is kept after its last write. Zero keeps Events forever.
     pub event_ttl: Duration,
     /// Where a kubeconfig is written, if anywhere.
     pub kubeconfig: Option<PathBuf>,
@@ -109,24 +109,24 @@ impl LabConfig {
     }
 }
 
-/// Why a lab does not start.
+/// An error that prevents a lab from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     /// The store cannot be opened.
     #[error("cannot open the store: {0}")]
     Store(#[from] StoreError),
-    /// The first objects cannot be made.
+    /// The system objects cannot be created.
     #[error("cannot initialize the store: {0}")]
     Bootstrap(#[from] BootstrapError),
-    /// There is no certificate.
+    /// The certificates cannot be loaded or generated.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The address cannot be had.
+    /// The server cannot listen on its address.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// The kubeconfig cannot be written.
@@ -134,12 +134,12 @@ pub enum BuildError {
     Kubeconfig {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// Opens the store of a configuration and fills in what every cluster has.
+/// Opens the configured store and creates the system objects.
 pub fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildError> {
     let registry = Registry::new(kinds::entries());
     let primary = primary_family(config);
@@ -162,12 +162,12 @@ pub fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildErro
     Ok(Arc::new(Api { registry, store }))
 }
 
-/// The family of Services that ask for none.
+/// Returns the default IP family of Services.
 fn primary_family(config: &LabConfig) -> Family {
     config.service_cidrs.first().map_or(Family::V4, |range| Family::of(range.addr()))
 }
 
-/// What the cluster's own objects are to be, for a server that listens at `bound`.
+/// Returns the settings of the system objects for a server that listens on `bound`.
 fn own_objects(config: &LabConfig, bound: SocketAddr) -> bootstrap::Settings {
     let advertise = address::published(bound, primary_family(config));
     bootstrap::Settings {
@@ -191,7 +191,7 @@ pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
     Bound::new(config, listener, address, api, Keeper::First)
 }
 
-/// Binds the port of one more server on a store that is open.
+/// Binds the port of an additional server for a store that is already open.
 pub async fn build_on(config: LabConfig, api: Arc<Api>) -> Result<Bound, BuildError> {
     let listener = listen(&config).await?;
     let address = local_address(&listener, &config)?;
@@ -208,7 +208,7 @@ fn local_address(listener: &TcpListener, config: &LabConfig) -> Result<SocketAdd
     listener.local_addr().map_err(|source| BuildError::Listen { address, source })
 }
 
-/// Where clients on this machine reach a server that listens there.
+/// Returns the address at which local clients reach a server that listens on `address`.
 fn advertised(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         ip if !ip.is_unspecified() => ip,
@@ -218,14 +218,14 @@ fn advertised(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-/// A lab without a port and without tasks of its own, for clients in this process: what happens in it depends on their
-/// requests alone, and on a clock that may be paused.
+/// A lab without a port or background tasks, for clients in this process. Its state depends only on their requests and on the
+/// clock, which a test may pause.
 pub struct Portless {
     app: Arc<App>,
 }
 
 impl Portless {
-    /// Opens the store of a configuration; its address, kubeconfig and controllers are of no meaning.
+    /// Opens the configured store. The configuration's address, kubeconfig and controllers are ignored.
     pub fn open(config: &LabConfig) -> Result<Self, BuildError> {
         let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6443);
         let token = config.token.clone().unwrap_or_else(Token::random);
@@ -234,17 +234,17 @@ impl Portless {
         Ok(Self { app })
     }
 
-    /// Kinds and objects.
+    /// Returns the registry and the store.
     pub fn api(&self) -> Arc<Api> {
         Arc::clone(&self.app.shared.api)
     }
 
-    /// A tower service that wants the token.
+    /// Returns a tower service that requires the token.
     pub fn router(&self) -> Router {
         router(Arc::clone(&self.app))
     }
 
-    /// A tower service that trusts its caller; `kube::Client::new` takes it.
+    /// Returns a tower service without authentication, which can be passed to `kube::Client::new`.
     pub fn trusting(&self) -> Router {
         trusting(Arc::clone(&self.app))
     }
@@ -263,7 +263,7 @@ fn app(api: Arc<Api>, token: Token, address: SocketAddr) -> Arc<App> {
     })
 }
 
-/// A server that has its port and does not serve yet.
+/// A server that has bound its port but does not serve yet.
 #[must_use = "a server serves only while it runs"]
 pub struct Bound {
     listener: TcpListener,
@@ -319,7 +319,7 @@ impl Bound {
         })
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn addr(&self) -> SocketAddr {
         self.address
     }
@@ -329,13 +329,13 @@ impl Bound {
         format!("https://{}", advertised(self.address))
     }
 
-    /// By which addresses other machines reach a server that listens on all, as far as they are known; none for one that
+    /// Returns the known addresses at which other machines reach a server that listens on all addresses. The list is empty if it
     /// listens on a single address.
     pub fn addresses_of_machine(&self) -> Vec<SocketAddr> {
         address::of_machine(self.address)
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -345,28 +345,28 @@ impl Bound {
         self.authority.pem()
     }
 
-    /// What clients must show.
+    /// Returns the token that clients must present.
     pub fn token(&self) -> &Token {
         &self.app.shared.token
     }
 
-    /// Kinds and objects, for another server or for a look inside.
+    /// Returns the registry and the store, for another server or for direct access.
     pub fn api(&self) -> Arc<Api> {
         Arc::clone(&self.app.shared.api)
     }
 
-    /// Lets this answer for the pods themselves; only the first one counts.
+    /// Sets the component that serves the pods' subresources. Only the first call has an effect.
     pub fn serve_pods(&self, pods: Arc<dyn PodServer>) {
         let _ = self.app.pods.set(pods);
     }
 
-    /// Has requests for a path (without a slash at its end) and all below it answered by a router that decides itself who may
-    /// ask; only the first one counts.
+    /// Serves `root`, which has no trailing slash, and all paths under it with a router that does its own authentication. Only
+    /// the first call has an effect.
     pub fn serve_beside(&self, root: &'static str, router: Router) {
         let _ = self.app.beside.set(Beside { root, router });
     }
 
-    /// The server without its port: a tower service that wants the token, as the port does.
+    /// Returns the server as a tower service. It requires the token, as the port does.
     pub fn router(&self) -> Router {
         router(Arc::clone(&self.app))
     }
@@ -378,7 +378,7 @@ impl Bound {
         }
     }
 
-    /// Serves until `shutdown`; then ends watches, lets requests under way finish for a moment, and returns.
+    /// Serves until `shutdown` is cancelled. Then closes the watches, gives requests in flight a moment to finish, and returns.
     pub async fn run(self, shutdown: CancellationToken) {
         let app = Arc::clone(&self.app);
         let _ends_watches = app.shared.closing.clone().drop_guard();

@@ -1,7 +1,7 @@
-//! The endpoint behind `default/kubernetes`: its Endpoints and its EndpointSlice, made and put right.
+//! Creates and repairs the Endpoints and the EndpointSlice of `default/kubernetes`.
 //!
-//! Upstream's reconciler does the same for each of its servers. Labels and annotations that people add stay; addresses,
-//! ports, and the labels that give the objects their meaning are the server's.
+//! Upstream's endpoint reconciler does the same for each API server. Labels and annotations that users add are kept. The server
+//! owns the addresses, the ports and the well-known labels.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::Context;
 
-/// Makes both objects, and puts them right unless another server may have written them.
+/// Creates both objects if they are missing, and repairs them unless another server may have written them.
 pub(super) fn publish(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
@@ -32,7 +32,7 @@ pub(super) fn publish(
             continue;
         }
         if stored.get("addressType") != wanted.get("addressType") {
-            // The type of a slice can not be changed.
+            // The address type of a slice is immutable.
             tx.delete(id, "default", "kubernetes", stored).map_err(ApiError::from)?;
             put(tx, ctx, id, None, wanted)?;
         } else if let Some(right) = corrected(&stored, &wanted) {
@@ -42,7 +42,7 @@ pub(super) fn publish(
     Ok(())
 }
 
-/// The stored object put right; `None` when it is.
+/// Returns a repaired copy of the stored object, or `None` if it is already correct.
 fn corrected(stored: &Value, wanted: &Value) -> Option<Value> {
     let mut right = stored.clone();
     for field in ["subsets", "endpoints", "ports"] {

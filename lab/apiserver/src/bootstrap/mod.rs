@@ -1,8 +1,7 @@
-//! What a cluster has before anybody creates anything: system namespaces, the default ServiceCIDR, and the Service
-//! `default/kubernetes` with the endpoint behind it.
+//! Creates the system objects: the system namespaces, the default ServiceCIDR, and the `default/kubernetes` Service with its endpoint.
 //!
-//! Runs at every start, every few seconds and when one of these objects is touched, and changes only what is missing or no
-//! longer true, so that a restart on a settled store writes nothing. It never takes away what users made.
+//! This runs at every start, every few seconds, and whenever one of these objects changes. It writes only objects that are
+//! missing or outdated, so a restart on an up-to-date store writes nothing. It never deletes objects that users created.
 
 mod endpoint;
 mod ports;
@@ -30,64 +29,64 @@ use crate::registry::verbs::Api;
 use crate::registry::{LabIndex, Registry, Tx, kinds};
 use crate::store::{Event, EventType, ResourceId, Store, StoreError, WriteError};
 
-/// Namespaces that are always there.
+/// The system namespaces, which always exist.
 const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const DEFAULT_CIDR: &str = "kubernetes";
-/// How often the cluster's own objects are looked at, as upstream.
+/// The resync interval for the system objects, which is the same as upstream's.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// How long after one of them was touched: edits come in groups, and whoever insists on another value is not fought without
-/// a pause.
+/// The delay between a change of a system object and its repair. It batches edits, and it prevents a hot loop with a client that
+/// keeps writing another value.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The field manager of these objects.
 const MANAGER: &str = "kube-apiserver";
 const NETWORKING: &str = "networking.k8s.io";
 
-/// What the flags of the server say.
+/// The server flags that affect the system objects.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// One range, or two of different families.
     pub service_cidrs: Vec<IpNet>,
-    /// Where they come from.
+    /// Whether the ranges come from the flag or from its default.
     pub origin: RangeOrigin,
     /// `--service-node-port-range`.
     pub node_ports: NodePortRange,
-    /// What `default/kubernetes` leads to: an address that is not on loopback, of the family of the first range.
+    /// The endpoint of `default/kubernetes`. It is not a loopback address, and it has the IP family of the first range.
     pub advertise: SocketAddr,
 }
 
-/// Where the ranges of a server come from; whoever reads that others are stored wants to know what to change.
+/// The source of a server's Service ranges. A message about different stored ranges names it, so that the user knows what to change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RangeOrigin {
     /// `--service-cluster-ip-range`.
     #[default]
     Flag,
-    /// Nobody gave that flag.
+    /// The default, because the flag was not set.
     Default,
 }
 
-/// The server can not start on this store.
+/// An error that prevents the server from starting on this store.
 #[derive(Debug, Error)]
 pub enum BootstrapError {
-    /// An object of the cluster's own could not be created.
+    /// A system object could not be created.
     #[error("cannot create {what}: {reason}")]
     Refused {
-        /// Which object.
+        /// A description of the object.
         what: &'static str,
-        /// Why not.
+        /// The error that the write returned.
         reason: ApiError,
     },
-    /// The disk did not take it.
+    /// The write to disk failed.
     #[error("cannot write the system objects: {0}")]
     Storage(#[from] StoreError),
 }
 
-/// Something the operator should know; the server runs nevertheless.
+/// A warning for the operator. It does not stop the server.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Notice {
-    /// The stored default ServiceCIDR has other ranges than this server was started with.
+    /// The ranges of the stored default ServiceCIDR differ from those that this server was started with.
     #[error("{0}")]
     RangeDiffers(String),
-    /// The flag names other node ports than the stored default NodePortRange.
+    /// The ports of the stored default NodePortRange differ from the flag.
     #[error(
         "the default NodePortRange {stored} does not match --service-node-port-range {flag}: the stored one stays in use; \
          add a NodePortRange for the new ports and delete `kubernetes` to migrate"
@@ -98,15 +97,15 @@ pub enum Notice {
         /// Ports of the flag.
         flag: String,
     },
-    /// The default Service could not get its address.
+    /// The default Service's IP address could not be allocated.
     #[error("Service default/kubernetes is missing and cannot be created: {0}")]
     NoDefaultService(String),
 }
 
-/// Makes the cluster's own objects what they should be.
+/// Creates and repairs the system objects.
 ///
 /// # Errors
-/// When the store does not take a write. What merely contradicts the flags comes back as notices.
+/// If a write to the store fails. Stored objects that only differ from the flags are returned as notices.
 pub fn run(
     store: &Store<LabIndex>,
     registry: &Registry,
@@ -116,17 +115,16 @@ pub fn run(
     bring_up(store, registry, settings, Occasion::Start, now)
 }
 
-/// Whose settings the cluster's own objects follow while servers run.
+/// The role of a server in maintaining the system objects while several servers share a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keeper {
-    /// Those of the server that opened the store: what is edited is put right.
+    /// The server that opened the store. It also reverts edits.
     First,
-    /// Those of another one: only what is missing is made.
+    /// An additional server. It only creates missing objects.
     Another,
 }
 
-/// Keeps the cluster's own objects as they should be until `closing`: looks at them every few seconds, and a moment after
-/// one of them was touched.
+/// Reconciles the system objects every few seconds and shortly after one of them changes, until `closing` is cancelled.
 pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: CancellationToken) {
     let kinds = [
         (NETWORKING, "servicecidrs"),
@@ -159,7 +157,7 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
     }
 }
 
-/// Is the event about one of the cluster's own objects?
+/// Whether the event may concern a system object.
 fn concerns(event: &Event) -> bool {
     match &*event.object.namespace {
         "" => event.ty == EventType::Deleted,
@@ -168,14 +166,14 @@ fn concerns(event: &Event) -> bool {
     }
 }
 
-/// When the cluster's own objects are looked at.
+/// The situation in which the system objects are reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Occasion {
-    /// The flags of this start are told and obeyed.
+    /// The server is starting. Its flags are applied, and differences from the stored objects are reported.
     Start,
-    /// What is missing is made, and the endpoint is put right; the Service stays as users edited it, as upstream.
+    /// The first server is running. It creates missing objects and repairs the endpoint. Like upstream, it keeps edits of the Service.
     Kept,
-    /// Only what is missing is made.
+    /// An additional server is running. It only creates missing objects.
     Beside,
 }
 
@@ -188,7 +186,7 @@ fn bring_up(
 ) -> Result<Vec<Notice>, BootstrapError> {
     let ctx = Context { registry, now, dry_run: false };
     let mut notices = Vec::new();
-    // The ledger knows a range only after the transaction that stored it.
+    // This is a separate transaction, because the ledger sees a range only after it is committed.
     commit(store, "system namespaces and the default ServiceCIDR", |tx| {
         for name in NAMESPACES {
             namespace(tx, &ctx, name)?;
@@ -285,7 +283,7 @@ fn default_service(
     Ok(())
 }
 
-/// The first address after the network's own.
+/// Returns the first address after the network address.
 fn first_address(range: IpNet) -> IpAddr {
     match range.network() {
         IpAddr::V4(network) => Ipv4Addr::from_bits(network.to_bits().wrapping_add(1)).into(),
@@ -293,13 +291,13 @@ fn first_address(range: IpNet) -> IpAddr {
     }
 }
 
-/// Notes which fields this server sets.
+/// Records in `managedFields` which fields this server sets.
 fn track(ctx: &Context<'_>, id: ResourceId, old: Option<&Value>, new: &mut Value, subresource: Option<&str>) {
     let context = UpdateContext { manager: MANAGER, subresource, now: ctx.now };
     track_update(ctx.registry.schema(id), old, new, &context);
 }
 
-/// Stores an object of this server's.
+/// Stores an object with this server as the field manager.
 fn put(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,

@@ -1,4 +1,4 @@
-//! The default NodePortRange, made where none is stored, and the NodePorts of Services that a server without them left.
+//! Creates the default NodePortRange, and the missing NodePort objects of Services that a server without that kind stored.
 
 use serde_json::{Value, json};
 use service_allocators::port::DEFAULT_RANGE;
@@ -9,7 +9,7 @@ use crate::registry::error::ApiError;
 use crate::registry::strategy::Context;
 use crate::registry::{Tx, kinds};
 
-/// The range of node ports that the flag names, where none of that name is stored.
+/// Creates the default NodePortRange from the flag. If it already exists, reports whether it differs from the flag.
 pub(super) fn publish(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
@@ -49,7 +49,7 @@ pub(super) fn publish(
     Ok(None)
 }
 
-/// Services that were stored by a server without NodePorts get theirs.
+/// Creates the NodePort objects of Services that were stored by a server without that kind.
 pub(super) fn adopt(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let Some(id) = ctx.registry.id("", "services") else { return Ok(()) };
     for stored in tx.list(id, None) {

@@ -1,5 +1,5 @@
-//! The default ServiceCIDR: made at the first start, and followed from then on. A server that is started with other ranges
-//! uses the stored ones, and says so in a condition, an Event, its readiness and a warning for each new Service.
+//! Creates the default ServiceCIDR at the first start. After that, the stored ranges take precedence: a server that starts with
+//! other ranges reports the difference in a condition, an Event, its readiness check and a warning for each new Service.
 
 use serde_json::{Value, json};
 
@@ -9,10 +9,10 @@ use crate::registry::error::ApiError;
 use crate::registry::ledger_index::CONSISTENT;
 use crate::registry::strategy::Context;
 
-/// Upstream's reason for ranges that differ.
+/// The reason that upstream reports if the ranges differ.
 const REASON: &str = "KubernetesDefaultServiceCIDRInconsistent";
 
-/// Makes the default ServiceCIDR or puts it right; says whether its ranges are others than those of this start.
+/// Creates or repairs the default ServiceCIDR. Returns a notice if its ranges differ from the settings.
 pub(super) fn publish(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
@@ -37,7 +37,7 @@ pub(super) fn publish(
     let mut object = before.clone();
     let listed = object.pointer("/spec/cidrs").and_then(Value::as_array).into_iter().flatten();
     let ranges: Vec<String> = listed.filter_map(|cidr| cidr.as_str().map(str::to_owned)).collect();
-    // A cluster may become dual-stack by its flag; nothing else of the stored ranges ever changes.
+    // The flag can make a cluster dual-stack. The stored ranges never change in any other way.
     if wanted.len() == 2 && ranges.len() == 1 && wanted[0] == ranges[0] {
         object["spec"]["cidrs"] = json!(wanted);
         track(ctx, id, Some(&before), &mut object, None);
@@ -57,7 +57,7 @@ pub(super) fn publish(
     Ok(Some(Notice::RangeDiffers(message)))
 }
 
-/// What is said of ranges that differ.
+/// Returns the message that describes how the ranges differ.
 fn difference(stored: &[String], wanted: &[String], origin: RangeOrigin) -> String {
     let other = match origin {
         RangeOrigin::Flag => format!("--service-cluster-ip-range {}", wanted.join(",")),
@@ -72,7 +72,7 @@ fn difference(stored: &[String], wanted: &[String], origin: RangeOrigin) -> Stri
     )
 }
 
-/// Ready, where nothing is said yet; and whether this start asked for the same, where it did not.
+/// Sets `Ready` if there are no conditions yet and the ranges match, and sets `Consistent=False` if the ranges differ.
 fn set_conditions(object: &mut Value, differs: Option<&str>, ctx: &Context<'_>) {
     let conditions = object.pointer("/status/conditions").and_then(Value::as_array);
     if conditions.is_none_or(Vec::is_empty) && differs.is_none() {
@@ -108,7 +108,7 @@ pub(super) fn set_consistent(object: &mut Value, reason: &str, differs: Option<&
     }
 }
 
-/// One Event on the default ServiceCIDR for each difference, with upstream's reason.
+/// Emits an Event on the default ServiceCIDR with upstream's reason, once for each new message.
 fn tell(tx: &mut Tx<'_>, ctx: &Context<'_>, range: &Value, message: &str) -> Result<(), ApiError> {
     let Some(events) = ctx.registry.id("", "events") else { return Ok(()) };
     let name = format!("{DEFAULT_CIDR}.{}", REASON.to_lowercase());

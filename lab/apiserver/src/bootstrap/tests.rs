@@ -1,4 +1,4 @@
-//! The cluster's own objects: made, kept, put right, and not written when they are right.
+//! Tests that the system objects are created and repaired, and are not written when they are correct.
 
 use rstest::rstest;
 
@@ -48,7 +48,7 @@ fn a_restart_writes_nothing() {
 }
 
 #[test]
-fn a_restart_on_another_port_moves_the_endpoint() {
+fn a_restart_on_another_port_updates_the_endpoint() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     run(&lab.store, &lab.registry, &settings(&["10.96.0.0/12"], 7500), Timestamp::UNIX_EPOCH).unwrap();
     let slice = lab.get("discovery.k8s.io", "endpointslices", "default", "kubernetes").unwrap();
@@ -61,7 +61,7 @@ fn a_restart_on_another_port_moves_the_endpoint() {
 }
 
 #[test]
-fn another_range_is_told_and_not_taken() {
+fn a_different_range_is_reported_and_not_applied() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let notices =
         run(&lab.store, &lab.registry, &settings(&["10.200.0.0/16"], 6443), Timestamp::UNIX_EPOCH).unwrap();
@@ -80,7 +80,10 @@ fn another_range_is_told_and_not_taken() {
 #[rstest]
 #[case::asked_for(RangeOrigin::Flag, "--service-cluster-ip-range 10.200.0.0/16")]
 #[case::by_default(RangeOrigin::Default, "10.200.0.0/16, the default of --service-cluster-ip-range")]
-fn ranges_that_differ_are_told_wherever_somebody_looks(#[case] origin: RangeOrigin, #[case] other: &str) {
+fn different_ranges_are_reported_in_the_condition_event_and_index(
+    #[case] origin: RangeOrigin,
+    #[case] other: &str,
+) {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let later = Settings { origin, ..settings(&["10.200.0.0/16"], 6443) };
     run(&lab.store, &lab.registry, &later, Timestamp::UNIX_EPOCH).unwrap();
@@ -95,14 +98,14 @@ fn ranges_that_differ_are_told_wherever_somebody_looks(#[case] origin: RangeOrig
     let difference = || lab.store.read(|view| view.index().services.difference().map(str::to_owned));
     assert_eq!(difference().as_deref(), Some(message));
 
-    // The next start asks for what is there.
+    // Restart with the stored range.
     run(&lab.store, &lab.registry, &settings(&["10.96.0.0/12"], 6443), Timestamp::UNIX_EPOCH).unwrap();
     assert_eq!(range()["status"]["conditions"].as_array().map(Vec::len), Some(1));
     assert_eq!(difference(), None);
 }
 
 #[test]
-fn what_is_deleted_comes_back() {
+fn deleted_system_objects_are_recreated() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     lab.delete(("", "services", "default", "kubernetes"));
     lab.delete((NETWORKING, "servicecidrs", "", "kubernetes"));
@@ -131,7 +134,7 @@ fn look_again(lab: &Lab, occasion: Occasion) {
     bring_up(&lab.store, &lab.registry, &settings, occasion, Timestamp::UNIX_EPOCH).unwrap();
 }
 
-/// Changes an object as a client would, through the verbs' own steps.
+/// Updates an object through the same steps as a client's request.
 fn edit(
     lab: &Lab,
     (group, resource): (&str, &str),
@@ -153,7 +156,7 @@ fn endpoints_of(lab: &Lab) -> (Value, Value) {
 }
 
 #[test]
-fn the_servers_own_objects_can_be_labelled_and_stay_as_they_are() {
+fn labels_added_to_system_objects_are_kept() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     for kind in [ENDPOINTS, SLICES] {
         edit(&lab, kind, |object| object["metadata"]["labels"]["a"] = json!("b")).unwrap();
@@ -165,7 +168,7 @@ fn the_servers_own_objects_can_be_labelled_and_stay_as_they_are() {
 }
 
 #[test]
-fn edited_endpoints_are_put_right() {
+fn edited_endpoints_are_repaired() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let right = endpoints_of(&lab);
     edit(&lab, ENDPOINTS, |object| {
@@ -180,7 +183,7 @@ fn edited_endpoints_are_put_right() {
     })
     .unwrap();
     assert_ne!(endpoints_of(&lab), right);
-    // A second server on the store keeps its hands off.
+    // A second server on the store does not repair them.
     let before = lab.revision();
     look_again(&lab, Occasion::Beside);
     assert_eq!(lab.revision(), before);
@@ -197,7 +200,7 @@ fn edited_endpoints_are_put_right() {
 }
 
 #[test]
-fn a_slice_of_the_other_family_is_made_anew() {
+fn a_slice_of_the_other_family_is_recreated() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let mut settings = settings(&["10.96.0.0/12"], 6443);
     settings.advertise = "[fd00:192:168:10::10]:6443".parse().unwrap();
@@ -210,7 +213,7 @@ fn a_slice_of_the_other_family_is_made_anew() {
 }
 
 #[test]
-fn an_edited_service_is_put_right_at_the_next_start() {
+fn an_edited_service_is_repaired_at_the_next_start() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let made = lab.get("", "services", "default", "kubernetes").unwrap();
     edit(&lab, ("", "services"), |object| {
@@ -231,7 +234,7 @@ fn an_edited_service_is_put_right_at_the_next_start() {
 #[case("discovery.k8s.io", "endpointslices", "default", "kubernetes", &[None])]
 #[case("", "namespaces", "", "kube-system", &[None])]
 #[case(NETWORKING, "servicecidrs", "", "kubernetes", &[None, Some("status")])]
-fn what_the_server_makes_is_noted_as_its_own(
+fn system_objects_have_the_server_as_field_manager(
     #[case] group: &str,
     #[case] resource: &str,
     #[case] namespace: &str,
@@ -251,7 +254,7 @@ fn what_the_server_makes_is_noted_as_its_own(
 }
 
 #[tokio::test]
-async fn an_edit_is_put_right_while_the_server_runs() {
+async fn an_edit_is_reverted_while_the_server_runs() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let api = Arc::new(lab.into_api());
     let closing = CancellationToken::new();
@@ -260,7 +263,7 @@ async fn an_edit_is_put_right_while_the_server_runs() {
     let local = crate::local::Local::new(api, "test");
     let kind = ("", "endpoints");
     let (_, mut watch) = local.list_and_watch(kind).unwrap();
-    // The keeper listens from its first turn on; were it later, its next look would find the edit.
+    // Let the task start its watches. If it started later, its next resync would find the edit.
     tokio::task::yield_now().await;
     local.update(kind, ("default", "kubernetes"), |object| object["subsets"] = json!([])).unwrap();
     let right = async {

@@ -1,4 +1,4 @@
-//! Who may ask: one bearer token, or nobody for the paths that are open to all.
+//! Authentication with a single bearer token. Public paths also accept anonymous requests.
 //!
 //! The token is compared in constant time and never printed.
 
@@ -8,7 +8,7 @@ use http::{HeaderMap, header::AUTHORIZATION};
 
 use crate::registry::error::ApiError;
 
-/// The secret that opens the API.
+/// The bearer token that grants access to the API.
 #[derive(Clone)]
 pub struct Token(Box<str>);
 
@@ -19,22 +19,22 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// A token with that text.
+    /// Creates a token with the given text.
     pub fn new(text: impl Into<Box<str>>) -> Self {
         Self(text.into())
     }
 
-    /// A token nobody can guess: 128 random bits in hexadecimal.
+    /// Generates an unguessable token: a random UUID (122 random bits) in hexadecimal.
     pub fn random() -> Self {
         Self(uuid::Uuid::new_v4().simple().to_string().into())
     }
 
-    /// The text, for the kubeconfig.
+    /// Returns the secret text, for the kubeconfig.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 
-    /// Does the text equal the token? Takes the same time for every text of a length.
+    /// Whether `text` equals the token. The comparison takes the same time for all texts of the same length.
     pub fn admits(&self, text: &str) -> bool {
         let (a, b) = (self.0.as_bytes(), text.as_bytes());
         let different = a.iter().zip(b).fold(0u8, |sum, (a, b)| sum | (a ^ b));
@@ -42,16 +42,16 @@ impl Token {
     }
 }
 
-/// What is known of who sends a request.
+/// The result of authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Known {
-    /// They hold the token.
+    /// The client presented the token.
     Holder,
-    /// Nothing.
+    /// The client is anonymous.
     Nobody,
 }
 
-/// Is the path readable without a token, as upstream lets anonymous clients read it?
+/// Whether the path is readable without a token, as it is for anonymous clients upstream.
 pub fn is_open(path: &str) -> bool {
     ["/healthz", "/livez", "/readyz"]
         .iter()
@@ -59,10 +59,10 @@ pub fn is_open(path: &str) -> bool {
         || matches!(path, "/version" | "/version/")
 }
 
-/// Who sends a request.
+/// Authenticates a request.
 ///
 /// # Errors
-/// 401 for a wrong token, and for none where one is needed.
+/// 401 if the token is wrong, or if it is missing and the path requires one.
 pub(crate) fn authenticate(token: &Token, headers: &HeaderMap, path: &str) -> Result<Known, ApiError> {
     let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
         let (scheme, rest) = value.split_once(' ')?;
@@ -92,7 +92,11 @@ mod tests {
     #[case(None, "/readyzz", false)]
     #[case(None, "/version", true)]
     #[case(None, "/metrics", false)]
-    fn tokens_open_the_api(#[case] header: Option<&str>, #[case] path: &str, #[case] open: bool) {
+    fn authenticate_requires_the_token_except_on_public_paths(
+        #[case] header: Option<&str>,
+        #[case] path: &str,
+        #[case] open: bool,
+    ) {
         let mut headers = HeaderMap::new();
         if let Some(header) = header {
             headers.insert(AUTHORIZATION, header.parse().unwrap());
@@ -101,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_does_not_show_itself() {
+    fn debug_output_hides_the_token() {
         assert!(!format!("{:?}", Token::new("secret")).contains("secret"));
     }
 }

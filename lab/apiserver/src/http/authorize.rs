@@ -1,8 +1,7 @@
-//! What a caller may do.
+//! Authorizes requests.
 //!
-//! Pure. There are no roles to bind in the lab: `system:masters` may do everything, and everyone else what Kubernetes
-//! grants to all from the start (its default roles `system:public-info-viewer`, `system:discovery` and
-//! `system:basic-user`).
+//! These functions are pure. The lab does not evaluate role bindings: `system:masters` may do everything, and all other users
+//! have the permissions of Kubernetes' default roles `system:public-info-viewer`, `system:discovery` and `system:basic-user`.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -15,18 +14,18 @@ use super::path;
 
 /// Paths that everyone may read (`system:public-info-viewer`).
 pub(crate) const PUBLIC: &[&str] = &["/healthz", "/livez", "/readyz", "/version", "/version/"];
-/// Paths that everyone who is known may read (`system:discovery`).
+/// Paths that every authenticated user may read (`system:discovery`).
 pub(crate) const DISCOVERY: &[&str] = &["/api", "/api/*", "/apis", "/apis/*", "/openapi", "/openapi/*"];
-/// Questions about oneself (`system:basic-user`): group and resources.
+/// The groups and resources of the reviews that users may create about themselves (`system:basic-user`).
 pub(crate) const SELF_REVIEWS: &[(&str, &[&str])] = &[
     ("authorization.k8s.io", &["selfsubjectaccessreviews", "selfsubjectrulesreviews"]),
     ("authentication.k8s.io", &["selfsubjectreviews"]),
 ];
 
-/// Something that is to be done.
+/// The attributes of a request to authorize.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// With a resource.
+    /// A resource request.
     Resource {
         /// `get`, `list`, `create`, ...
         verb: String,
@@ -41,7 +40,7 @@ pub(crate) enum Action {
         /// Empty for a collection.
         name: String,
     },
-    /// With another path.
+    /// A non-resource request.
     Path {
         /// The method in lower case.
         verb: String,
@@ -51,7 +50,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// Being taken for another user.
+    /// Returns the action of impersonating a user.
     pub(crate) fn impersonate(username: &str) -> Self {
         Self::Resource {
             verb: "impersonate".to_owned(),
@@ -63,7 +62,7 @@ impl Action {
         }
     }
 
-    /// What a request does. `watch`: its query asks for a watch.
+    /// Returns the action of a request. `watch` is true if its query requests a watch.
     pub(crate) fn of(method: &Method, uri_path: &str, watch: bool) -> Self {
         let Some(place) = path::place(uri_path).filter(|place| !place.resource.is_empty()) else {
             return Self::Path { verb: method.as_str().to_ascii_lowercase(), path: uri_path.to_owned() };
@@ -80,7 +79,7 @@ impl Action {
             Method::DELETE => "delete",
             _ => "",
         };
-        // A namespace lies in itself.
+        // A Namespace object is authorized as if it were in its own namespace.
         let itself = place.group.is_empty() && place.resource == "namespaces" && place.namespace.is_empty();
         let namespace = if itself { place.name.clone() } else { place.namespace };
         Self::Resource {
@@ -94,17 +93,17 @@ impl Action {
     }
 }
 
-/// Why something is allowed.
+/// The reason why a request is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grant {
     /// The caller may do everything.
     Master,
-    /// A role that the named group has.
+    /// A role, and the group that is bound to it.
     Role(&'static str, &'static str),
 }
 
 impl Grant {
-    /// In upstream's words; nothing is said of masters.
+    /// Returns the reason in upstream's wording, which is empty for `system:masters`.
     pub(crate) fn reason(&self) -> String {
         match self {
             Self::Master => String::new(),
@@ -117,7 +116,7 @@ impl Grant {
     }
 }
 
-/// May the caller do that, and why?
+/// Returns the reason why the caller may perform the action, or `None` if it is denied.
 pub(crate) fn decide(caller: &Caller, action: &Action) -> Option<Grant> {
     if caller.is_in(MASTERS) {
         return Some(Grant::Master);
@@ -146,7 +145,7 @@ pub(crate) fn decide(caller: &Caller, action: &Action) -> Option<Grant> {
     }
 }
 
-/// What a caller may do: the `status` of a `SelfSubjectRulesReview`.
+/// Returns the caller's permissions as the `status` of a `SelfSubjectRulesReview`.
 pub(crate) fn rules(caller: &Caller) -> Value {
     let (mut resources, mut paths) = (Vec::new(), Vec::new());
     let read = |urls: Vec<&str>| json!({ "verbs": ["get"], "nonResourceURLs": urls });
@@ -165,10 +164,10 @@ pub(crate) fn rules(caller: &Caller) -> Value {
     json!({ "resourceRules": resources, "nonResourceRules": paths, "incomplete": false })
 }
 
-/// 403 for what the caller may not do.
+/// Checks that the caller may perform the action.
 ///
 /// # Errors
-/// In upstream's words.
+/// 403 with upstream's message.
 pub(crate) fn authorize(caller: &Caller, action: &Action) -> Result<(), ApiError> {
     if decide(caller, action).is_some() {
         return Ok(());
@@ -194,12 +193,12 @@ pub(crate) fn authorize(caller: &Caller, action: &Action) -> Result<(), ApiError
     })
 }
 
-/// No text of a client comes back as something that a browser takes for HTML.
+/// Escapes client-supplied text so that a browser cannot interpret it as HTML.
 fn sanitize(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// Does a pattern of paths (`*` at its end) cover a path?
+/// Whether a path matches a pattern, which may end with `*`.
 fn covers(pattern: &str, path: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => path.starts_with(prefix),
@@ -254,7 +253,7 @@ mod tests {
          namespace \"&lt;a&gt;\""
     )]
     #[case(get("/metrics", false), "forbidden: User \"bob\" cannot get path \"/metrics\"")]
-    fn refusals(#[case] action: Action, #[case] message: &str) {
+    fn denials_have_upstream_messages(#[case] action: Action, #[case] message: &str) {
         let refused = authorize(&Caller::new("bob", &[AUTHENTICATED]), &action).unwrap_err();
         assert_eq!((refused.code(), refused.to_string().as_str()), (403, message));
     }

@@ -1,4 +1,4 @@
-//! Request bodies: read up to the limit, with the media type checked for the verb.
+//! Reads request bodies up to the size limit, and checks that the verb supports their media type.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -18,12 +18,12 @@ use super::negotiate::media_type;
 /// The largest body that is read, in bytes.
 pub(crate) const LIMIT: usize = 3 * 1024 * 1024;
 
-/// How much of a body beyond [`LIMIT`] is taken in before the answer, in bytes.
+/// The maximum number of bytes beyond [`LIMIT`] that are read and discarded before the response is sent.
 const PASSED_OVER: usize = 64 * 1024 * 1024;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// How a patch is written.
+/// The type of a patch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PatchKind {
     /// JSON, merge or strategic merge patch.
@@ -35,7 +35,7 @@ pub(crate) enum PatchKind {
 /// Reads a whole body.
 ///
 /// # Errors
-/// 413 beyond [`LIMIT`], 400 when the client breaks off.
+/// 413 if it exceeds [`LIMIT`], and 400 if the client aborts the request.
 pub(crate) async fn read(mut body: Body) -> Result<Bytes, ApiError> {
     match Limited::new(&mut body, LIMIT).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
@@ -47,8 +47,7 @@ pub(crate) async fn read(mut body: Body) -> Result<Bytes, ApiError> {
     }
 }
 
-/// Takes in what is left of a body and forgets it: a client that still sends when the answer comes and the stream is
-/// closed does not get to see the answer.
+/// Reads and discards the rest of a body. A client misses the response if the stream is closed while it is still sending.
 async fn pass_over(mut body: Body) {
     let mut left = PASSED_OVER;
     while let Some(Ok(frame)) = body.frame().await {
@@ -61,10 +60,10 @@ fn content_type(headers: &HeaderMap) -> &str {
     media_type(headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()))
 }
 
-/// How the body of a POST, PUT or DELETE is written.
+/// Returns the encoding of the body of a POST, PUT or DELETE.
 ///
 /// # Errors
-/// 415 for another media type.
+/// 415 for an unsupported media type.
 pub(crate) fn media(headers: &HeaderMap) -> Result<Media, ApiError> {
     match content_type(headers).to_ascii_lowercase().as_str() {
         "" | "application/json" | "*/*" => Ok(Media::Json),
@@ -74,10 +73,10 @@ pub(crate) fn media(headers: &HeaderMap) -> Result<Media, ApiError> {
     }
 }
 
-/// A body whose fields the caller looks at itself. If it is protobuf and does not say what it is, it is of that kind.
+/// Parses a body whose fields the caller checks itself. `api_version` and `kind` apply to a protobuf body that names no type.
 ///
 /// # Errors
-/// Why it cannot be read.
+/// A message that explains why the body cannot be parsed.
 pub(crate) fn value(bytes: &[u8], media: Media, api_version: &str, kind: &str) -> Result<Value, String> {
     let json = |text: &[u8]| {
         let unread =
@@ -96,7 +95,7 @@ pub(crate) fn value(bytes: &[u8], media: Media, api_version: &str, kind: &str) -
     }
 }
 
-/// The kind of a PATCH.
+/// Returns the patch type of a PATCH request.
 pub(crate) fn patch_kind(headers: &HeaderMap) -> Result<PatchKind, ApiError> {
     Ok(match content_type(headers) {
         "application/json-patch+json" => PatchKind::Change(PatchForm::Json),

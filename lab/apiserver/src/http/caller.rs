@@ -1,6 +1,6 @@
-//! Who asks: the holder of the token, nobody, or whom the holder asks to be taken for (`Impersonate-*` headers).
+//! The identity of a request: the token's user, the anonymous user, or a user that is impersonated with `Impersonate-*` headers.
 //!
-//! Pure. What a caller may do is the business of [`super::authorize`].
+//! These functions are pure. [`super::authorize`] decides what a caller may do.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use crate::registry::error::ApiError;
 
 use super::params;
 
-/// Members may do everything.
+/// The group whose members may do everything.
 pub(crate) const MASTERS: &str = "system:masters";
-/// Everyone who has shown who they are.
+/// The group of all authenticated users.
 pub(crate) const AUTHENTICATED: &str = "system:authenticated";
-/// Everyone who has not.
+/// The group of anonymous users.
 pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 
-/// The user behind the token, as the server names it.
+/// The name of the user that the token authenticates.
 const ADMIN: &str = "kubernetes-admin";
 const ANONYMOUS: &str = "system:anonymous";
 
@@ -27,21 +27,21 @@ const UID: &str = "impersonate-uid";
 const GROUP: &str = "impersonate-group";
 const EXTRA: &str = "impersonate-extra-";
 
-/// A user as authorization and reviews see one.
+/// A user, as seen by authorization and reviews.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
-    /// Name.
+    /// The user name.
     pub(crate) username: String,
     /// Unique id; may be empty.
     pub(crate) uid: String,
     /// Groups, in the order they were given.
     pub(crate) groups: Vec<String>,
-    /// Further attributes.
+    /// Extra attributes.
     pub(crate) extra: BTreeMap<String, Vec<String>>,
 }
 
 impl Caller {
-    /// A user with these groups and nothing else.
+    /// Creates a user with these groups, and without a UID or extra attributes.
     pub(crate) fn new(username: &str, groups: &[&str]) -> Self {
         Self {
             username: username.to_owned(),
@@ -51,22 +51,22 @@ impl Caller {
         }
     }
 
-    /// Who holds the token.
+    /// Returns the user that the token authenticates.
     pub(crate) fn admin() -> Self {
         Self::new(ADMIN, &[MASTERS, AUTHENTICATED])
     }
 
-    /// Who shows no token.
+    /// Returns the user of requests without a token.
     pub(crate) fn anonymous() -> Self {
         Self::new(ANONYMOUS, &[UNAUTHENTICATED])
     }
 
-    /// Is the user in that group?
+    /// Whether the user is in the group.
     pub(crate) fn is_in(&self, group: &str) -> bool {
         self.groups.iter().any(|own| own == group)
     }
 
-    /// The user as `UserInfo`; what is empty is left out.
+    /// Returns the user as a `UserInfo`, without empty fields.
     pub(crate) fn user_info(&self) -> Value {
         let mut info = json!({ "username": self.username });
         if !self.uid.is_empty() {
@@ -81,10 +81,10 @@ impl Caller {
         info
     }
 
-    /// Whom a request wants to be taken for; `None` if it names nobody.
+    /// Returns the user that a request impersonates, if any.
     ///
     /// # Errors
-    /// 400 for a group, uid or attribute without a user name.
+    /// 400 if a group, UID or extra attribute is given without a user name.
     pub(crate) fn impersonated(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         let text = |name| headers.get(name).map(|value| lossy(value.as_bytes())).unwrap_or_default();
         let mut wanted = Self { username: text(USER), uid: text(UID), ..Self::new("", &[]) };
@@ -103,7 +103,7 @@ impl Caller {
         Ok(Some(wanted))
     }
 
-    /// The groups that follow from the name where none are given, and the one that says whether the user is known.
+    /// Adds a ServiceAccount's groups if no groups are given, and then `system:authenticated` or `system:unauthenticated`.
     fn complete_groups(&mut self) {
         if self.groups.is_empty()
             && let Some(namespace) = service_account(&self.username)
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn uid_and_further_attributes() {
+    fn impersonation_with_uid_and_extra_attributes() {
         let sent = [
             (USER, "bob"),
             (UID, "7"),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_named() {
+    fn impersonation_requires_a_user_name() {
         assert_eq!(Caller::impersonated(&headers(&[("accept", "x")])).unwrap(), None);
         for name in [UID, GROUP, "impersonate-extra-x"] {
             let refused = Caller::impersonated(&headers(&[(name, "dev")])).unwrap_err();

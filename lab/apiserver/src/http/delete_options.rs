@@ -10,7 +10,7 @@ use crate::registry::options::{DeleteOptions, Preconditions, Propagation};
 use super::body;
 use super::params::{Query, dry_run_faults, propagation_faults, refuse};
 
-/// `DeleteOptions` as a client writes them.
+/// `DeleteOptions` as the client sent them, before validation.
 #[derive(Debug, Default, serde::Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct RawDelete {
@@ -30,7 +30,7 @@ struct RawPreconditions {
 }
 
 impl RawDelete {
-    /// Those in a query.
+    /// Reads the options from a query.
     pub(crate) fn from_query(query: &Query<'_>) -> Result<Self, ApiError> {
         Ok(Self {
             kind: None,
@@ -42,7 +42,7 @@ impl RawDelete {
         })
     }
 
-    /// Those in a body.
+    /// Reads the options from a body.
     pub(crate) fn from_body(bytes: &[u8], media: Media) -> Result<Self, ApiError> {
         let value = body::value(bytes, media, "meta.k8s.io/v1", "DeleteOptions").map_err(|why| {
             let shown = String::from_utf8_lossy(bytes);
@@ -51,7 +51,7 @@ impl RawDelete {
         Self::from_value(value)
     }
 
-    /// Those in a value: a body, or a part of one.
+    /// Reads the options from a parsed body, or from a field of one.
     pub(crate) fn from_value(value: Value) -> Result<Self, ApiError> {
         let raw: Self = match value {
             Value::Null => Ok(Self::default()),
@@ -67,7 +67,7 @@ impl RawDelete {
         }
     }
 
-    /// Checks them as a whole.
+    /// Validates the options and their combination.
     pub(crate) fn check(self) -> Result<DeleteOptions, ApiError> {
         let mut faults = FieldErrors::new();
         propagation_faults(self.orphan_dependents, self.propagation_policy.as_deref(), &mut faults);

@@ -1,4 +1,4 @@
-//! Paths that address no resource: versions, health, discovery, OpenAPI, metrics.
+//! Serves the non-resource paths: version, health, discovery, OpenAPI and metrics.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -21,21 +21,21 @@ use super::params::Query;
 use super::resources::header;
 use super::{respond, unserved};
 
-/// The version of Kubernetes whose API this is.
+/// The Kubernetes version whose API the lab implements.
 const MINOR: &str = "36";
 const VERSION: &str = "v1.36.2+service-lab";
 
-/// Is the server ready, and are its parts alive?
+/// The state behind the readiness and liveness checks.
 #[derive(Clone, Debug, Default)]
 pub struct Health(Arc<AtomicBool>);
 
 impl Health {
-    /// From now on the server is ready, or it no longer is.
+    /// Marks the server as ready or not ready.
     pub fn set_ready(&self, ready: bool) {
         self.0.store(ready, Ordering::Release);
     }
 
-    /// A store that cannot be written is no reason to restart the server: it goes on by itself, and reads go on meanwhile.
+    /// An unwritable store does not fail `livez`, because it needs no restart: it recovers by itself and serves reads in the meantime.
     fn checks(&self, endpoint: &str, writable: bool) -> Vec<(&'static str, bool)> {
         let mut checks = vec![("ping", true), ("log", true), ("store", writable || endpoint == "livez")];
         if endpoint == "readyz" {
@@ -46,19 +46,19 @@ impl Health {
     }
 }
 
-/// The check of the ranges of Services.
+/// The name of the check of the Service ranges.
 const RANGES: &str = "service-ranges";
 
-/// What checks say beside yes and no.
+/// The details that the health checks report in addition to their result.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
-    /// What keeps the store from being written.
+    /// The reason why the store cannot be written.
     pub(crate) trouble: Option<String>,
-    /// In what the stored ranges of Services differ from those of this start; the server works nevertheless.
+    /// How the stored Service ranges differ from the flags. This does not fail a check.
     pub(crate) ranges: Option<String>,
 }
 
-/// `GET /livez`, `/readyz`, `/healthz` and the single checks below them.
+/// `GET /livez`, `/readyz`, `/healthz` and the individual checks under them.
 pub(crate) fn health(health: &Health, known: &Known, path: &str, query: &Query<'_>) -> Response<Body> {
     let trouble = known.trouble.as_deref();
     let path = path.trim_matches('/');
@@ -116,7 +116,7 @@ pub fn version() -> Value {
     })
 }
 
-/// The documents of discovery, made once.
+/// The prebuilt discovery documents.
 pub struct Discovery {
     core: Value,
     groups: Value,
@@ -125,7 +125,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// Those of a table of kinds, for clients that reach the server at that address.
+    /// Builds the documents of a registry, for clients that reach the server at `address`.
     pub fn new(registry: &Registry, address: &str) -> Self {
         let bytes = |value: &Value| Bytes::from(serde_json::to_vec(value).unwrap_or_default());
         Self {
@@ -147,7 +147,7 @@ impl Discovery {
     }
 }
 
-/// `GET /apis/{group}`, `/api/v1` and `/apis/{group}/{version}`; `None` for what is not there.
+/// Serves `GET /apis/{group}`, `/api/v1` and `/apis/{group}/{version}`. Returns `None` if there is no such document.
 pub fn discover(registry: &Registry, parts: &Parts) -> Option<Result<Response<Body>, ApiError>> {
     let segments: Vec<_> = parts.uri.path().trim_matches('/').split('/').collect();
     let value = match segments.as_slice() {
@@ -159,7 +159,7 @@ pub fn discover(registry: &Registry, parts: &Parts) -> Option<Result<Response<Bo
     Some(rendering(parts).map(|rendering| respond::document(&value, rendering)))
 }
 
-/// Is there, at or below that path, an API of Kubernetes? Elsewhere nothing answers in objects.
+/// Whether the path belongs to a Kubernetes API group. Other paths get plain-text errors instead of a Status.
 pub(crate) fn is_below_api(registry: &Registry, uri_path: &str) -> bool {
     match uri_path.trim_matches('/').split('/').collect::<Vec<_>>().as_slice() {
         ["api", _, ..] => true,
@@ -168,12 +168,12 @@ pub(crate) fn is_below_api(registry: &Registry, uri_path: &str) -> bool {
     }
 }
 
-/// 404 as text, for paths at which there is nothing.
+/// Returns the plain-text 404 for unknown paths.
 pub(crate) fn no_such_page() -> Response<Body> {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
-/// How a document is shown.
+/// Negotiates the response format of a document.
 pub(crate) fn rendering(parts: &Parts) -> Result<Rendering, ApiError> {
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     negotiate(
@@ -184,7 +184,7 @@ pub(crate) fn rendering(parts: &Parts) -> Result<Rendering, ApiError> {
     )
 }
 
-/// `GET /openapi/v2`, `/openapi/v3` and the documents below it; `None` for what is not there.
+/// Serves `GET /openapi/v2`, `/openapi/v3` and the documents under it. Returns `None` if there is no such document.
 pub fn open_api(parts: &Parts) -> Option<Response<Body>> {
     let path = parts.uri.path().strip_prefix('/')?;
     let document = match path {
@@ -221,7 +221,7 @@ pub fn open_api(parts: &Parts) -> Option<Response<Body>> {
     Some(response)
 }
 
-/// `GET /`: what else there is.
+/// `GET /`, which lists the served paths.
 pub fn paths(registry: &Registry) -> Value {
     let mut paths = vec![
         "/api".to_owned(),

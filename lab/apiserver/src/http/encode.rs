@@ -1,15 +1,15 @@
-//! Objects and lists as answers: spliced from stored bytes where the client wants them whole, parsed only for tables,
-//! metadata, YAML and indentation.
+//! Encodes objects and lists for responses. Whole objects are copied from the stored bytes, which are parsed only for tables,
+//! partial metadata, YAML and pretty-printing.
 //!
-//! Stored bodies are complete JSON. In a list upstream prints items without `kind` and `apiVersion`, so these two come
-//! first in a stored body and are cut off by length.
+//! Stored bodies are complete JSON objects. Upstream prints list items without `kind` and `apiVersion`, so these two fields come
+//! first in a stored body, where they can be stripped as a prefix.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::{Map, Value, json};
 
 use super::negotiate::Format;
 
-/// A document in the text form asked for.
+/// Serializes a value in the requested format.
 pub(crate) fn value_text(value: &Value, format: Format, pretty: bool) -> Bytes {
     match format {
         Format::Json if pretty => {
@@ -26,7 +26,7 @@ pub(crate) fn value_text(value: &Value, format: Format, pretty: bool) -> Bytes {
     }
 }
 
-/// Stored JSON in the text form asked for.
+/// Returns stored JSON in the requested format.
 pub(crate) fn stored_text(body: &Bytes, format: Format, pretty: bool) -> Bytes {
     if format == Format::Json && !pretty {
         return body.clone();
@@ -35,7 +35,7 @@ pub(crate) fn stored_text(body: &Bytes, format: Format, pretty: bool) -> Bytes {
     value_text(&value, format, pretty)
 }
 
-/// What stands in the `metadata` of a list.
+/// The `metadata` of a list.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ListMeta {
     /// The revision the list was read at.
@@ -47,7 +47,7 @@ pub(crate) struct ListMeta {
 }
 
 impl ListMeta {
-    /// As JSON.
+    /// Returns the metadata as JSON.
     pub(crate) fn value(&self) -> Value {
         let mut out = Map::new();
         out.insert("resourceVersion".to_owned(), Value::String(self.revision.to_string()));
@@ -61,21 +61,21 @@ impl ListMeta {
     }
 }
 
-/// Puts a list around its items.
+/// Writes a JSON list item by item.
 pub(crate) struct ListWriter {
     out: BytesMut,
     first: bool,
 }
 
 impl ListWriter {
-    /// Starts with all that stands before the first item; room for `capacity` bytes.
+    /// Creates a writer with a buffer of `capacity` bytes. `head` is the text before the first item.
     pub(crate) fn new(head: &str, capacity: usize) -> Self {
         let mut out = BytesMut::with_capacity(capacity);
         out.put_slice(head.as_bytes());
         Self { out, first: true }
     }
 
-    /// Where the next item is to be written.
+    /// Returns the buffer to write the next item to.
     pub(crate) fn item(&mut self) -> &mut BytesMut {
         if !std::mem::take(&mut self.first) {
             self.out.put_u8(b',');
@@ -83,17 +83,17 @@ impl ListWriter {
         &mut self.out
     }
 
-    /// What has been written since the last call, to send a long list in pieces.
+    /// Takes the bytes written since the last call, so that a long list can be sent in chunks.
     pub(crate) fn take(&mut self) -> Bytes {
         self.out.split().freeze()
     }
 
-    /// How much has been written since the last [`Self::take`], in bytes.
+    /// Returns the number of bytes written since the last [`Self::take`].
     pub(crate) fn pending(&self) -> usize {
         self.out.len()
     }
 
-    /// Ends the list.
+    /// Closes the list and returns the remaining bytes.
     pub(crate) fn finish(mut self) -> Bytes {
         self.out.put_slice(b"]}\n");
         self.out.freeze()
@@ -113,7 +113,7 @@ pub(crate) fn put_item(out: &mut BytesMut, body: &[u8], prefix: &str) {
 
 /// Writes a value as compact JSON.
 pub(crate) fn put_value(out: &mut BytesMut, value: &Value) {
-    // Writing to memory does not fail, and a value has no map with keys that are no texts.
+    // Writing to memory cannot fail, and a `Value` has only string keys.
     let _ = serde_json::to_writer(out.writer(), value);
 }
 

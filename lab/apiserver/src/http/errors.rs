@@ -1,7 +1,7 @@
-//! The one place where a refused request becomes a response.
+//! Converts errors into HTTP responses. No other module does.
 //!
-//! Below HTTP an error is [`ApiError`], a `metav1.Status`; here it gets its code, `Content-Type`, `Retry-After` and the
-//! form (JSON, YAML, indented) that the client asked for.
+//! Below the HTTP layer, an error is an [`ApiError`], which wraps a `metav1.Status`. This module adds the status code,
+//! `Content-Type` and `Retry-After`, and encodes it in the format that the client requested (JSON, YAML or indented JSON).
 
 use axum::body::Body;
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
@@ -26,7 +26,7 @@ pub(crate) fn status_value(status: &Status) -> Value {
     out
 }
 
-/// The response to a refused request.
+/// Returns the response to a rejected request.
 pub(crate) fn respond(error: &ApiError, rendering: Rendering) -> Response<Body> {
     let code = StatusCode::from_u16(error.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let body = encode::value_text(&status_value(&error.status), rendering.format, rendering.pretty);

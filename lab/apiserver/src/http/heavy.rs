@@ -1,8 +1,8 @@
-//! Requests that take long: done on threads of their own, and a bounded amount of them at a time.
+//! Runs expensive requests on blocking threads, and limits how many run concurrently.
 //!
-//! Most requests take less than a millisecond, and are answered where they were read: handing them to another thread would
-//! cost more than they do. A body of a megabyte takes as long as a thousand of them, and would hold up everyone whose
-//! connection the same thread serves.
+//! Most requests take less than a millisecond and are handled on the thread that read them, because moving them to another thread
+//! would cost more than handling them. A request with a 1 MB body takes a thousand times as long, and would delay all other
+//! connections that its thread serves.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use tokio::sync::Semaphore;
 
 use crate::registry::error::ApiError;
 
-/// Requests with more to read and write than this, in bytes, are heavy.
+/// A request is heavy if it reads and writes more than this many bytes.
 pub(crate) const LIGHT: usize = 32 << 10;
 
-/// One permit stands for so many bytes.
+/// The number of bytes that one semaphore permit represents.
 const UNIT: usize = 32 << 10;
 
-/// How many bytes of heavy requests are worked on at a time: twice the largest body. What a request takes in memory is a
-/// multiple of its size (see `docs/decisions`), so this bounds all of them together.
+/// The maximum total size of the heavy requests in flight, which is twice the largest body. A request's memory use is a multiple
+/// of its size (see `docs/decisions/0007-bounded-work.md`), so this also bounds their total memory use.
 const ROOM: usize = 6 << 20;
 
-/// The room for heavy requests.
+/// Limits the total size of the heavy requests in flight.
 #[derive(Clone, Debug)]
 pub struct Heavy(Arc<Semaphore>);
 
@@ -31,10 +31,10 @@ impl Default for Heavy {
 }
 
 impl Heavy {
-    /// Does `work`, of that many bytes, away from the threads that serve connections, as soon as there is room.
+    /// Waits until there is capacity for `bytes`, then runs `work` on a blocking thread.
     ///
     /// # Errors
-    /// 500 when it panics.
+    /// 500 if `work` panics.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -59,13 +59,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn heavy_work_runs_elsewhere_and_only_so_much_at_a_time() {
+    async fn heavy_work_runs_on_another_thread_with_limited_concurrency() {
         let heavy = Heavy::default();
         let here = std::thread::current().id();
         let there = heavy.run(LIGHT + 1, || std::thread::current().id()).await.unwrap();
         assert_ne!(here, there);
 
-        // Two of the largest fill the room; a third one waits until the first is done.
+        // The first request takes all the capacity, so the second waits until it is done.
         let (hold, held) = std::sync::mpsc::channel::<()>();
         let first = tokio::spawn({
             let heavy = heavy.clone();
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_is_an_error_and_gives_its_room_back() {
+    async fn a_panic_returns_an_error_and_releases_its_permits() {
         let heavy = Heavy::default();
         let fails = || -> () { std::panic::resume_unwind(Box::new("on purpose")) };
         assert_eq!(heavy.run(usize::MAX, fails).await.unwrap_err().code(), 500);

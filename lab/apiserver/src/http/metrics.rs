@@ -1,4 +1,4 @@
-//! Counters of requests under upstream's names, and the text of `/metrics`.
+//! Request metrics with upstream's names, and the body of `/metrics`.
 
 use std::fmt;
 use std::time::Duration;
@@ -40,7 +40,7 @@ struct DurationLabels {
     version: &'static str,
 }
 
-/// What was asked, how often and for how long.
+/// The counts and durations of requests.
 pub struct RequestMetrics {
     registry: Metrics,
     requests: Family<Labels, Counter>,
@@ -63,7 +63,7 @@ impl Default for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// Counts an answered request.
+    /// Records a completed request.
     pub fn observe(
         &self,
         registry: &Registry,

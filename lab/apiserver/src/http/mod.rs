@@ -1,4 +1,4 @@
-//! The HTTP surface: paths, parameters, media types, and how answers are written.
+//! The HTTP layer: paths, parameters, media types and response encoding.
 
 pub mod auth;
 mod authorize;

@@ -1,12 +1,12 @@
-//! What a client accepts and what it sends: media types, quality values, and the forms of an answer they stand for.
+//! Content negotiation: chooses the format of a response from media types and quality values.
 //!
-//! Pure. Protobuf is never spoken; a client that lists it beside JSON (as kubectl does) gets JSON.
+//! These functions are pure. Responses are never protobuf. A client that accepts both protobuf and JSON, as kubectl does, gets JSON.
 
 use service_api::status;
 
 use crate::registry::error::ApiError;
 
-/// The text form of an answer.
+/// The encoding of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Format {
     /// `application/json`.
@@ -26,7 +26,7 @@ impl Format {
     }
 }
 
-/// What is shown of an object.
+/// The representation of an object in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Shape {
     /// The whole object.
@@ -40,16 +40,16 @@ pub(crate) enum Shape {
     Table,
 }
 
-/// How to answer.
+/// The negotiated format of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rendering {
-    /// The text form.
+    /// The encoding.
     pub(crate) format: Format,
     /// With line breaks and indentation.
     pub(crate) pretty: bool,
     /// Whole, metadata only, or a table.
     pub(crate) shape: Shape,
-    /// Tables and metadata in their form of old, which differs by its name alone.
+    /// Whether tables and partial metadata use `v1beta1`, which differs from `v1` only in name.
     pub(crate) beta: bool,
 }
 
@@ -60,16 +60,16 @@ impl Rendering {
     }
 }
 
-/// Which shapes a request can be answered in.
+/// The shapes that an endpoint supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Offer {
-    /// Objects of a kind: all shapes.
+    /// Resources, which support all shapes.
     Objects,
     /// Documents that have one shape only (discovery, versions).
     Plain,
 }
 
-/// What upstream says it can write; protobuf is in its list, though not in ours to give.
+/// The media types that upstream lists in a 406. They include protobuf, although the lab cannot respond with it.
 const REPRESENTATIONS: &[&str] = &[
     "application/json",
     "application/yaml",
@@ -131,10 +131,10 @@ impl<'a> Clause<'a> {
     }
 }
 
-/// Chooses the answer's form for an `Accept` header (`None` or empty: anything) and the `pretty` parameter.
+/// Chooses the response format from the `Accept` header and the `pretty` parameter. A missing or empty header accepts anything.
 ///
 /// # Errors
-/// 406 when nothing that is asked for can be given.
+/// 406 if none of the accepted formats is supported.
 pub(crate) fn negotiate(
     accept: Option<&str>,
     pretty: Option<bool>,
@@ -158,7 +158,7 @@ pub(crate) fn negotiate(
     Ok(Rendering { format, pretty, shape, beta })
 }
 
-/// Does the header ask for aggregated discovery of that version (`v2`) before a plain answer?
+/// Whether the `Accept` header prefers aggregated discovery `v2` to plain discovery.
 pub(crate) fn wants_aggregated(accept: Option<&str>) -> bool {
     let mut clauses: Vec<_> = accept.unwrap_or_default().split(',').map(Clause::parse).collect();
     clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn pretty_is_for_people() {
+    fn pretty_printing_is_the_default_for_interactive_clients() {
         let pretty = |agent: &str, pretty| negotiate(None, pretty, agent, Offer::Plain).unwrap().pretty;
         assert!(pretty("curl/8", None));
         assert!(!pretty("curl/8", Some(false)));
@@ -228,7 +228,7 @@ mod tests {
         false
     )]
     #[case("application/json", false)]
-    fn aggregated_discovery_is_asked_for(#[case] accept: &str, #[case] expected: bool) {
+    fn aggregated_discovery_is_negotiated(#[case] accept: &str, #[case] expected: bool) {
         assert_eq!(wants_aggregated(Some(accept)), expected);
     }
 }

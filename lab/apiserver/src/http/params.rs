@@ -19,7 +19,7 @@ use crate::registry::selectors::Selection;
 pub(crate) struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Query<'a> {
-    /// Splits and decodes; what is badly encoded is taken as it stands.
+    /// Splits and decodes a query. Invalid escapes are kept unchanged.
     pub(crate) fn parse(query: &'a str) -> Self {
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
         Self(
@@ -47,12 +47,12 @@ impl<'a> Query<'a> {
         self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.to_string()).collect()
     }
 
-    /// A flag as Kubernetes reads it: given and neither `0` nor `false`.
+    /// Reads a boolean as Kubernetes does: any value other than `0` and `false` is true.
     pub(crate) fn flag(&self, name: &str) -> Option<bool> {
         self.get(name).map(|value| !(value == "0" || value.eq_ignore_ascii_case("false")))
     }
 
-    /// A whole number; 400 in Go's words if it is none.
+    /// Reads an integer. An invalid one results in a 400 with Go's error message.
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -68,7 +68,7 @@ fn go_int_fault(text: &str) -> String {
     format!("strconv.ParseInt: parsing {text:?}: {why}")
 }
 
-/// Percent-decodes; `plus` also turns `+` into a space, as in a query. Bytes that are no UTF-8 are replaced.
+/// Percent-decodes text, and replaces invalid UTF-8. If `plus` is set, `+` becomes a space, as in a query.
 pub(crate) fn decode(text: &str, plus: bool) -> Cow<'_, str> {
     if !text.bytes().any(|b| b == b'%' || (plus && b == b'+')) {
         return Cow::Borrowed(text);
@@ -109,14 +109,14 @@ pub(crate) struct ListOptions {
     pub(crate) resource_version_match: String,
     /// `timeoutSeconds`.
     pub(crate) timeout_seconds: Option<i64>,
-    /// `limit`; 0 is none.
+    /// `limit`, where 0 means unlimited.
     pub(crate) limit: usize,
     /// `continue`.
     pub(crate) continue_token: String,
 }
 
 impl ListOptions {
-    /// Reads and checks them, for a watch or a list.
+    /// Parses and validates the options of a watch or a list.
     pub(crate) fn parse(query: &Query<'_>, watch: bool) -> Result<Self, ApiError> {
         let limit = query.number("limit")?.unwrap_or(0);
         let mut out = Self {
@@ -132,12 +132,12 @@ impl ListOptions {
         };
         let faults = if watch { out.watch_faults() } else { out.list_faults() };
         if !faults.is_empty() {
-            // What cannot be read is told before what may not be combined.
+            // Invalid selectors are reported before invalid combinations of options.
             Selection::read(&out.label_selector, &out.field_selector)?;
         }
         refuse("ListOptions", faults)?;
         if out.resource_version == "0" && out.continue_token.is_empty() {
-            // Whoever takes any state is given all of it.
+            // A list at resource version 0 ignores the limit.
             out.limit = 0;
         }
         Ok(out)
@@ -176,7 +176,7 @@ impl ListOptions {
         let mut faults = FieldErrors::new();
         let matching = self.resource_version_match.as_str();
         let mut forbid = |why: &str| faults.push(errors::forbidden("resourceVersionMatch", why));
-        // A watch that names no version begins with the objects, as if it had asked for them.
+        // A watch without a resource version starts with the existing objects, as if it had set `sendInitialEvents`.
         let begins = self.send_initial_events.is_none() && matches!(self.resource_version.as_str(), "" | "0");
         if begins && matching.is_empty() && !self.continue_token.is_empty() {
             forbid("resourceVersionMatch is forbidden when continue is provided");
@@ -200,16 +200,16 @@ impl ListOptions {
     }
 }
 
-/// Which verb's options are checked; its name stands in the error.
+/// The verb whose options are validated. Errors name its options type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteVerb {
     /// POST.
     Create,
     /// PUT.
     Update,
-    /// PATCH; `true` for server-side apply.
+    /// PATCH, including server-side apply.
     Patch {
-        /// Server-side apply.
+        /// Whether the patch is a server-side apply.
         apply: bool,
     },
 }
@@ -258,7 +258,7 @@ pub(crate) fn write_options(
     })
 }
 
-/// What is wrong with the values of `dryRun`.
+/// Validates the values of `dryRun`.
 pub(crate) fn dry_run_faults(values: &[String], faults: &mut FieldErrors) {
     if values.iter().any(|value| value != "All") {
         faults.push(FieldError {
@@ -270,7 +270,7 @@ pub(crate) fn dry_run_faults(values: &[String], faults: &mut FieldErrors) {
     }
 }
 
-/// What is wrong with the pair of options that name a way of cascading.
+/// Validates `orphanDependents` and `propagationPolicy`.
 pub(crate) fn propagation_faults(orphan: Option<bool>, policy: Option<&str>, faults: &mut FieldErrors) {
     let Some(policy) = policy else { return };
     if orphan.is_some() {
@@ -286,7 +286,7 @@ pub(crate) fn propagation_faults(orphan: Option<bool>, policy: Option<&str>, fau
     }
 }
 
-/// 422 about the options of a request, if there is a fault.
+/// Returns a 422 for the request's options if there are any errors.
 pub(crate) fn refuse(kind: &str, faults: FieldErrors) -> Result<(), ApiError> {
     if faults.is_empty() { Ok(()) } else { Err(ApiError::invalid_options(kind, faults)) }
 }

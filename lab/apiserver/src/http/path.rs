@@ -1,6 +1,6 @@
-//! Which resource a path addresses.
+//! Resolves a request path to a resource.
 //!
-//! Pure. Knows the layout of API paths and the table of kinds, no verbs and no handlers.
+//! These functions are pure. They depend on the layout of API paths and on the registry, but not on verbs or handlers.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ fn segments(path: &str) -> Vec<Cow<'_, str>> {
     path.trim_matches('/').split('/').map(|segment| decode(segment, false)).collect()
 }
 
-/// What a path addresses, whether or not it is served.
+/// The parts of a resource path, whether or not the resource is served.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Place {
     /// API group; empty for the core group.
@@ -28,13 +28,13 @@ pub(crate) struct Place {
     pub(crate) name: String,
     /// The subresource; empty for none.
     pub(crate) subresource: String,
-    /// The old form `…/watch/…`.
+    /// Whether the path has the deprecated form `…/watch/…`.
     pub(crate) watch: bool,
-    /// There are more segments than these parts, or an empty one.
+    /// Whether the path has an extra or an empty segment.
     malformed: bool,
 }
 
-/// Takes `/api/v1/…` or `/apis/{group}/{version}/…` apart; `None` for another path, and for one that ends at the version.
+/// Parses `/api/v1/…` or `/apis/{group}/{version}/…`. Returns `None` for any other path, and for one that ends at the version.
 pub(crate) fn place(path: &str) -> Option<Place> {
     let segments = segments(path);
     let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
@@ -72,7 +72,7 @@ pub(crate) fn place(path: &str) -> Option<Place> {
     })
 }
 
-/// The target of a path; `None` when there is no such resource. The flag tells the old `/watch/` form.
+/// Returns the target of a path and whether it has the deprecated `/watch/` form, or `None` if there is no such resource.
 pub(crate) fn resolve(registry: &Registry, path: &str) -> Option<(Target, bool)> {
     let place = place(path).filter(|place| !place.malformed)?;
     let id = registry.id(&place.group, &place.resource)?;

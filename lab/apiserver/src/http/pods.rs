@@ -1,56 +1,56 @@
-//! Requests that go to a pod itself: what it wrote, commands in it, connections to its ports.
+//! Recognizes the requests that a running pod must serve: `log`, `exec`, `attach`, `portforward` and `proxy`.
 //!
-//! Owns which requests these are. What runs the pods answers them; without it the server has no such resources.
+//! The component that runs the pods handles them. Without one, the server does not serve these subresources.
 
 use std::{future::Future, pin::Pin};
 
 use axum::{extract::Request, response::Response};
 
-/// What is asked of a pod.
+/// The requested subresource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodVerb {
-    /// What it wrote: `log`.
+    /// `log`, which returns the pod's past output.
     Log,
-    /// A command in it: `exec`.
+    /// `exec`, which runs a command in the pod.
     Exec,
-    /// What it writes from now on: `attach`.
+    /// `attach`, which streams the pod's new output.
     Attach,
-    /// Connections to its ports: `portforward`.
+    /// `portforward`, which connects to the pod's ports.
     PortForward,
-    /// A request over HTTP to it, or to a pod of a Service: `proxy`.
+    /// `proxy`, which forwards an HTTP request to the pod, or to a pod of a Service.
     Proxy,
 }
 
-/// Whose subresource is asked for.
+/// The kind of object whose subresource is requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whose {
-    /// A pod's.
+    /// A pod.
     Pod,
-    /// A Service's, which is `proxy` alone.
+    /// A Service, which supports only `proxy`.
     Service,
 }
 
-/// A pod and what is asked of it.
+/// A request for a subresource of a pod or a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PodRequest<'a> {
-    /// A pod or a Service.
+    /// The kind of the object.
     pub whose: Whose,
-    /// Its namespace.
+    /// The namespace of the object.
     pub namespace: &'a str,
-    /// Its name.
+    /// The name of the object.
     pub name: &'a str,
-    /// What is asked.
+    /// The requested subresource.
     pub verb: PodVerb,
-    /// `https` if the request is to be sent on in TLS.
+    /// `https` if the request must be forwarded over TLS.
     pub scheme: &'a str,
-    /// The port that stands behind the name: a number, a name, or nothing.
+    /// The port after the object's name. It is a number, a port name or empty.
     pub port: &'a str,
-    /// What follows `proxy` in the path, with the slash; as it came, escapes included.
+    /// The rest of the path after `proxy`, with its leading slash and not percent-decoded.
     pub rest: &'a str,
 }
 
 impl<'a> PodRequest<'a> {
-    /// What a path asks; none if it asks nothing of a pod.
+    /// Parses a path. Returns `None` if it does not address one of these subresources.
     pub fn of(path: &'a str) -> Option<Self> {
         let mut parts = path.strip_prefix("/api/v1/namespaces/")?.splitn(4, '/');
         let (namespace, resource, id, verb) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
@@ -89,12 +89,12 @@ fn scheme_name_port(id: &str) -> Option<(&str, &str, &str)> {
     }
 }
 
-/// A response that is on its way.
+/// A future that resolves to the response.
 pub type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
 
-/// What runs pods.
+/// The component that runs pods and serves their subresources.
 pub trait PodServer: Send + Sync {
-    /// Answers a request for a pod or a Service that is there.
+    /// Handles a request for an existing pod or Service.
     fn answer(&self, asked: PodRequest<'_>, request: Request) -> Answering;
 }
 

@@ -1,6 +1,6 @@
-//! Requests for resources: from method, path, query and body to a verb, and back to a response.
+//! Handles resource requests: maps the method, path, query and body to a verb, and its result to a response.
 //!
-//! Owns the order in which a request's parts are checked. What a verb does is the registry's business.
+//! This module decides the order in which the parts of a request are validated. The registry implements the verbs.
 
 use std::sync::Arc;
 
@@ -42,37 +42,37 @@ use super::reviews::{self, Asked};
 use super::table::Include;
 use super::{path, unserved, warning, watch};
 
-/// What all requests of a server share.
+/// The state that all requests to a server share.
 #[derive(Clone)]
 pub struct ServerState {
-    /// Kinds and objects.
+    /// The registry and the store.
     pub api: Arc<Api>,
-    /// Cancelled when the server ends, so that watches end too.
+    /// Cancelled when the server shuts down, to close the watches.
     pub closing: CancellationToken,
-    /// What opens the API.
+    /// The bearer token.
     pub token: Token,
 }
 
-/// A header as text, if it is there and is text.
+/// Returns the value of a header if it is present and valid text.
 pub(crate) fn header(headers: &HeaderMap, name: http::header::HeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-/// What a request turned out to be, for metrics.
+/// The attributes of a request, for metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestInfo {
     /// The verb in upstream's terms (`LIST`, `WATCH`, `APPLY`, ...).
     pub verb: &'static str,
-    /// Place of the resource in the table.
+    /// The resource's index in the registry.
     pub resource: Option<crate::store::ResourceId>,
     /// The subresource, empty for none.
     pub subresource: &'static str,
 }
 
-/// Answers a request below `/api/v1` or `/apis/{group}/{version}`.
+/// Handles a request under `/api/v1` or `/apis/{group}/{version}`.
 ///
 /// # Errors
-/// The Status to answer with, and never anything else.
+/// Every error is a Status to send to the client.
 pub fn serve(
     shared: &ServerState,
     parts: &Parts,
@@ -122,7 +122,7 @@ pub fn serve(
     }
 }
 
-/// Which verb a method is here.
+/// Maps the HTTP method to a verb that the target supports.
 fn verb_of(method: &Method, target: &Target, info: &ResourceInfo, watch: bool) -> Result<Verb, ApiError> {
     let collection = target.name.is_empty();
     let verb = match *method {
@@ -153,9 +153,9 @@ struct Request<'a> {
     query: Query<'a>,
     target: Target,
     info: &'a ResourceInfo,
-    /// How objects are shown and written here, if not as they are stored.
+    /// The representation that clients read and write here, if it differs from the stored one.
     form: Option<&'static Representation>,
-    /// What a body must be.
+    /// The schema of the request body.
     schema: &'static KindSchema,
     /// The `apiVersion` in which a custom resource is stored. Its versions differ in nothing else.
     storage_version: Option<&'static str>,
@@ -266,7 +266,7 @@ impl Request<'_> {
         Ok(decoded)
     }
 
-    /// The stored form of what the client wants.
+    /// Converts the client's object into its stored form.
     fn take(&self, live: Option<&Value>, value: Value) -> Result<Value, ApiError> {
         let Some(form) = self.form else { return Ok(respond::in_version(value, self.storage_version)) };
         if !self.target.name.is_empty() && meta(&value, "name") != self.target.name {
@@ -274,7 +274,7 @@ impl Request<'_> {
         }
         let mut object = (form.take)(live, value);
         self.info.strategy.default(&mut object);
-        // The namespace of the request counts where the body names none.
+        // The namespace defaults to that of the request.
         if meta(&object, "namespace").is_empty() {
             verbs::match_namespace(&mut object, &self.target.namespace)?;
         }
@@ -323,7 +323,7 @@ impl Request<'_> {
         self.respond(&verbs::warned(verbs::evict(self.api(), &self.target, &delete, self.now), warnings)?)
     }
 
-    /// The answer to a question, which nothing stays of.
+    /// Evaluates a review. Nothing is stored.
     fn answer(
         &self,
         review: Review,
@@ -348,12 +348,12 @@ impl Request<'_> {
 
     fn put(&self, mut value: Value, options: &WriteOptions) -> Result<WriteOutcome, ApiError> {
         if self.form.is_none() {
-            // A body for another object is refused whether or not there is one to replace.
+            // A body that names another object is rejected, whether or not the target exists.
             verbs::match_target(&mut value, &self.target)?;
         }
         let uid = meta(&value, "uid").to_owned();
         let rules = Rules {
-            // Through `…/status` too, as upstream has it.
+            // As upstream, an update of `…/status` can also create the object.
             create: matches!(self.target.part(), Subresource::None | Subresource::Status)
                 && self.info.strategy.create_on_update(),
             uid: (!uid.is_empty()).then_some(uid.as_str()),
@@ -453,7 +453,7 @@ impl Request<'_> {
     }
 }
 
-/// The state that a list is asked for.
+/// Returns the revision at which a list must be read.
 fn list_at(options: &ListOptions) -> Result<ListAt, ApiError> {
     let text = options.resource_version.as_str();
     if !options.continue_token.is_empty() {
@@ -473,7 +473,7 @@ fn list_at(options: &ListOptions) -> Result<ListAt, ApiError> {
     Ok(match (options.resource_version_match.as_str(), version) {
         (_, 0) => ListAt::Latest,
         ("Exact", version) => ListAt::Exactly(version),
-        // Without a match upstream reads a limited list at exactly this version.
+        // Without `resourceVersionMatch`, upstream reads a limited list at exactly this version.
         ("", version) if options.limit > 0 => ListAt::Exactly(version),
         (_, version) => ListAt::NotOlderThan(version),
     })

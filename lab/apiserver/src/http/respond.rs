@@ -1,4 +1,4 @@
-//! Granted requests as responses: code, media type, warnings, and the body in the form asked for.
+//! Builds the responses to successful requests: the status code, the media type, warnings, and the body in the requested format.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -23,19 +23,19 @@ use super::errors::status_value;
 use super::negotiate::{Format, Rendering, Shape};
 use super::table::{self, Include};
 
-/// Lists beyond this many bytes are sent in pieces of about this size.
+/// Lists larger than this many bytes are sent in chunks of about this size.
 const PIECE: usize = 128 * 1024;
 
-/// How an object or list is shown.
+/// The options for rendering an object or a list.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View {
-    /// Form and shape.
+    /// The negotiated format and shape.
     pub(crate) rendering: Rendering,
-    /// What of the object stands in a table's row.
+    /// How much of the object a table row includes.
     pub(crate) include: Include,
-    /// For ages in tables.
+    /// The current time, for the ages in tables.
     pub(crate) now: Timestamp,
-    /// The form in which stored objects are shown, if not their own.
+    /// Converts a stored object into the served representation, if the two differ.
     pub(crate) show: Option<fn(&Value) -> Value>,
     /// The requested version of a custom resource.
     pub(crate) api_version: Option<&'static str>,
@@ -50,12 +50,12 @@ pub(crate) fn in_version(mut object: Value, api_version: Option<&str>) -> Value 
 }
 
 impl View {
-    /// Whether objects are shown as they are stored.
+    /// Whether objects are served exactly as they are stored.
     pub(crate) fn is_verbatim(&self) -> bool {
         self.show.is_none() && self.api_version.is_none()
     }
 
-    /// A stored object as it is shown.
+    /// Converts a stored object into the served representation.
     pub(crate) fn shown(&self, object: Value) -> Value {
         match self.show {
             Some(show) => show(&object),
@@ -64,7 +64,7 @@ impl View {
     }
 }
 
-/// A response with that text.
+/// Returns a response with the given body.
 pub(crate) fn text(code: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response<Body> {
     let mut response = Response::new(body.into());
     *response.status_mut() = code;
@@ -78,7 +78,7 @@ pub(crate) fn document(value: &Value, rendering: Rendering) -> Response<Body> {
     text(StatusCode::OK, rendering.format.content_type(), body)
 }
 
-/// The answer to a request for one object.
+/// Returns the response to a request for one object.
 pub(crate) fn answer(info: &ResourceInfo, answer: &Answer, code: StatusCode, view: View) -> Response<Body> {
     let Rendering { format, pretty, shape, .. } = view.rendering;
     let meta_version = view.rendering.meta_version();
@@ -100,7 +100,7 @@ pub(crate) fn answer(info: &ResourceInfo, answer: &Answer, code: StatusCode, vie
     text(code, format.content_type(), body)
 }
 
-/// The answer to a request for a collection; `prefix` is what each stored body starts with.
+/// Returns the response to a request for a collection. Each stored body starts with `prefix`.
 pub(crate) fn list(info: &ResourceInfo, prefix: &str, page: Page, view: View) -> Response<Body> {
     let meta =
         ListMeta { revision: page.revision, continue_token: page.continue_token, remaining: page.remaining };
@@ -114,7 +114,7 @@ pub(crate) fn list(info: &ResourceInfo, prefix: &str, page: Page, view: View) ->
     };
     let (mut head, member) = envelope(info, view.rendering, &meta);
     if format == Format::Json && !pretty {
-        // Up to the bracket that closes the envelope: the items come in between.
+        // Remove the closing brace of the envelope, so that the items can be appended.
         let mut text = head.to_string();
         text.pop();
         let _ = write!(text, ",\"{member}\":[");
@@ -151,9 +151,9 @@ fn envelope(info: &ResourceInfo, rendering: Rendering, meta: &ListMeta) -> (Valu
 struct Items {
     strategy: Arc<dyn Strategy>,
     table: &'static Table,
-    /// What each stored body starts with.
+    /// The prefix of each stored body.
     prefix: String,
-    /// Stored bytes can be shown as they are.
+    /// Whether the stored bytes can be sent unchanged.
     as_stored: bool,
     view: View,
 }
@@ -181,7 +181,7 @@ impl Items {
     }
 }
 
-/// An item of a list carries no kind.
+/// Removes `kind` and `apiVersion`, which list items do not have.
 fn bare(mut object: Value) -> Value {
     if let Some(map) = object.as_object_mut() {
         map.remove("kind");
@@ -190,7 +190,7 @@ fn bare(mut object: Value) -> Value {
     object
 }
 
-/// A list written item by item; sent as it is made when it is long.
+/// Writes a list item by item, and streams it if it is long.
 fn streamed(head: &str, items: Items, objects: Vec<Arc<Stored>>) -> Response<Body> {
     let size: usize = objects.iter().map(|stored| stored.body.len() + 1).sum();
     let mut writer = ListWriter::new(head, size.min(PIECE) + head.len() + 16);

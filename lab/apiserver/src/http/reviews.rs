@@ -1,7 +1,7 @@
-//! Questions about callers: whose token is this, who am I, who may do what (`kubectl auth whoami`, `kubectl auth can-i`).
+//! Evaluates token, subject and access reviews, as used by `kubectl auth whoami` and `kubectl auth can-i`.
 //!
-//! Pure: an answer follows from the question, the caller and the rules of [`super::authorize`]; nothing is stored. Source:
-//! the API references of `authentication.k8s.io/v1` and `authorization.k8s.io/v1`.
+//! These functions are pure: the result depends on the review, the caller and the rules of [`super::authorize`], and nothing is
+//! stored. They follow the API references of `authentication.k8s.io/v1` and `authorization.k8s.io/v1`.
 
 use jiff::Timestamp;
 use k8s_openapi::api::authorization::v1::{NonResourceAttributes, ResourceAttributes};
@@ -19,20 +19,20 @@ use super::auth::Token;
 use super::authorize::{self, Action};
 use super::caller::Caller;
 
-/// What the answers depend on beside the question.
+/// The context in which a review is evaluated.
 pub(crate) struct Asked<'a> {
-    /// Who asks.
+    /// The user who sent the request.
     pub(crate) caller: &'a Caller,
-    /// The token that is known.
+    /// The server's token.
     pub(crate) token: &'a Token,
-    /// When.
+    /// The time of the request.
     pub(crate) now: Timestamp,
 }
 
-/// Answers a decoded question: it comes back with its `status`.
+/// Evaluates a decoded review and returns it with its `status`.
 ///
 /// # Errors
-/// 400 for a question without its subject, 422 for faults in it.
+/// 400 if the review lacks its token or namespace, and 422 if it is invalid.
 pub(crate) fn answer(review: Review, question: Value, asked: &Asked<'_>) -> Result<Value, ApiError> {
     match review {
         Review::Token => review_token(question, asked.token),
@@ -63,7 +63,7 @@ pub(crate) fn answer(review: Review, question: Value, asked: &Asked<'_>) -> Resu
     }
 }
 
-/// `kind` and `apiVersion` alone: the answers that upstream makes anew.
+/// Returns an object with only `kind` and `apiVersion`, for the reviews where upstream responds with a new object.
 fn bare(question: &Value) -> Value {
     json!({ "kind": question["kind"], "apiVersion": question["apiVersion"], "metadata": {} })
 }
@@ -80,7 +80,7 @@ fn review_token(mut question: Value, known: &Token) -> Result<Value, ApiError> {
     let audiences = question.pointer("/spec/audiences").cloned();
     question["status"] = if known.admits(token) {
         let mut status = json!({ "authenticated": true, "user": Caller::admin().user_info() });
-        // The token is good for every audience.
+        // The token is valid for every audience.
         if let Some(audiences) = audiences.filter(|list| list.as_array().is_some_and(|list| !list.is_empty()))
         {
             status["audiences"] = audiences;
@@ -111,7 +111,7 @@ fn review_access(
     Ok(question)
 }
 
-/// The user that a question is about.
+/// Returns the user that an access review is about.
 fn subject(question: &Value) -> Caller {
     let list = |value: Option<&Value>| -> Vec<String> {
         let items = value.and_then(Value::as_array).into_iter().flatten();
@@ -126,7 +126,7 @@ fn subject(question: &Value) -> Caller {
     }
 }
 
-/// What a question is about.
+/// Returns the action that an access review is about.
 fn action(question: &Value) -> Action {
     let part = |field: &str| text(question, &format!("/spec/resourceAttributes/{field}")).to_owned();
     if given(question, "resourceAttributes").is_some() {
@@ -150,7 +150,7 @@ fn given<'a>(question: &'a Value, field: &str) -> Option<&'a Value> {
     question.get("spec")?.get(field).filter(|value| !value.is_null())
 }
 
-/// Faults that all questions about access can have; `named`: it must name whom it is about.
+/// Validates the fields that all access reviews share. If `named` is set, the review must name a user or a group.
 fn spec_faults(question: &Value, named: bool) -> FieldErrors {
     let path = Path::root("spec");
     let (resource, other) = (given(question, "resourceAttributes"), given(question, "nonResourceAttributes"));
@@ -194,7 +194,7 @@ fn internal_form(value: &Value) -> BadValue {
     BadValue::Json(format!("{{\"Path\":{},\"Verb\":{}}}", quoted(path), quoted(verb)))
 }
 
-/// Members of the metadata but those that the server sets and those that are allowed.
+/// Returns the non-empty metadata fields, except `managedFields` and those in `kept`.
 fn metadata_but(question: &Value, kept: &[&str]) -> Map<String, Value> {
     let mut rest = question["metadata"].as_object().cloned().unwrap_or_default();
     rest.retain(|name, value| name != "managedFields" && !kept.contains(&name.as_str()) && !is_empty(value));
@@ -211,7 +211,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// A question about one namespace is about that one and about resources.
+/// Validates that a LocalSubjectAccessReview is about resources in its own namespace.
 fn local_faults(question: &Value) -> FieldErrors {
     let mut faults = FieldErrors::new();
     let namespace = text(question, "/spec/resourceAttributes/namespace");
@@ -226,7 +226,7 @@ fn local_faults(question: &Value) -> FieldErrors {
     faults
 }
 
-/// Faults of the selectors by which a question may be narrowed.
+/// Validates the field and label selectors of an access review.
 fn selector_faults(attributes: &ResourceAttributes, path: &Path) -> FieldErrors {
     let mut faults = FieldErrors::new();
     if let Some(selector) = &attributes.field_selector {
@@ -260,7 +260,7 @@ fn selector_faults(attributes: &ResourceAttributes, path: &Path) -> FieldErrors 
     faults
 }
 
-/// A selector is a text or a list, not both and not neither.
+/// A selector must have exactly one of `rawSelector` and `requirements`.
 fn either(raw: Option<&str>, requirements: usize, path: &Path) -> FieldErrors {
     match (raw.filter(|text| !text.is_empty()), requirements) {
         (Some(text), 1..) => {

@@ -1,4 +1,4 @@
-//! The whole surface on one page: which paths there are, who may ask, and what is counted.
+//! The router: all paths, their authentication and authorization, and request metrics.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -28,30 +28,30 @@ use super::pods::{PodRequest, PodServer, Whose};
 use super::resources::{self, RequestInfo, ServerState};
 use super::{body, errors, respond, warning, weight};
 
-/// What one server is made of.
+/// The state of one server.
 pub struct App {
-    /// Kinds, objects, and the end of the server.
+    /// The registry, the store, the token and the shutdown signal.
     pub shared: ServerState,
     /// Readiness.
     pub health: Health,
     /// Discovery.
     pub discovery: Discovery,
-    /// What was asked, how often and for how long.
+    /// The counts and durations of requests.
     pub metrics: RequestMetrics,
-    /// Where requests that take long are worked on.
+    /// Runs expensive requests.
     pub heavy: Heavy,
-    /// What answers for the pods themselves, if they run.
+    /// Serves the pods' subresources, if the pods run.
     pub pods: OnceLock<Arc<dyn PodServer>>,
-    /// What is served beside the API.
+    /// An additional router that is served alongside the API.
     pub beside: OnceLock<Beside>,
 }
 
-/// A router beside the API: for a path and all below it, and by its own rules of who may ask.
+/// A router that serves a path and everything under it alongside the API. It does its own authentication and authorization.
 #[derive(Debug)]
 pub struct Beside {
     /// The path, without a slash at the end.
     pub root: &'static str,
-    /// What answers there.
+    /// The router that handles these paths.
     pub router: Router,
 }
 
@@ -61,17 +61,17 @@ impl Beside {
     }
 }
 
-/// The server as a tower service that wants the token, as connections do.
+/// Returns the server as a tower service that requires the token, for network connections.
 pub fn router(app: Arc<App>) -> Router {
     trusting(Arc::clone(&app)).layer(axum::middleware::from_fn_with_state(app, guard))
 }
 
-/// The server inside the token check: for clients in this process.
+/// Returns the server without the token check, for clients in this process.
 pub fn trusting(app: Arc<App>) -> Router {
     Router::new()
         .route("/", get(root))
         .route("/version", get(version))
-        // The OpenAPI documents of Kubernetes write these three with a slash, and so do the clients made from them.
+        // Kubernetes' OpenAPI documents have these three paths with a trailing slash, and so do the clients generated from them.
         .route("/version/", get(version))
         .route("/api/", get(core))
         .route("/apis/", get(groups))
@@ -92,8 +92,7 @@ pub fn trusting(app: Arc<App>) -> Router {
 
 type Shares = State<Arc<App>>;
 
-/// Lets nobody in who may not do what they ask for, and marks every answer as not to be cached. What is served beside the
-/// API sees to both itself.
+/// Authenticates and authorizes a request, and marks the response as not cacheable. The additional router does both itself.
 async fn guard(State(app): Shares, mut request: Request, next: axum::middleware::Next) -> Response {
     if let Some(beside) = app.beside.get().filter(|beside| beside.takes(request.uri().path())) {
         return beside.router.clone().oneshot(request).await.into_response();
@@ -111,7 +110,8 @@ async fn guard(State(app): Shares, mut request: Request, next: axum::middleware:
     response
 }
 
-/// Finds out who asks, or for whom, and whether they may. Whoever is not the holder of the token is noted in the request.
+/// Authenticates a request, applies impersonation and authorizes it. A caller other than the token's user is stored in the
+/// request's extensions.
 fn admit(token: &Token, request: &mut Request) -> Result<(), ApiError> {
     let known = authenticate(token, request.headers(), request.uri().path())?;
     let wanted = Caller::impersonated(request.headers())?;
@@ -132,7 +132,7 @@ fn admit(token: &Token, request: &mut Request) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A response for a result; errors take the form the client asked for where that is known.
+/// Converts a result into a response. Errors use the format that the client requested, if it is supported.
 fn settle(parts: &Parts, result: Result<Response, ApiError>) -> Response {
     result.unwrap_or_else(|error| {
         let rendering = documents::rendering(parts).unwrap_or_default();
@@ -214,7 +214,7 @@ async fn resource(State(app): Shares, request: Request) -> Response {
     if !documents::is_below_api(&app.shared.api.registry, parts.uri.path()) {
         return documents::no_such_page();
     }
-    // Read before anything is refused: a connection with an unread body could not be used again.
+    // Read the body before rejecting anything, because a connection with an unread body cannot be reused.
     let body = if parts.method == Method::GET { Ok(Bytes::new()) } else { body::read(body).await };
     let weight = weight::of(&app.shared.api, &parts, body.as_ref().unwrap_or(&Bytes::new()));
     if weight <= LIGHT {
@@ -227,7 +227,7 @@ async fn resource(State(app): Shares, request: Request) -> Response {
     done.await.unwrap_or_else(|error| errors::respond(&error, Rendering::default()))
 }
 
-/// Hands a request to what runs the pods, if the pod or the Service is there.
+/// Passes a request to the pod server if the pod or the Service exists.
 async fn ask_pod(app: &App, server: &dyn PodServer, asked: PodRequest<'_>, request: Request) -> Response {
     let api = &app.shared.api;
     let resource = match asked.whose {
@@ -244,7 +244,7 @@ async fn ask_pod(app: &App, server: &dyn PodServer, asked: PodRequest<'_>, reque
     errors::respond(&status::not_found("", resource, asked.name).into(), Rendering::default())
 }
 
-/// Answers a request for a resource, and counts it.
+/// Handles a resource request and records its metrics.
 fn serve(app: &App, parts: &Parts, body: Result<Bytes, ApiError>, begun: Instant) -> Response {
     let mut kind = RequestInfo::default();
     let result = resources::serve(&app.shared, parts, body, &mut kind);

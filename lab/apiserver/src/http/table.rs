@@ -1,4 +1,4 @@
-//! `Table` answers: rows computed by the kind's printer, wrapped as kubectl expects them.
+//! Builds `Table` responses for kubectl from the rows that the kind's printer computes.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -11,7 +11,7 @@ use crate::registry::table::Table;
 
 use super::encode::partial;
 
-/// What of the object stands in a row (`includeObject`).
+/// How much of the object a row includes (`includeObject`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Include {
     /// Nothing.
@@ -24,7 +24,7 @@ pub(crate) enum Include {
 }
 
 impl Include {
-    /// Reads the parameter; 400 for another value.
+    /// Parses the parameter. An unknown value results in a 400.
     pub(crate) fn parse(text: &str) -> Result<Self, ApiError> {
         match text {
             "" | "Metadata" => Ok(Self::Metadata),

@@ -1,6 +1,6 @@
-//! What Kubernetes serves and the lab does not, and what is said to those who ask for it.
+//! The errors for resources that Kubernetes serves and the lab does not.
 //!
-//! Pure. The tables are those of the API reference of v1.36; a resource that comes to be served leaves them.
+//! These functions are pure. The tables follow the API reference of v1.36. Remove a resource from them when the lab starts to serve it.
 
 use http::Method;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusDetails;
@@ -11,7 +11,7 @@ use crate::registry::error::ApiError;
 
 use super::path::Place;
 
-/// Where the documentation lists what there is.
+/// The documentation page that lists the served resources.
 const PAGE: &str = "docs/lab-api.md";
 
 /// Group, version and path segments of resources.
@@ -25,7 +25,7 @@ const RESOURCES: &[(&str, &str, &str)] = &[
     ("storage.k8s.io", "v1", "csinodes csistoragecapacities volumeattachments volumeattributesclasses"),
 ];
 
-/// Parts of served resources, and why there are none.
+/// The unserved subresources of served resources, each with the reason.
 const PARTS: &[(&str, &str, &str)] = &[
     ("pods", "log", "simulated pods have no logs without --network"),
     ("pods", "exec", "simulated pods run no commands without --network"),
@@ -37,12 +37,12 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("serviceaccounts", "token", "the server issues no tokens; use the token in the lab's kubeconfig"),
 ];
 
-/// Is this a group that Kubernetes serves, whether or not it is served here?
+/// Whether Kubernetes or the lab serves the group.
 pub(crate) fn is_known(registry: &Registry, group: &str) -> bool {
     registry.served().any(|info| info.group == group) || RESOURCES.iter().any(|(known, _, _)| *known == group)
 }
 
-/// The refusal of a request for a resource that is not there.
+/// Returns the error for a request for an unserved resource.
 pub(crate) fn refusal(method: &Method, place: &Place) -> ApiError {
     let part = PARTS.iter().find(|(resource, part, _)| {
         place.group.is_empty() && *resource == place.resource && *part == place.subresource
@@ -82,7 +82,7 @@ pub(crate) fn refusal(method: &Method, place: &Place) -> ApiError {
     refused.into()
 }
 
-/// 501: the resource is served, this part of it is not.
+/// Returns the 501 for an unserved subresource of a served resource.
 fn not_implemented(resource: &str, name: &str, part: &str, why: &str) -> ApiError {
     status::not_implemented(resource, name, &format!("{part} is not served: {why} ({PAGE})")).into()
 }

@@ -1,5 +1,4 @@
-//! `Warning` headers (RFC 7234, code 299): what a request was granted in spite of, or what else was to be said to a
-//! refused one.
+//! Writes `Warning` headers (RFC 7234, code 299), which both successful and rejected requests can have.
 
 use std::collections::HashSet;
 
@@ -23,18 +22,17 @@ fn value(text: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(out.as_bytes()).ok()
 }
 
-/// Most characters of all texts together, as upstream.
+/// The maximum number of characters in all warnings together, which is the same as upstream's.
 const MAX_TOTAL: usize = 4096;
-/// Most characters of one text when all together are too long.
+/// The number of characters to which each warning is truncated if the total is too long.
 const MAX_ONE: usize = 256;
 
-/// Adds a header for each text, equal ones once. Of texts that are too long together each is cut, and the last are left
-/// out, as upstream does.
+/// Adds a header for each distinct warning. Like upstream, if the total is too long, truncates each warning and omits the last ones.
 pub(crate) fn append(headers: &mut HeaderMap, texts: &[String]) {
     let mut seen = HashSet::new();
     let distinct = || texts.iter().filter(|text| !text.is_empty());
     let mut total = 0_usize;
-    // Beyond the total nothing more needs to be counted.
+    // Counting stops as soon as the total exceeds the limit.
     let whole = distinct().all(|text| {
         total += if seen.insert(text) { text.chars().take(MAX_TOTAL + 1).count() } else { 0 };
         total <= MAX_TOTAL
@@ -55,7 +53,7 @@ pub(crate) fn append(headers: &mut HeaderMap, texts: &[String]) {
     }
 }
 
-/// Puts one text before those that are there.
+/// Inserts a warning before the existing ones.
 pub(crate) fn prepend(headers: &mut HeaderMap, text: &str) {
     let rest: Vec<HeaderValue> = headers.get_all(WARNING).iter().cloned().collect();
     headers.remove(WARNING);
@@ -69,21 +67,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_and_long_texts_are_cut() {
+    fn warnings_are_truncated_when_the_total_is_too_long() {
         let texts: Vec<String> = (0..10_000).map(|at| format!("{at} {}", "x".repeat(1000))).collect();
         let mut headers = HeaderMap::new();
         append(&mut headers, &texts);
         let all: Vec<&HeaderValue> = headers.get_all(WARNING).iter().collect();
         assert_eq!(all.len(), 16);
         assert!(all.iter().all(|value| value.len() == 256 + 8));
-        // One that is not too long alone stays whole.
+        // A single warning within the total limit is not truncated.
         let mut headers = HeaderMap::new();
         append(&mut headers, &texts[..1]);
         assert_eq!(headers[WARNING].len(), 1002 + 8);
     }
 
     #[test]
-    fn texts_are_quoted_and_said_once() {
+    fn warnings_are_quoted_and_deduplicated() {
         let mut headers = HeaderMap::new();
         append(&mut headers, &["unknown field \"a\"".to_owned(), "x".to_owned(), "x".to_owned()]);
         let all: Vec<_> = headers.get_all(WARNING).iter().map(|v| v.to_str().unwrap()).collect();

@@ -1,7 +1,7 @@
-//! Watches: events of one resource as lines of JSON, until the client, the time or the server ends them.
+//! Streams the events of one resource as JSON lines, until the client disconnects, the timeout expires or the server shuts down.
 //!
-//! Owns what a selector makes of an event, the initial events of a streaming list, bookmarks and the last event of a
-//! watch that fell behind. Where the events come from is the store's business.
+//! This module applies selectors to events, and produces the initial events of a streaming list, bookmarks, and the final error
+//! of a watch that fell behind. The events come from the store.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,32 +33,32 @@ use super::params::ListOptions;
 use super::respond::{self, View};
 use super::table;
 
-/// How often a quiet watch is told how far it is.
+/// The interval between bookmarks.
 const BOOKMARK_EVERY: Duration = Duration::from_mins(1);
-/// How long a watch lasts that names no time, at least; a random part of the same comes on top.
+/// The minimum duration in seconds of a watch without `timeoutSeconds`. A random duration of up to the same length is added.
 const LEAST_LENGTH: u64 = 1800;
-/// No watch lasts for longer; a clock does not reach as far as a number that a client can write.
+/// The maximum duration of a watch. A client could otherwise request a timeout that overflows the clock.
 const MOST_LENGTH: Duration = Duration::from_hours(24 * 365);
-/// So many comparisons of an event with a term of the selector are made before other connections have their turn.
+/// The number of comparisons of an event with a selector term after which a watch yields to other connections.
 const COMPARED: usize = 4096;
-/// Events are sent in pieces of about this many bytes.
+/// Events are sent in chunks of about this many bytes.
 const PIECE: usize = 64 * 1024;
 
-/// Where a watch begins.
+/// The starting point of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
-    /// With all objects there are, as if they were just made.
+    /// An `ADDED` event for every existing object, followed by the changes.
     Objects,
-    /// With what happens from now on.
+    /// The changes after the current revision.
     Now,
-    /// With what happened after this revision.
+    /// The changes after this revision.
     After(u64),
 }
 
-/// Begins a watch.
+/// Starts a watch.
 ///
 /// # Errors
-/// 500 for a resource version that is none, as upstream. A version that is too old is an event of the stream.
+/// 500 for an invalid resource version, as upstream. A version that is too old is reported as an event in the stream.
 pub(crate) fn watch(
     api: Arc<Api>,
     target: &Target,
@@ -87,7 +87,7 @@ pub(crate) fn watch(
         api,
     };
     match start {
-        // A watch that names no version is a streaming list too, whether it says so or not.
+        // A watch without a resource version is also a streaming list, even without `sendInitialEvents`.
         Start::Objects => state.begin_with_objects(options.bookmarks),
         Start::Now => state.watch = Some(state.api.store.read_and_watch(target.id, |_| ()).1),
         Start::After(revision) => match state.api.store.watch(target.id, revision) {
@@ -121,18 +121,18 @@ fn length(seconds: Option<i64>) -> Duration {
     }
 }
 
-/// A watch under way.
+/// The state of an open watch.
 struct State {
     api: Arc<Api>,
     target: Target,
     namespace: Option<String>,
     selection: Selection,
     view: View,
-    /// A table's columns stand in its first event only.
+    /// Only the first event of a table watch has the column definitions.
     headers_sent: bool,
-    /// `None` once there is nothing more to come.
+    /// `None` once no more events will follow.
     watch: Option<Watch<LabIndex>>,
-    /// What is to be sent next.
+    /// The chunks that are ready to be sent.
     ready: VecDeque<Bytes>,
     bookmarks: bool,
     bookmark_at: Instant,
@@ -216,7 +216,7 @@ impl State {
                 || self.selection.matches(self.api.registry.info(self.target.id), stored))
     }
 
-    /// An object that comes into the selection is added to it, one that leaves it is deleted from it.
+    /// Writes an event. An object that starts to match the selectors is sent as `ADDED`, and one that stops matching as `DELETED`.
     fn event(&mut self, buffer: &mut BytesMut, event: &Event) {
         let before = event.previous.as_deref().is_some_and(|previous| self.selected(previous));
         let after = event.ty != EventType::Deleted && self.selected(&event.object);

@@ -1,5 +1,5 @@
-//! What a request weighs: about how many bytes are read and written for it. It decides where the request is worked on, see
-//! [`super::heavy`], and never what is answered.
+//! Estimates how many bytes a request reads and writes. The estimate decides which thread handles the request (see
+//! [`super::heavy`]), and never affects the response.
 
 use bytes::Bytes;
 use http::Method;
@@ -15,7 +15,7 @@ use super::params::Query;
 use super::path;
 use super::resources::header;
 
-/// About how many bytes a request is about: its body, the object it shows or changes, the objects it goes through.
+/// Estimates the cost of a request in bytes, from its body, the object that it reads or changes, and the objects that it scans.
 pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
     let registry = &api.registry;
     let Some((target, _)) = path::resolve(registry, parts.uri.path()) else { return body.len() };
@@ -24,14 +24,14 @@ pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
         let stored = api
             .store
             .read(|view| view.get(id, &target.namespace, &target.name).map_or(0, |stored| stored.body.len()));
-        // Copies make more of an object than the object and the patch are.
+        // The `copy` operations of a JSON patch can make the result larger than the object and the patch together.
         let copies = matches!(body::patch_kind(&parts.headers), Ok(PatchKind::Change(PatchForm::Json)));
         let factor = if copies && parts.method == Method::PATCH { COPYING } else { 1 };
         return body.len() * factor + if parts.method == Method::GET { stored / 4 } else { stored };
     }
     let stats = api.store.read(|view| view.stats(id));
     let query = parts.uri.query().unwrap_or_default();
-    // Each object is compared with each term of a selector, of about sixteen bytes.
+    // Each object is compared with each selector term, and a term has about 16 bytes.
     let compared = if query.len() > LONG_QUERY { stats.objects * query.len() / 16 } else { 0 };
     let at_once = parts.method == Method::DELETE || reads_objects(query) || is_sent_whole(parts, query);
     let passed = match parts.method {
@@ -42,26 +42,26 @@ pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
     body.len() + compared + passed + if at_once { stats.object_bytes } else { 0 }
 }
 
-/// A query beyond this many bytes may have a selector that takes its time.
+/// A query longer than this many bytes may contain an expensive selector.
 const LONG_QUERY: usize = 512;
-/// What it costs to pass over an object of a collection, as bytes that are read.
+/// The cost of scanning one object of a collection, in equivalent bytes.
 const PASSED: usize = 8;
-/// The same where an older state is put together.
+/// The cost per object if an older revision of the collection must be reconstructed.
 const SORTED: usize = 64;
-/// What an operation of a JSON patch of so many bytes may add to the object, as a factor.
+/// The factor by which a JSON patch may add more bytes to the object than it has itself.
 const COPYING: usize = 32;
 
-/// Must the objects themselves be read to be selected? So it is for fields other than name and namespace.
+/// Whether the selector needs the objects' bodies, which is the case for fields other than the name and the namespace.
 fn reads_objects(query: &str) -> bool {
     query.contains("fieldSelector=") && !query.contains("fieldSelector=metadata.name")
 }
 
-/// May an older state of the collection be asked for?
+/// Whether the query may request an older revision of the collection.
 fn goes_back(query: &str) -> bool {
     query.contains("continue=") || query.contains("resourceVersion=")
 }
 
-/// Lists are sent in pieces, but for those that are written as YAML or to be read by people.
+/// Whether the list is built in one piece, as YAML and pretty-printed lists are. Other lists are streamed.
 fn is_sent_whole(parts: &Parts, query: &str) -> bool {
     let query = Query::parse(query);
     let rendering = negotiate(
@@ -111,7 +111,12 @@ mod tests {
     #[case::by_another_field("GET", "/api/v1/namespaces/default/configmaps?fieldSelector=a=b", 0, true)]
     #[case::of_old("GET", "/api/v1/namespaces/default/configmaps?resourceVersion=2&limit=5", 0, true)]
     #[case::all_are_deleted("DELETE", MAPS, 0, true)]
-    fn what_is_heavy(#[case] method: &str, #[case] path: &str, #[case] body: usize, #[case] heavy: bool) {
+    fn requests_are_classified_as_heavy_or_light(
+        #[case] method: &str,
+        #[case] path: &str,
+        #[case] body: usize,
+        #[case] heavy: bool,
+    ) {
         let weight = weigh(method, path, body);
         assert_eq!(weight > LIGHT, heavy, "{weight}");
     }

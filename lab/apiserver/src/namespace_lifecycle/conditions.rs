@@ -1,4 +1,4 @@
-//! What the conditions of a namespace say while it is being emptied: upstream's five, in its order and words. Pure.
+//! Computes the five conditions of a terminating namespace, in upstream's order and wording. These functions are pure.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use crate::registry::object::{meta_list, time_text};
 
-/// What is left in a namespace.
+/// The remaining content of a namespace.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// Resources, as `pods.` or `deployments.apps`, and how many objects of them.
+    /// The number of remaining objects of each resource, which is named like `pods.` or `deployments.apps`.
     pub remaining: Vec<(String, usize)>,
-    /// Finalizers, and how many objects they hold.
+    /// The number of objects that have each finalizer.
     pub finalizers: BTreeMap<String, usize>,
-    /// What could not be deleted, and why.
+    /// The errors of failed deletions.
     pub failures: Vec<String>,
 }
 
@@ -28,14 +28,14 @@ pub(super) struct Condition {
 }
 
 impl Content {
-    /// Counts what holds an object.
+    /// Counts the finalizers of an object.
     pub(super) fn count_finalizers(&mut self, object: &Value) {
         for finalizer in meta_list(object, "finalizers") {
             *self.finalizers.entry(finalizer.to_owned()).or_default() += 1;
         }
     }
 
-    /// All conditions. Those of discovery can not fail here: the server knows its own kinds.
+    /// Returns all conditions. Discovery cannot fail here, because the server knows its own kinds.
     pub(super) fn conditions(&self) -> [Condition; 5] {
         let condition = |kind, holds, reason, message: &str| Condition {
             kind,
@@ -105,7 +105,7 @@ fn sorted(texts: impl Iterator<Item = String>) -> String {
 }
 
 impl Condition {
-    /// Puts the condition among those that are there; its time stays while its status does.
+    /// Adds or updates the condition in `list`. Its transition time changes only with its status.
     pub(super) fn put(self, list: &mut Vec<Value>, now: Timestamp) {
         let status = if self.holds { "True" } else { "False" };
         let known = list.iter_mut().find(|known| known["type"] == self.kind);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_namespace_fails_in_nothing() {
+    fn an_empty_namespace_has_only_false_conditions() {
         assert_eq!(
             shown(&Content::default()),
             [
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_remains_is_listed() {
+    fn conditions_list_the_remaining_content() {
         let mut content = Content {
             remaining: vec![("services.".to_owned(), 1), ("deployments.apps".to_owned(), 2)],
             failures: vec!["no".to_owned()],
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_keeps_its_time_while_it_says_the_same() {
+    fn the_transition_time_changes_only_with_the_status() {
         let later = Timestamp::from_second(60).unwrap();
         let mut list = Vec::new();
         let one = Content { remaining: vec![("pods.".to_owned(), 2)], ..Content::default() };

@@ -1,8 +1,8 @@
-//! Emptying of deleted namespaces: upstream's `namespace-controller`.
+//! Deletes the content of terminating namespaces, like upstream's `namespace-controller`.
 //!
-//! A namespace that is marked for deletion loses its content; when nothing is left, its finalizer `kubernetes` goes, and
-//! with it the namespace. It deletes through the ordinary verbs and forces nothing: what has finalizers or a grace period
-//! holds the namespace until it is gone, and the namespace's conditions say so.
+//! When a namespace is empty, its `kubernetes` finalizer is removed, which deletes the namespace. The controller uses the
+//! ordinary verbs and forces nothing. An object with finalizers or a grace period blocks the namespace until it is gone, and the
+//! namespace's conditions report that.
 
 mod conditions;
 
@@ -22,14 +22,14 @@ use crate::registry::verbs::{self, Api, Computed, Rules};
 use crate::registry::{LabIndex, Target};
 use crate::store::{ListWatch, ResourceId, View};
 
-/// The finalizer in a namespace's spec that is this controller's to remove.
+/// The finalizer in a namespace's spec that this controller removes.
 const FINALIZER: &str = "kubernetes";
-/// How long it waits before it looks again at a namespace that is not empty yet.
+/// The delay before a namespace that is not yet empty is checked again.
 const AGAIN: Duration = Duration::from_millis(500);
 /// The field manager of its writes.
 const MANAGER: &str = "kube-controller-manager";
 
-/// Empties namespaces until `closing`.
+/// Empties terminating namespaces until `closing` is cancelled.
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     let Some(id) = api.registry.id("", "namespaces") else { return };
     let mut namespaces = ListWatch::new(&api.store, id, |_: &View<'_, LabIndex>| ());
@@ -53,8 +53,7 @@ fn deleted_namespaces(api: &Api, id: ResourceId) -> Vec<String> {
     marked.map(|stored| stored.name.to_string()).collect()
 }
 
-/// Deletes what a namespace holds, says how far that is and, when nothing is left, lets it go. `true`: there is nothing
-/// more to do.
+/// Deletes the content of a namespace, reports the progress, and finalizes the namespace if it is empty. Returns `true` when done.
 fn empty(api: &Api, id: ResourceId, name: &str) -> bool {
     let options = DeleteOptions { propagation: Some(Propagation::Background), ..DeleteOptions::default() };
     let kinds = || api.registry.ids().filter(|(_, info)| info.namespaced());
@@ -88,7 +87,7 @@ fn empty(api: &Api, id: ResourceId, name: &str) -> bool {
     }
 }
 
-/// Takes the finalizer off.
+/// Removes the `kubernetes` finalizer.
 fn finalize(api: &Api, id: ResourceId, name: &str) -> Result<(), ApiError> {
     edit(api, id, name, Subresource::Finalize, |namespace| {
         if let Some(Value::Array(list)) = namespace.pointer_mut("/spec/finalizers") {
@@ -97,7 +96,7 @@ fn finalize(api: &Api, id: ResourceId, name: &str) -> Result<(), ApiError> {
     })
 }
 
-/// Says in the namespace's conditions how far its deletion is.
+/// Reports the progress of the deletion in the namespace's conditions.
 fn report(api: &Api, id: ResourceId, name: &str, content: &Content) -> Result<(), ApiError> {
     edit(api, id, name, Subresource::Status, |namespace| {
         let conditions = &mut namespace["status"]["conditions"];

@@ -1,4 +1,4 @@
-//! The schemas of the documents: those of `k8s-openapi` with the marks that its schemas lack.
+//! The OpenAPI schemas: those of `k8s-openapi`, with the `x-kubernetes-*` extensions that they lack.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::schema::{self, Field, KindSchema, ListKind, Omit, Scalar, StructType, Type};
 
-/// The two forms of the documents.
+/// The OpenAPI version of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
     /// Swagger 2.0.
@@ -29,7 +29,7 @@ impl Dialect {
     }
 }
 
-/// The kinds that have a list of their own.
+/// Whether the kind has a list type.
 fn has_list(kind: &KindSchema) -> bool {
     !matches!(kind.kind, "Binding" | "Status" | "DeleteOptions" | "Scale")
 }
@@ -88,12 +88,12 @@ pub(super) fn reachable(value: &Value, schemas: &Map<String, Value>) -> Map<Stri
     out
 }
 
-/// Group, version and kind as the extension has them.
+/// Returns an entry of the `x-kubernetes-group-version-kind` extension.
 pub(super) fn group_version_kind(kind: &KindSchema, name: &str) -> Value {
     json!({"group": kind.group, "version": kind.version, "kind": name})
 }
 
-/// Points references into the document; in v3 a reference with siblings is wrapped, as 3.0 has no siblings.
+/// Rewrites references to point into the document. OpenAPI 3.0 allows no siblings of `$ref`, so such a reference is wrapped in `allOf`.
 fn rewrite(value: &mut Value, dialect: Dialect) {
     match value {
         Value::Object(map) => {
@@ -138,7 +138,7 @@ fn list_schema(kind: &'static KindSchema, dialect: Dialect) -> Value {
     })
 }
 
-/// Adds the extensions to a struct and all that it holds.
+/// Adds the extensions to a struct and to all structs nested in it.
 fn mark(
     strukt: &'static StructType,
     all: &mut Map<String, Value>,
@@ -208,7 +208,7 @@ fn mark_field(field: &Field, property: &mut Value, dialect: Dialect) {
     }
 }
 
-/// The default that a document names: that of a list key, and in v3 what is printed for a missing field.
+/// Returns the documented default of a field: that of a list key, or in v3 the value that is printed for a missing field.
 fn default_of(field: &Field, dialect: Dialect) -> Option<Value> {
     if let Some(text) = field.key_default {
         return Some(text.into());

@@ -1,8 +1,8 @@
-//! The OpenAPI documents (v3 per group, v2 as a whole) of the served kinds, built on first use.
+//! The OpenAPI documents of the served kinds, built on first use. There is one v3 document for each group, and one v2 document.
 //!
-//! They say what `kubectl` asks of them: fields and descriptions (`explain`), merge keys (`apply`), and that writes
-//! understand `fieldValidation` and `dryRun` (`create`). Clients that want v2 as protobuf (`kubectl` up to 1.28) read it
-//! before anything else but look things up in v3; they get its head alone.
+//! They contain what `kubectl` needs: fields and descriptions (`explain`), merge keys (`apply`), and the `fieldValidation` and
+//! `dryRun` parameters of writes (`create`). Clients that request v2 as protobuf (`kubectl` up to 1.28) fetch it first but look
+//! up schemas in v3, so they get only its header.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,7 +17,7 @@ use crate::registry::resource_info::ResourceInfo;
 mod definitions;
 mod operations;
 
-/// A document with the hash that names its version.
+/// A document, and the hash that identifies its version.
 #[derive(Clone, Debug)]
 pub struct Document {
     /// The JSON text.
@@ -28,7 +28,7 @@ pub struct Document {
     pub media: &'static str,
 }
 
-/// What a client accepts that wants [`v2_protobuf`]; no valid media type, so the answer names another.
+/// The `Accept` value of a client that requests [`v2_protobuf`]. It is not a valid media type, so the response has a different one.
 pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
 impl Document {
@@ -52,7 +52,7 @@ fn document_path(info: &ResourceInfo) -> String {
     }
 }
 
-/// The version that `info` names; the one whose behaviour is served.
+/// The Kubernetes version in the documents' `info`, which is the version whose behaviour the lab implements.
 const VERSION: &str = "v1.36.2";
 
 struct Documents {
@@ -115,9 +115,9 @@ fn groups(entries: &[ResourceInfo]) -> BTreeMap<String, &'static str> {
     entries.iter().map(|info| (document_path(info), info.group)).collect()
 }
 
-/// The head of the document at `/openapi/v2` as protobuf: its version and title, without paths and definitions.
+/// The header of the `/openapi/v2` document as protobuf: its version and title, without paths and definitions.
 pub fn v2_protobuf() -> Document {
-    // Message `Document`: field 1 is `swagger`, 2 is `info`; of `Info`, 1 is `title` and 2 is `version`.
+    // In the message `Document`, field 1 is `swagger` and field 2 is `info`. In `Info`, field 1 is `title` and field 2 is `version`.
     let field = |number: u8, content: &[u8]| {
         let length = u8::try_from(content.len()).unwrap_or_default();
         [&[number << 3 | 2, length], content].concat()
@@ -182,7 +182,11 @@ mod tests {
         "/apis/networking.k8s.io/v1/servicecidrs/{name}/status",
         "ServiceCIDR"
     )]
-    fn writes_understand_field_validation(#[case] document: &str, #[case] path: &str, #[case] kind: &str) {
+    fn write_operations_document_field_validation(
+        #[case] document: &str,
+        #[case] path: &str,
+        #[case] kind: &str,
+    ) {
         let document = parsed(&v3(document).unwrap());
         let patch = &document["paths"][path]["patch"];
         assert_eq!(patch["x-kubernetes-group-version-kind"]["kind"], kind);
@@ -194,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_say_how_they_are_merged() {
+    fn list_schemas_have_merge_extensions() {
         let document = parsed(&v3("api/v1").unwrap());
         let spec = &document["components"]["schemas"]["io.k8s.api.core.v1.ServiceSpec"]["properties"];
         assert_eq!(spec["ports"]["x-kubernetes-list-type"], "map");
@@ -214,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_for_old_clients_is_a_message() {
+    fn the_v2_protobuf_document_has_only_the_header() {
         let document = v2_protobuf();
         assert_eq!(&document.body[..], b"\x0a\x032.0\x12\x15\x0a\x0aKubernetes\x12\x07v1.36.2".as_slice());
     }
@@ -222,7 +226,7 @@ mod tests {
     #[rstest]
     #[case(true)]
     #[case(false)]
-    fn every_reference_leads_somewhere(#[case] third: bool) {
+    fn every_reference_resolves(#[case] third: bool) {
         fn references<'a>(value: &'a Value, out: &mut Vec<&'a str>) {
             match value {
                 Value::Object(map) => {

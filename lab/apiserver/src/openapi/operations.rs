@@ -1,4 +1,4 @@
-//! The paths of the documents: what can be done with each resource, and with which parameters.
+//! The `paths` of the OpenAPI documents: the operations of each resource, and their parameters.
 
 use serde_json::{Map, Value, json};
 
@@ -40,7 +40,7 @@ pub(super) fn paths(group: &str, entries: &[ResourceInfo], dialect: Dialect) -> 
     paths
 }
 
-/// A verb, the HTTP method it has on a path, and its name in the extension.
+/// A verb, its HTTP method, and its name in `x-kubernetes-action`.
 type Method = (Verb, &'static str, &'static str);
 
 const COLLECTION: [Method; 3] = [
@@ -61,7 +61,8 @@ const SUBRESOURCE: [Method; 4] = [
     (Verb::Create, "post", "post"),
 ];
 
-/// The operations that `verbs` allow on one path. `body` is the kind that travels where it is not the resource's own.
+/// Returns the operations that `verbs` allow on one path. `body` is the kind of the request and response bodies, which differs
+/// from `kind` for some subresources.
 fn item(
     kind: &'static KindSchema,
     body: &'static KindSchema,
@@ -81,7 +82,7 @@ const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions
 const STATUS_ID: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 const PATCH_ID: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
 
-/// A query parameter: name, type, what it does.
+/// The name, type and description of a query parameter.
 type Parameter = (&'static str, &'static str, &'static str);
 
 const DRY_RUN: Parameter = ("dryRun", "string", "`All` processes the request without storing the result.");

@@ -1,7 +1,6 @@
-//! How often Services were given addresses and node ports, and how often they were refused: upstream's counters.
+//! Upstream's counters of successful and failed allocations of cluster IPs and node ports, with its names and labels.
 //!
-//! Owns what counts as an attempt, read off what a Service asked for and what became of it; names and labels are upstream's.
-//! It decides nothing and keeps nothing else.
+//! This module derives the attempts from the values that a Service requested and from the result. It has no effect on allocation.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -19,10 +18,10 @@ use service_allocators::{
 };
 use service_api::service::{cluster_ips, ports, spec_of};
 
-/// Prometheus' own buckets, which upstream takes.
+/// Prometheus' default buckets, which upstream uses.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// Whether the value was asked for or chosen.
+/// Whether a value was requested (static) or chosen by the allocator (dynamic).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Scope {
     Static,
@@ -54,7 +53,7 @@ impl Scope {
     }
 }
 
-/// The counters.
+/// The allocation metrics.
 pub(crate) struct Attempts {
     addresses: Family<OfAddress, Counter>,
     addresses_refused: Family<OfAddress, Counter>,
@@ -81,7 +80,7 @@ impl Default for Attempts {
     }
 }
 
-/// What a Service asks for, before anything is chosen for it.
+/// The values that a Service requests explicitly, before any are allocated.
 #[derive(Debug, Default)]
 pub(crate) struct Asked {
     addresses: Vec<IpAddr>,
@@ -89,7 +88,7 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
-    /// What `new` asks for that `old`, if there is one, does not have.
+    /// Returns the values that `new` requests and `old` does not have.
     pub(crate) fn of(new: &Service, old: Option<&Service>) -> Self {
         let had = old.map(Self::all).unwrap_or_default();
         let mut asked = Self::all(new);
@@ -108,14 +107,14 @@ impl Asked {
     }
 }
 
-/// A source that remembers what it could not choose.
+/// Wraps a source and records which kind of value it failed to choose.
 #[derive(Debug)]
 pub(crate) struct Watched<S> {
     source: S,
     lacked: Option<Lacked>,
 }
 
-/// What a source could not choose.
+/// The kind of value that a source failed to choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lacked {
     /// An address of this family.
@@ -129,7 +128,7 @@ impl<S> Watched<S> {
         Self { source, lacked: None }
     }
 
-    /// What could not be chosen last, if something could not.
+    /// Returns the kind of value of the last choice, if that choice failed.
     pub(crate) fn lacked(&self) -> Option<Lacked> {
         self.lacked
     }
@@ -170,14 +169,14 @@ impl<S: Source> Source for Watched<S> {
     }
 }
 
-/// The smallest ready range that has an address.
+/// Returns the smallest ready range that contains the address.
 fn range_of(ledger: &Ledger, address: IpAddr) -> Option<ServicePrefix> {
     let ready = ledger.addresses.usage().filter(|range| range.ready && range.prefix.covers(address));
     ready.map(|range| range.prefix).max_by_key(|prefix| prefix.net().prefix_len())
 }
 
 impl Attempts {
-    /// A Service is given what a plan takes; `took` is how long the plan took.
+    /// Counts the allocations of a successful plan. `took` is the time that planning took.
     pub(crate) fn given(&self, ledger: &Ledger, asked: &Asked, plan: &Plan, took: Duration) {
         for address in &plan.take_addresses {
             let Some(range) = range_of(ledger, *address) else { continue };
@@ -187,7 +186,7 @@ impl Attempts {
             self.addresses.get_or_create(&OfAddress { cidr, scope: scope.name() }).inc();
         }
         for claim in &plan.take_ports {
-            // A port that the Service holds already, and now for another protocol too, is not given anew.
+            // A port that the Service already has and now uses for another protocol is not a new allocation.
             if ledger.ports.holders(claim.port).iter().any(|holder| holder.owner == plan.service) {
                 continue;
             }
@@ -197,7 +196,7 @@ impl Attempts {
         }
     }
 
-    /// A Service is refused; `lacked` is what could not be chosen for it. What is wrong with it otherwise is no attempt.
+    /// Counts a failed allocation. `lacked` is the kind of value that could not be chosen. Other validation errors are not counted.
     pub(crate) fn refused(&self, ledger: &Ledger, asked: &Asked, lacked: Option<Lacked>) {
         let address = |range: &ServicePrefix, scope: Scope| {
             let labels = OfAddress { cidr: range.to_string(), scope: scope.name() };
@@ -226,7 +225,7 @@ impl Attempts {
         }
     }
 
-    /// Registers them where they are shown.
+    /// Registers the metrics.
     pub(crate) fn show(&self, metrics: &mut Metrics) {
         metrics.register(
             "kube_apiserver_clusterip_allocator_allocation",
@@ -267,7 +266,7 @@ mod tests {
 
     use crate::registry::testing::{Lab, lab};
 
-    /// Creates a Service; whether it was.
+    /// Creates a Service, and returns whether that succeeded.
     fn create(lab: &Lab, name: &str, spec: &Value) -> bool {
         let object = json!({"metadata": {"name": name, "namespace": "default"}, "spec": spec});
         lab.create("", "services", object).is_ok()
@@ -283,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_and_what_is_refused_is_counted_by_how_it_was_asked_for() {
+    fn allocations_and_errors_are_counted_by_scope() {
         let lab = lab(&["10.96.0.0/29"]);
         assert!(create(&lab, "named", &json!({"clusterIP": "10.96.0.2", "ports": [{"port": 80}]})));
         let ports = json!([{"name": "a", "port": 80, "nodePort": 30080}, {"name": "b", "port": 81}]);
@@ -301,7 +300,7 @@ mod tests {
             [
                 format!("{range}_errors_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 1"),
                 format!("{range}_total{{cidr=\"10.96.0.0/29\",scope=\"dynamic\"}} 1"),
-                // One of them is that of the Service `kubernetes`.
+                // One of the two is the address of the `kubernetes` Service.
                 format!("{range}_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 2"),
                 format!("{port}_errors_total{{scope=\"static\"}} 1"),
                 format!("{port}_total{{scope=\"dynamic\"}} 1"),
@@ -311,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_range_is_a_refusal_of_what_is_chosen() {
+    fn a_full_range_counts_as_a_dynamic_allocation_error() {
         let lab = lab(&["10.96.0.0/30"]);
         let given =
             (0..9).take_while(|at| create(&lab, &format!("s{at}"), &json!({"ports": [{"port": 80}]})));

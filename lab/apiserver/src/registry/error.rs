@@ -1,7 +1,7 @@
-//! What a refused request is answered with, below HTTP: a `metav1.Status` of a failure.
+//! The error type below the HTTP layer: the `metav1.Status` of a rejected request.
 //!
-//! The texts are those of `service_api::status`; errors that name a kind are made by `resource_info`. `http::errors` turns it into a response; it is
-//! the only place that does.
+//! The messages come from `service_api::status`, and `resource_info` builds the errors that name a kind. Only `http::errors`
+//! converts an error into a response.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use service_api::errors::FieldErrors;
@@ -9,13 +9,13 @@ use service_api::status;
 
 use crate::store::{ObjectError, WriteError};
 
-/// A refused request. Boxed: the success path should not carry its size.
+/// A rejected request. The Status is boxed to keep `Result`s small.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .status.message.as_deref().unwrap_or_default())]
 pub struct ApiError {
-    /// What the client is told.
+    /// The Status that is sent to the client.
     pub status: Box<Status>,
-    /// Texts for `Warning` headers: what there was to say before the request was refused.
+    /// The texts of the `Warning` headers that were collected before the request was rejected.
     pub warnings: Vec<String>,
 }
 
@@ -57,17 +57,17 @@ impl ApiError {
         self.status.reason.as_deref().unwrap_or_default()
     }
 
-    /// 422: the options of the request have faults.
+    /// Returns a 422 for invalid request options.
     pub fn invalid_options(kind: &str, errors: impl Into<FieldErrors>) -> Self {
         status::invalid("meta.k8s.io", kind, "", errors).into()
     }
 
-    /// 400: the request makes no sense.
+    /// Returns a 400 for a malformed request.
     pub fn bad_request(message: impl Into<String>) -> Self {
         status::bad_request(message).into()
     }
 
-    /// 500 in upstream's form for a fault of the server.
+    /// Returns a 500 for an internal error, in upstream's format.
     pub fn internal(message: &str) -> Self {
         status::internal_error(message).into()
     }

@@ -22,22 +22,22 @@ use super::attempts::Attempts;
 use super::owner_index::OwnerIndex;
 use crate::store::{Index, ObjectChange, ResourceId};
 
-/// The condition of the default ServiceCIDR that is false while a server was started with other ranges.
+/// The condition of a default range that is false while the server's flags specify another range.
 pub(crate) const CONSISTENT: &str = "Consistent";
 
 /// The annotation of the IPAddress and NodePort objects that the allocation controller creates and deletes.
 const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 
-/// Everything the lab keeps derived from its objects.
+/// All indexes that the lab derives from its objects.
 pub struct LabIndex {
-    /// Addresses and ports in use, and by whom.
+    /// The allocated addresses and ports, and their holders.
     pub services: ServiceIndex,
-    /// Who owns what, for garbage collection.
+    /// The owner references, for garbage collection.
     pub owners: OwnerIndex,
 }
 
 impl LabIndex {
-    /// An index of nothing yet.
+    /// Creates an empty index.
     pub fn new(registry: &Registry, families: ClusterFamilies, ports: PortLedger) -> Self {
         Self { services: ServiceIndex::new(registry, families, ports), owners: OwnerIndex::default() }
     }
@@ -52,11 +52,11 @@ impl Index for LabIndex {
 
 /// The allocators' ledger as an index of Services, IPAddresses, NodePorts, the ranges of both, and ServicePools.
 pub struct ServiceIndex {
-    /// What is taken, and what pools keep back.
+    /// The allocated values, and those that pools hold back.
     pub live: LiveLedger,
-    /// What is said of ranges that are not those of this start, if they are not.
+    /// The message that describes how the default ServiceCIDR differs from the flag, if it does.
     difference: Option<String>,
-    /// The same for node ports.
+    /// The same message for the default NodePortRange.
     pub(crate) port_difference: Option<String>,
     services: Option<ResourceId>,
     addresses: Option<ResourceId>,
@@ -64,9 +64,9 @@ pub struct ServiceIndex {
     ports: Option<ResourceId>,
     port_ranges: Option<ResourceId>,
     pools: Option<ResourceId>,
-    /// Who gives Services their values.
+    /// The component that allocates the values of Services.
     pub allocation: Allocation,
-    /// How often that was done, and refused.
+    /// The counters of successful and failed allocations.
     pub(crate) attempts: Attempts,
 }
 
@@ -81,7 +81,7 @@ pub enum Allocation {
 }
 
 impl ServiceIndex {
-    /// An index in which nothing is taken; `ports` says which node ports there are and who may share one.
+    /// Creates an index without allocations. `ports` defines the node port range and whether Services may share a port.
     pub fn new(registry: &Registry, families: ClusterFamilies, ports: PortLedger) -> Self {
         const NETWORKING: &str = "networking.k8s.io";
         Self {
@@ -104,12 +104,12 @@ impl ServiceIndex {
         self.live.services_with(address)
     }
 
-    /// In what the stored ranges differ from those of this start, if they do.
+    /// Returns the message that describes how the default ServiceCIDR differs from the flag, if it does.
     pub fn difference(&self) -> Option<&str> {
         self.difference.as_deref()
     }
 
-    /// How full each range is, and the node ports: what the gauges of `/metrics` show. Costs no walk over objects.
+    /// Returns the usage of each address range and of the node ports, for the gauges of `/metrics`. It does not scan any objects.
     pub fn usage(&self) -> Usage {
         Usage {
             ranges: self.live.ledger.addresses.usage().collect(),
@@ -152,7 +152,7 @@ impl ServiceIndex {
         }
     }
 
-    /// Which addresses a Service has.
+    /// Updates the ledger with a Service's addresses.
     fn follow_addresses(&mut self, change: &ObjectChange<'_>) {
         let before = change.old.map(|old| Addressed::read(&old.body)).unwrap_or_default();
         let after =
@@ -239,18 +239,18 @@ impl ServiceIndex {
     }
 }
 
-/// What is stored from now on; `None` for a delete, and for what can not be read, which is told.
+/// Deserializes the new version of an object. Returns `None` for a deletion, and after logging a decoding error.
 fn read<T: DeserializeOwned>(change: &ObjectChange<'_>) -> Option<T> {
     let read = T::deserialize(change.new?);
     read.inspect_err(|error| tracing::error!(%error, "failed to decode a stored object")).ok()
 }
 
-/// The time as pools count it.
+/// Returns the current time in the unit that pools use.
 pub(crate) fn now() -> Seconds {
     Timestamp::now().as_second()
 }
 
-/// The ServiceCIDR of the server's own start.
+/// The name of the default ServiceCIDR and of the default NodePortRange.
 const DEFAULT_RANGE: &str = "kubernetes";
 
 fn is_default_range(change: &ObjectChange<'_>) -> bool {
@@ -264,7 +264,7 @@ fn difference(range: &Value) -> Option<String> {
     told["message"].as_str().map(str::to_owned)
 }
 
-/// As much of a Service as tells its addresses.
+/// The fields of a Service that determine its addresses.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Addressed {
@@ -287,7 +287,7 @@ impl Addressed {
         serde_json::from_slice(body).unwrap_or_default()
     }
 
-    /// None for headless Services and those of type ExternalName.
+    /// Returns the cluster IPs. Headless and ExternalName Services have none.
     fn addresses(&self) -> SmallVec<[IpAddr; 2]> {
         let AddressedSpec { kind, cluster_ip, cluster_ips } = &self.spec;
         if kind.as_deref() == Some("ExternalName") {
@@ -299,7 +299,7 @@ impl Addressed {
     }
 }
 
-/// How full everything is.
+/// The usage of the address ranges and the node ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// Every range of every ServiceCIDR.
@@ -310,7 +310,7 @@ pub struct Usage {
     pub available_ports: u64,
 }
 
-/// A cheap look at stored JSON; only a Service whose text names a node port can hold one.
+/// A quick check of stored JSON: a Service can have a node port only if its text contains one of the field names.
 fn may_hold_ports(body: &[u8]) -> bool {
     const NAMES: [&[u8]; 2] = [b"\"nodePort\"", b"\"healthCheckNodePort\""];
     NAMES.iter().any(|name| body.windows(name.len()).any(|window| window == *name))

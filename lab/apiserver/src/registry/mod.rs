@@ -1,8 +1,8 @@
-//! The table of kinds and the verbs that work on all of them.
+//! The registry of kinds, and the generic verbs that work on all of them.
 //!
-//! Owns what a request means for stored objects: which steps a create, update, patch or delete takes, in which order,
-//! inside which transaction. It never sees a header, a media type or a connection, and knows no kind by name but through
-//! its [`resource_info::ResourceInfo`] (kinds are in [`kinds`]).
+//! This module defines the steps of a create, update, patch or delete, their order, and their transaction. It does not depend on
+//! headers, media types or connections. It handles each kind through its [`resource_info::ResourceInfo`], and the kinds
+//! themselves are in [`kinds`].
 
 pub(crate) mod attempts;
 pub(crate) mod custom;
@@ -36,29 +36,29 @@ pub use target::Target;
 /// A write transaction of the lab's store: `get`, `put`, `delete`, `index`.
 pub type Tx<'a> = crate::store::Tx<'a, LabIndex>;
 
-/// A look at the lab's store.
+/// A read-only view of the lab's store.
 pub type View<'a> = crate::store::View<'a, LabIndex>;
 
 /// The lab's store.
 pub type Store = crate::store::Store<LabIndex>;
 
-/// All kinds. A kind's position is its [`ResourceId`].
+/// The table of all kinds. A kind's index is its [`ResourceId`].
 pub struct Registry {
     entries: Vec<ResourceInfo>,
     derived: Vec<Derived>,
     by_path: HashMap<(&'static str, &'static str), ResourceId>,
     pub(crate) custom: CustomResources,
-    /// Warnings for whoever creates an object, by API group and resource.
+    /// The warnings for clients that create an object, by API group and resource.
     create_warnings: RwLock<Vec<((&'static str, &'static str), &'static str)>>,
     load_balancer_warning: OnceLock<&'static str>,
 }
 
-/// What is derived from an info once.
+/// The values that are computed once for each `ResourceInfo`.
 struct Derived {
     schema: &'static KindSchema,
-    /// What each stored body starts with.
+    /// The prefix of each stored body.
     prefix: String,
-    /// Where its objects are: its own place, or that of the resource it is a view of.
+    /// The resource that stores the objects: this one, or the one that it is a view of.
     stored: ResourceId,
 }
 
@@ -81,7 +81,7 @@ impl Registry {
             .map(|(_, warning)| *warning)
     }
 
-    /// A table of these kinds. A kind without a schema can not be read and is left out.
+    /// Creates a registry of these kinds. A kind without a schema cannot be decoded, so it is omitted.
     pub fn new(entries: Vec<ResourceInfo>) -> Self {
         let mut out = Self {
             entries: Vec::new(),
@@ -139,7 +139,7 @@ impl Registry {
         &self.entries
     }
 
-    /// All kinds with their places.
+    /// Returns all kinds with their IDs.
     pub fn ids(&self) -> impl Iterator<Item = (ResourceId, &ResourceInfo)> {
         (0..)
             .map(ResourceId)
@@ -147,7 +147,7 @@ impl Registry {
             .chain(std::iter::once(&self.custom).flat_map(CustomResources::ids))
     }
 
-    /// The kind at that position, which must come from this table.
+    /// Returns the kind with this ID, which must come from this registry.
     pub fn info(&self, id: ResourceId) -> &ResourceInfo {
         self.custom.storage(id).map_or_else(|| &self.entries[usize::from(id.0)], |served| &served.info)
     }
@@ -157,28 +157,28 @@ impl Registry {
         self.custom.storage(id).map_or_else(|| self.derived[usize::from(id.0)].schema, |served| served.schema)
     }
 
-    /// Where the objects of a resource are; another place for a view of another resource.
+    /// Returns the resource that stores the objects of `id`. It differs from `id` if that is a view of another resource.
     pub fn stored(&self, id: ResourceId) -> ResourceId {
         self.derived.get(usize::from(id.0)).map_or(id, |derived| derived.stored)
     }
 
-    /// What each stored body of that kind starts with: `kind` and `apiVersion`, up to the comma before the rest.
+    /// Returns the prefix of each stored body of the kind: `kind` and `apiVersion`, including the comma after them.
     pub fn prefix(&self, id: ResourceId) -> &str {
         self.derived.get(usize::from(id.0)).map_or("", |derived| &derived.prefix)
     }
 
-    /// Where the resource of that group and plural is.
+    /// Returns the ID of the resource with this group and plural name.
     pub fn id(&self, group: &str, resource: &str) -> Option<ResourceId> {
         self.by_path.get(&(group, resource)).copied().or_else(|| self.custom.id(group, resource))
     }
 
-    /// Where the kind of that `apiVersion` is, whatever its version.
+    /// Returns the ID of the kind in the group of `api_version`. The version is ignored.
     pub fn id_of_kind(&self, api_version: &str, kind: &str) -> Option<ResourceId> {
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
         self.ids().find(|(_, info)| info.group == group && info.kind == kind).map(|(id, _)| id)
     }
 
-    /// Names of the resources on disk, by place.
+    /// Returns the names of the resources on disk, indexed by ID.
     pub fn storage_names(&self) -> Vec<String> {
         let reserved = (0..custom::TABLES).map(|table| format!("custom-{table}"));
         self.entries.iter().map(ResourceInfo::qualified_resource).chain(reserved).collect()

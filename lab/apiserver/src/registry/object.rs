@@ -1,28 +1,28 @@
-//! The metadata of JSON objects: what the generic verbs read and set, whatever the kind.
+//! Accessors for the metadata of JSON objects, which the generic verbs use for all kinds.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// The characters of generated name suffixes: no vowels and nothing that is easily taken for another.
+/// The characters of generated name suffixes. Vowels and easily confused characters are excluded.
 const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// A text member of the metadata, empty if it is missing.
+/// Returns a string field of the metadata, or an empty string if it is missing.
 pub fn meta<'a>(object: &'a Value, field: &str) -> &'a str {
     object.get("metadata").and_then(|m| m.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// A numeric member of the metadata.
+/// Returns an integer field of the metadata.
 pub fn meta_number(object: &Value, field: &str) -> Option<i64> {
     object.get("metadata")?.get(field)?.as_i64()
 }
 
-/// A list of texts in the metadata (`finalizers`), empty if it is missing.
+/// Returns a string list of the metadata, such as `finalizers`. It is empty if the field is missing.
 pub fn meta_list<'a>(object: &'a Value, field: &str) -> Vec<&'a str> {
     let list = object.get("metadata").and_then(|m| m.get(field)).and_then(Value::as_array);
     list.map(|list| list.iter().filter_map(Value::as_str).collect()).unwrap_or_default()
 }
 
-/// The metadata to write to; made where it is missing.
+/// Returns the metadata for writing, and creates it if it is missing.
 pub fn meta_mut(object: &mut Value) -> &mut Map<String, Value> {
     if !object.is_object() {
         *object = json!({});
@@ -33,12 +33,12 @@ pub fn meta_mut(object: &mut Value) -> &mut Map<String, Value> {
     }
     match metadata {
         Value::Object(map) => map,
-        // Made an object just above.
+        // The value was replaced with an object above.
         _ => unreachable!("metadata is an object"),
     }
 }
 
-/// Sets a member of the metadata, or removes it.
+/// Sets a field of the metadata, or removes it if `value` is `None`.
 pub fn set_meta(object: &mut Value, field: &str, value: Option<Value>) {
     let metadata = meta_mut(object);
     match value {
@@ -47,12 +47,12 @@ pub fn set_meta(object: &mut Value, field: &str, value: Option<Value>) {
     };
 }
 
-/// Copies a member of the metadata from another object, its absence included.
+/// Copies a field of the metadata from another object, or removes it if that object does not have it.
 pub fn carry_meta(to: &mut Value, from: &Value, field: &str) {
     set_meta(to, field, from.get("metadata").and_then(|m| m.get(field)).cloned());
 }
 
-/// Carries over what no update changes: identity, and a deletion that has begun.
+/// Copies the fields that an update cannot change: the object's identity and its deletion state.
 pub fn carry_system_fields(new: &mut Value, old: &Value) {
     if meta(new, "uid").is_empty() {
         carry_meta(new, old, "uid");
@@ -67,15 +67,15 @@ pub fn carry_system_fields(new: &mut Value, old: &Value) {
     set_meta(new, "selfLink", None);
 }
 
-/// Is the object marked for deletion?
+/// Whether the object is marked for deletion.
 pub fn is_deleting(object: &Value) -> bool {
     object.get("metadata").and_then(|m| m.get("deletionTimestamp")).is_some_and(|time| !time.is_null())
 }
 
-/// A resource version, as a client writes one.
+/// Parses a resource version from a client.
 ///
 /// # Errors
-/// What Go says to text that is none.
+/// Go's error message if the text is not a valid version.
 pub fn parse_version(text: &str) -> Result<u64, String> {
     let numeric = text.bytes().all(|b| b.is_ascii_digit());
     let parsed = text.parse().ok().filter(|_| numeric);
@@ -85,10 +85,10 @@ pub fn parse_version(text: &str) -> Result<u64, String> {
     })
 }
 
-/// The resource version in a query.
+/// Parses the resource version of a query.
 ///
 /// # Errors
-/// What Kubernetes says to text that is none.
+/// Upstream's error message if the text is not a valid version.
 pub fn queried_version(text: &str) -> Result<u64, String> {
     parse_version(text).map_err(|why| format!("resourceVersion: Invalid value: {text:?}: {why}"))
 }
@@ -98,7 +98,7 @@ pub fn time_text(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// A time as [`time_text`] writes it, read back.
+/// Parses a time in the format of [`time_text`].
 pub fn parse_time(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
@@ -108,7 +108,7 @@ pub fn name_suffix(rng: &mut impl rand::RngExt) -> String {
     (0..5).map(|_| char::from(ALPHABET[rng.random_range(0..ALPHABET.len())])).collect()
 }
 
-/// The object as it stands in the store, parsed.
+/// Parses a stored body.
 pub fn parse(body: &[u8]) -> Value {
     serde_json::from_slice(body).unwrap_or_default()
 }

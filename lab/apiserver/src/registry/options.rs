@@ -1,28 +1,28 @@
-//! The options of a request once they are known to be sound, as the verbs take them.
+//! The validated request options that the verbs take.
 
 use crate::decode::FieldValidation;
 
 /// Options of a create, update or patch.
 #[derive(Clone, Debug, Default)]
 pub struct WriteOptions {
-    /// Who writes, for `metadata.managedFields`; given or taken from the User-Agent.
+    /// The field manager for `metadata.managedFields`, from the query or the User-Agent.
     pub manager: String,
-    /// What happens to unknown and duplicate fields.
+    /// How unknown and duplicate fields are handled.
     pub field_validation: FieldValidation,
-    /// Compute the answer, store nothing.
+    /// Whether to compute the response without storing anything.
     pub dry_run: bool,
-    /// Server-side apply: take fields over from other managers.
+    /// Whether a server-side apply takes over conflicting fields from other managers.
     pub force: bool,
 }
 
-/// What happens to the objects that name the deleted one as their owner.
+/// The propagation policy, which decides what happens to the dependents of a deleted object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Propagation {
-    /// They are deleted after it.
+    /// The dependents are deleted after their owner.
     Background,
-    /// They are deleted before it.
+    /// The dependents are deleted before their owner.
     Foreground,
-    /// They lose the reference.
+    /// The dependents are kept, and their owner reference is removed.
     Orphan,
 }
 
@@ -38,26 +38,26 @@ impl Propagation {
     }
 }
 
-/// What must hold of an object for a delete to be carried out.
+/// The conditions that an object must meet to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preconditions {
-    /// Its uid.
+    /// The required UID.
     pub uid: Option<String>,
-    /// Its resource version.
+    /// The required resource version.
     pub resource_version: Option<String>,
 }
 
 /// Options of a delete.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteOptions {
-    /// How long the object may live on, in seconds.
+    /// The grace period, in seconds.
     pub grace_seconds: Option<i64>,
-    /// What must hold of it.
+    /// The conditions that the object must meet.
     pub preconditions: Preconditions,
-    /// What happens to its dependents; `None`: the kind's default, background.
+    /// The propagation policy. `None` selects the default, which is background deletion.
     pub propagation: Option<Propagation>,
-    /// The client wants to be told (202) when the object is still there after the answer.
+    /// Whether the response is a 202 if the object still exists. It is set by `orphanDependents=false`.
     pub waits: bool,
-    /// Compute the answer, store nothing.
+    /// Whether to compute the response without storing anything.
     pub dry_run: bool,
 }

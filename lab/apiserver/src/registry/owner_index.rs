@@ -1,6 +1,6 @@
-//! Which objects name which owners in `metadata.ownerReferences`; by uid, for garbage collection.
+//! An index of `metadata.ownerReferences` by owner UID, for garbage collection.
 //!
-//! It knows what was written, not whether the owner exists.
+//! It records the references as they were written, whether or not the owner exists.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use serde_json::Value;
 
 use crate::store::{ObjectChange, ResourceId};
 
-/// The place of an object in the store.
+/// The key of an object in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
-    /// Which resource it is of.
+    /// The object's resource.
     pub resource: ResourceId,
     /// Empty for cluster-scoped kinds.
     pub namespace: Arc<str>,
-    /// Its name.
+    /// The object's name.
     pub name: Arc<str>,
 }
 
@@ -33,12 +33,12 @@ impl OwnerIndex {
         self.dependents.get(uid).into_iter().flatten()
     }
 
-    /// Has the object with this uid dependents?
+    /// Whether the object with this UID has dependents.
     pub fn has_dependents(&self, uid: &str) -> bool {
         self.dependents.contains_key(uid)
     }
 
-    /// All uids that some object names as an owner, with one of those objects' keys each.
+    /// Returns every UID that an object references as its owner, with the keys of all its dependents.
     pub fn owner_uids(&self) -> impl Iterator<Item = (&str, &BTreeSet<ObjectKey>)> {
         self.dependents.iter().map(|(uid, keys)| (&**uid, keys))
     }

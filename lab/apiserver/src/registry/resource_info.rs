@@ -1,4 +1,4 @@
-//! One row of the table of kinds: how a resource is addressed, discovered, shown and which rules it has.
+//! An entry in the table of kinds: a resource's path, discovery data, table columns and rules.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::error::ApiError;
 use super::strategy::{Strategy, Subresource};
 use super::table::Table;
 
-/// Do objects of a kind live in namespaces?
+/// Whether the objects of a kind are namespaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// Below `/namespaces/{namespace}/`.
@@ -19,7 +19,7 @@ pub enum Scope {
     Cluster,
 }
 
-/// What may be done with a resource; the order is that of discovery.
+/// The verbs of a resource, in the order of discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// POST.
@@ -41,7 +41,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// Everything a stored resource can.
+    /// All verbs.
     pub const ALL: &[Self] = &[
         Self::Create,
         Self::Delete,
@@ -53,7 +53,7 @@ impl Verb {
         Self::Watch,
     ];
 
-    /// Everything but deleting a collection (namespaces, services before v1.23).
+    /// All verbs except `deletecollection`, as for namespaces, and for Services before v1.23.
     pub const NO_DELETE_COLLECTION: &[Self] =
         &[Self::Create, Self::Delete, Self::Get, Self::List, Self::Patch, Self::Update, Self::Watch];
 
@@ -72,15 +72,15 @@ impl Verb {
     }
 }
 
-/// Another form in which stored objects are shown and written: a subresource with a kind of its own (`Scale`), or a
-/// second API for the same objects (events).
+/// An alternative form in which clients read and write stored objects: a subresource with its own kind (`Scale`), or a second API
+/// for the same objects (Events).
 #[derive(Clone, Copy, Debug)]
 pub struct Representation {
     /// The form's group, version and kind.
     pub kind: (&'static str, &'static str, &'static str),
-    /// A stored object in this form.
+    /// Converts a stored object into this form.
     pub show: fn(&Value) -> Value,
-    /// The stored object that an object in this form stands for; the first argument is what is stored now, if anything.
+    /// Converts an object in this form into the object to store. The first argument is the currently stored object, if any.
     pub take: fn(Option<&Value>, Value) -> Value,
 }
 
@@ -89,13 +89,13 @@ pub struct Representation {
 pub struct Sub {
     /// The path segment after the object's name.
     pub name: &'static str,
-    /// Which part of the object it is.
+    /// The part of the object that it addresses.
     pub part: Subresource,
     /// Group, version and kind of its body where that is not the object itself (`Scale`, `Binding`).
     pub kind: Option<(&'static str, &'static str, &'static str)>,
-    /// What may be done with it.
+    /// The supported verbs.
     pub verbs: &'static [Verb],
-    /// How the object is shown and written here, if not as itself.
+    /// The form in which clients read and write it, if that is not the object itself.
     pub form: Option<&'static Representation>,
 }
 
@@ -110,29 +110,29 @@ impl Sub {
     };
 }
 
-/// A field that a field selector may name, beside `metadata.name` and `metadata.namespace`, which all kinds have.
+/// A field that field selectors support for a kind, in addition to `metadata.name` and `metadata.namespace`.
 #[derive(Clone, Copy)]
 pub struct SelectableField {
     /// Its name in the selector, such as `spec.nodeName`.
     pub label: &'static str,
-    /// Its value; a missing field has the value of Go's zero (`""`, `"false"`, `"0"`).
+    /// Returns its value. A missing field has Go's zero value (`""`, `"false"` or `"0"`).
     pub value: fn(&Value) -> String,
 }
 
-/// A question that is posted and answered and that nothing stays of.
+/// A kind of review. The server evaluates a review and does not store it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Review {
-    /// Whose token is this?
+    /// `TokenReview`, which returns the user of a token.
     Token,
-    /// Who am I?
+    /// `SelfSubjectReview`, which returns the caller's identity.
     SelfSubject,
-    /// May I do this?
+    /// `SelfSubjectAccessReview`, which checks a permission of the caller.
     SelfSubjectAccess,
-    /// May somebody do this?
+    /// `SubjectAccessReview`, which checks a permission of any user.
     SubjectAccess,
-    /// May somebody do this in one namespace?
+    /// `LocalSubjectAccessReview`, which checks a permission of any user in one namespace.
     LocalSubjectAccess,
-    /// What may I do?
+    /// `SelfSubjectRulesReview`, which lists the caller's permissions.
     SelfSubjectRules,
 }
 
@@ -154,20 +154,20 @@ pub struct ResourceInfo {
     pub categories: &'static [&'static str],
     /// Namespaced or not.
     pub scope: Scope,
-    /// What may be done with it.
+    /// The supported verbs.
     pub verbs: &'static [Verb],
     /// Its subresources.
     pub subresources: &'static [Sub],
-    /// What field selectors may name.
+    /// The fields that field selectors support.
     pub fields: &'static [SelectableField],
     /// Its table.
     pub table: &'static Table,
     /// Its rules.
     pub strategy: Arc<dyn Strategy>,
-    /// Group and path segment of the resource whose objects these are, and how they are shown here; `None` for a
-    /// resource with objects of its own.
+    /// For a view of another resource: that resource's group and plural name, and the form in which this one serves its objects.
+    /// `None` for a resource that stores its own objects.
     pub view_of: Option<(&'static str, &'static str, &'static Representation)>,
-    /// The question that a create asks; `None` for a resource with objects.
+    /// The review that a create evaluates. `None` for a resource that stores objects.
     pub review: Option<Review>,
 }
 
@@ -186,7 +186,7 @@ impl ResourceInfo {
         qualified(self.resource, self.group)
     }
 
-    /// Is it below `/namespaces/{namespace}/`?
+    /// Whether the resource is namespaced.
     pub fn namespaced(&self) -> bool {
         self.scope == Scope::Namespaced
     }
@@ -208,17 +208,17 @@ impl ApiError {
         status::not_found(info.group, info.resource, name).into()
     }
 
-    /// 409: an object of the name exists.
+    /// 409: an object with this name already exists.
     pub fn already_exists(info: &ResourceInfo, name: &str) -> Self {
         status::already_exists(info.group, info.resource, name).into()
     }
 
-    /// 409: the object is another or newer one than the request was made for.
+    /// 409: the stored object has another UID or a newer version than the request expects.
     pub fn conflict(info: &ResourceInfo, name: &str, why: &str) -> Self {
         status::conflict(info.group, info.resource, name, why).into()
     }
 
-    /// 409 as above, for preconditions of a delete, where upstream names the kind in place of the resource.
+    /// 409 for a failed precondition of a delete, where upstream names the kind instead of the resource.
     pub fn precondition(info: &ResourceInfo, name: &str, why: &str) -> Self {
         status::conflict(info.group, info.kind, name, why).into()
     }
@@ -228,7 +228,7 @@ impl ApiError {
         status::forbidden(info.group, info.resource, name, why).into()
     }
 
-    /// 422: the object has faults.
+    /// 422: the object is invalid.
     pub fn invalid(info: &ResourceInfo, name: &str, errors: impl Into<FieldErrors>) -> Self {
         status::invalid(info.group, info.kind, name, errors).into()
     }

@@ -1,7 +1,6 @@
-//! What a list, watch or delete of a collection is narrowed to: selectors matched against stored objects.
+//! Matches the selectors of a list, watch or collection delete against stored objects.
 //!
-//! The grammar and the fields of each kind are `service_api`'s; here it is decided how little of an object has to be
-//! read for an answer.
+//! `service_api` defines the grammar and the fields of each kind. This module avoids parsing an object where it can.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -23,21 +22,21 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Parses both selectors of a query for that kind; 400 for what cannot be parsed or selected.
+    /// Parses both selectors for a kind. Returns a 400 for a syntax error or an unsupported field.
     pub fn parse(info: &ResourceInfo, labels: &str, fields: &str) -> Result<Self, ApiError> {
         let mut out = Self::read(labels, fields)?;
         out.fields.check(info.kind).map_err(|e| ApiError::bad_request(e.to_string()))?;
         Ok(out)
     }
 
-    /// Parses both selectors of a query, whatever they are for; 400 for what cannot be parsed.
+    /// Parses both selectors without checking their fields. Returns a 400 for a syntax error.
     pub fn read(labels: &str, fields: &str) -> Result<Self, ApiError> {
         let labels = labels::Selector::parse(labels).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = fields::Selector::parse(fields).map_err(|e| ApiError::bad_request(e.to_string()))?;
         Ok(Self { labels, fields })
     }
 
-    /// Does it let everything through?
+    /// Whether every object matches.
     pub fn is_everything(&self) -> bool {
         self.labels.is_empty() && self.fields.is_empty()
     }
@@ -47,12 +46,12 @@ impl Selection {
         self.labels.requirements.len() + self.fields.terms.len()
     }
 
-    /// The one name it selects, if it does so: a read of one object instead of a scan.
+    /// Returns the name if the selector requires an exact one, so that a single read can replace a scan.
     pub fn single_name(&self) -> Option<&str> {
         self.fields.exact("metadata.name")
     }
 
-    /// Is the object selected? Its body is parsed only when a field other than name and namespace is asked for.
+    /// Whether the object matches. Its body is parsed only for fields other than the name and the namespace.
     pub fn matches(&self, info: &ResourceInfo, object: &Stored) -> bool {
         let label = |key: &str| {
             let found = object.labels.iter().find(|(k, _)| k.as_ref() == key);

@@ -1,8 +1,8 @@
-//! What is particular to one kind: defaulting, preparation, validation, allocation and what follows a delete.
+//! The steps that are specific to a kind: defaulting, preparation, validation, allocation and cleanup after a delete.
 //!
-//! The generic verbs call these steps in upstream's order. All but the steps that take a transaction are pure; those
-//! see and stage writes of the transaction in which the object itself is stored, and are rolled back with it when a
-//! later step refuses the request (or when it is a dry run).
+//! The generic verbs call these steps in upstream's order. Steps that take no transaction are pure. The others read and stage
+//! writes in the transaction that stores the object, and are rolled back with it if a later step rejects the request or if it is
+//! a dry run.
 //!
 //! ```text
 //! create:  default -> managed fields -> check_create -> [tx: begin_create -> exists? -> put]
@@ -13,10 +13,10 @@
 //! check_create = prepare_create -> validate_create -> warnings, and likewise check_update
 //! ```
 //!
-//! A kind that allocates nothing is checked before the transaction, against the version that is there then; in the
-//! transaction it is seen whether that version still is. One that allocates has `allocate_create` and `allocate_update`
-//! instead, inside the transaction. A kind whose rules are written on a type takes these steps as a whole, so that it
-//! reads each version once for all of them.
+//! A kind that allocates nothing is validated before the transaction, against the current version, and the transaction checks
+//! that this version is still current. A kind that allocates uses `allocate_create` and `allocate_update` inside the transaction
+//! instead. A kind whose rules are written for a Rust type overrides these combined steps, so that it deserializes each version
+//! only once.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -47,28 +47,28 @@ pub enum Subresource {
     Resize,
 }
 
-/// What the steps inside a transaction may need beside the objects.
+/// The request context for the steps that run inside a transaction.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// All kinds, to find another kind's resource.
     pub registry: &'a Registry,
-    /// When the request came in; what a creation timestamp shows.
+    /// The time of the request, which is also used for creation timestamps.
     pub now: Timestamp,
-    /// Nothing of this transaction will stay.
+    /// Whether the transaction will be discarded.
     pub dry_run: bool,
 }
 
-/// What is to be said of an object before it is stored.
+/// The result of validating an object.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Findings {
-    /// All faults, those of its metadata included, in upstream's order; with any, it is not stored.
+    /// All validation errors, including those of the metadata, in upstream's order. An object with errors is not stored.
     pub faults: FieldErrors,
-    /// Texts of `Warning` headers; none for an object with faults.
+    /// The texts of `Warning` headers. An object with errors has none.
     pub warnings: Vec<String>,
 }
 
 impl Findings {
-    /// Of an object with faults, those; else what `warnings` says.
+    /// Creates the result. `warnings` is called only if there are no errors.
     pub fn new(faults: FieldErrors, warnings: impl FnOnce() -> Vec<String>) -> Self {
         let warnings = if faults.is_empty() { warnings() } else { Vec::new() };
         Self { faults, warnings }
@@ -83,19 +83,19 @@ pub trait Strategy: Send + Sync {
     /// Static defaults of the API version; applied to every decoded body and to every patched object.
     fn default(&self, _obj: &mut Value) {}
 
-    /// Is an object checked while something is allocated for it, by [`Strategy::allocate_create`] and
-    /// [`Strategy::allocate_update`]? If not, it is checked before the transaction begins.
+    /// Whether objects are validated during allocation, by [`Strategy::allocate_create`] and [`Strategy::allocate_update`].
+    /// Otherwise they are validated before the transaction begins.
     fn allocates(&self) -> bool {
         false
     }
 
-    /// What is wrong with an object that is too much for anything to be allocated for it; judged before the transaction.
+    /// Returns the errors of an object that is too large to be validated during allocation. This runs before the transaction.
     fn faults_at_sight(&self, _obj: &Value) -> FieldErrors {
         FieldErrors::new()
     }
 
-    /// What is wrong with an object, in its stored form, that was sent in another one, beyond what is wrong with it in any;
-    /// `live` is what is stored, if anything.
+    /// Returns the additional errors of an object that was sent in another representation. `obj` is in its stored form, and
+    /// `live` is the currently stored object, if any.
     fn view_faults(&self, _obj: &Value, _live: Option<&Value>) -> FieldErrors {
         FieldErrors::new()
     }
@@ -106,7 +106,7 @@ pub trait Strategy: Send + Sync {
         Findings::new(self.validate_create(obj), || self.warnings(obj, None, Subresource::None))
     }
 
-    /// Carries over what no update changes, prepares an update through `sub` and checks it.
+    /// Copies the system fields from `old`, then prepares and validates an update through `sub`.
     fn check_update(&self, new: &mut Value, old: &Value, sub: Subresource) -> Findings {
         carry_meta(new, old, "generation");
         self.prepare_update(new, old, sub);
@@ -114,11 +114,11 @@ pub trait Strategy: Send + Sync {
         Findings::new(self.validate_update(new, old, sub), || self.warnings(new, Some(old), sub))
     }
 
-    /// Allocates for a new object, stages the writes that belong to it, and checks it. What came through a subresource
-    /// gets nothing allocated, as upstream.
+    /// Allocates the values of a new object, stages the related writes, and validates it. As upstream, nothing is allocated for
+    /// an object that is created through a subresource.
     ///
     /// # Errors
-    /// What the allocation refuses.
+    /// If the allocation fails.
     fn allocate_create(
         &self,
         obj: &mut Value,
@@ -129,10 +129,10 @@ pub trait Strategy: Send + Sync {
         Ok(self.check_create(obj))
     }
 
-    /// Allocates for what an update through `sub` changed, stages the writes that belong to it, and checks it.
+    /// Allocates the values that an update through `sub` needs, stages the related writes, and validates it.
     ///
     /// # Errors
-    /// What the allocation refuses.
+    /// If the allocation fails.
     fn allocate_update(
         &self,
         new: &mut Value,
@@ -144,7 +144,7 @@ pub trait Strategy: Send + Sync {
         Ok(self.check_update(new, old, sub))
     }
 
-    /// Completes a new object from others in the transaction that stores it.
+    /// Completes a new object with data from other objects, in the transaction that stores it.
     fn begin_create(&self, _obj: &mut Value, _tx: &mut Tx<'_>, _ctx: &Context<'_>) -> Result<(), ApiError> {
         Ok(())
     }
@@ -154,10 +154,10 @@ pub trait Strategy: Send + Sync {
         service_api::meta::generated_name(base, suffix)
     }
 
-    /// Drops and sets what a creator may not decide (status, generation 1 where the kind has generations).
+    /// Resets the fields that a client may not set on create: the status, and the generation if the kind has one.
     fn prepare_create(&self, _obj: &mut Value) {}
 
-    /// All faults of a new object, faults of its metadata included, in upstream's order.
+    /// Returns all validation errors of a new object, including those of its metadata, in upstream's order.
     fn validate_create(&self, _obj: &Value) -> FieldErrors {
         FieldErrors::new()
     }
@@ -172,20 +172,21 @@ pub trait Strategy: Send + Sync {
         None
     }
 
-    /// Carries over, wipes and bumps the generation before an update through `sub` is validated.
+    /// Restores the fields that an update through `sub` may not change, and increments the generation. This runs before validation.
     fn prepare_update(&self, _new: &mut Value, _old: &Value, _sub: Subresource) {}
 
-    /// All faults of an update through `sub`, faults of its metadata included.
+    /// Returns all validation errors of an update through `sub`, including those of the metadata.
     fn validate_update(&self, _new: &Value, _old: &Value, _sub: Subresource) -> FieldErrors {
         FieldErrors::new()
     }
 
-    /// Can [`Strategy::on_read`] ever change an object of this kind? If not, bodies are shown unparsed.
+    /// Whether [`Strategy::on_read`] can change an object of this kind. If not, stored bodies are served without parsing.
     fn decorates(&self) -> bool {
         false
     }
 
-    /// Repairs what older writers stored before it is shown or compared (upstream's decorator). `true`: changed it.
+    /// Repairs an object that an older release stored, before it is served or compared, like upstream's decorator. Returns
+    /// whether it changed the object.
     fn on_read(&self, _obj: &mut Value) -> bool {
         false
     }
@@ -196,28 +197,28 @@ pub trait Strategy: Send + Sync {
         None
     }
 
-    /// May a PUT or apply patch create the object?
+    /// Whether a PUT may create the object, and likewise an apply patch of its status.
     fn create_on_update(&self) -> bool {
         false
     }
 
-    /// May an update leave `metadata.resourceVersion` out?
+    /// Whether an update may omit `metadata.resourceVersion`.
     fn unconditional_update(&self) -> bool {
         true
     }
 
-    /// How long a delete lets the object live, in seconds: `asked` is `gracePeriodSeconds` of the request, if it names
-    /// one. `None`: the kind knows no graceful deletion; `Some(0)`: at once.
+    /// Returns the grace period of a delete in seconds. `asked` is the request's `gracePeriodSeconds`. `None` means that the kind
+    /// has no graceful deletion, and `Some(0)` that the object is deleted immediately.
     fn grace_seconds(&self, _obj: &Value, _asked: Option<i64>) -> Option<i64> {
         None
     }
 
-    /// A reason to refuse a delete, if there is one.
+    /// Returns an error if the object may not be deleted.
     fn refuse_delete(&self, _obj: &Value) -> Option<ApiError> {
         None
     }
 
-    /// May the object, with no finalizer in its metadata, still not go (a namespace's `spec.finalizers`)?
+    /// Whether something other than `metadata.finalizers` blocks the deletion, such as a namespace's `spec.finalizers`.
     fn holds_deletion(&self, _obj: &Value) -> bool {
         false
     }
@@ -225,24 +226,23 @@ pub trait Strategy: Send + Sync {
     /// Called when a delete marks the object instead of removing it (a namespace's phase).
     fn mark_deleted(&self, _obj: &mut Value) {}
 
-    /// Called in the transaction that removes the object, whichever request removes it: frees and deletes what belongs
-    /// to it. When an update takes the last finalizer away it is called for the state before and the state after, so
-    /// what it looks for may be gone.
+    /// Releases and deletes everything that belongs to the object, in the transaction that removes it. If an update removes the
+    /// last finalizer, this is called for both the old and the new version, so the related objects may already be gone.
     fn after_delete(&self, _old: &Value, _tx: &mut Tx<'_>, _ctx: &Context<'_>) -> Result<(), ApiError> {
         Ok(())
     }
 
-    /// Called in the same transaction right after the object was removed: puts back what others still need.
+    /// Called in the same transaction right after the object is removed, to recreate it if another object still needs it.
     fn restore(&self, _old: &Value, _tx: &mut Tx<'_>, _ctx: &Context<'_>) -> Result<(), ApiError> {
         Ok(())
     }
 
-    /// What stands before `namespace/name` in upstream's storage key (some errors show it), if not the resource's name.
+    /// The prefix of `namespace/name` in upstream's storage key, which some errors show, if it is not the resource's name.
     fn storage_prefix(&self) -> Option<&'static str> {
         None
     }
 
-    /// Does DELETE answer with the deleted object in place of a Status (upstream's `ReturnDeletedObject`)?
+    /// Whether DELETE returns the deleted object instead of a Status, like upstream's `ReturnDeletedObject`.
     fn returns_deleted(&self) -> bool {
         false
     }

@@ -1,16 +1,16 @@
-//! What a request addresses: a collection, an object, or a part of one.
+//! The target of a request: a collection, an object or a subresource.
 
 use crate::store::ResourceId;
 
 use super::resource_info::Sub;
 use super::strategy::Subresource;
 
-/// A resource and, perhaps, one object of it.
+/// A resource, and optionally one of its objects.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// The kind's place in the table.
+    /// The ID of the kind in the registry.
     pub id: ResourceId,
-    /// The namespace; empty for cluster-scoped kinds and for all namespaces at once.
+    /// The namespace. It is empty for cluster-scoped kinds and for requests across all namespaces.
     pub namespace: String,
     /// The object's name; empty for a collection.
     pub name: String,
@@ -19,7 +19,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// One object, whole.
+    /// Returns the target for a whole object.
     pub fn object(id: ResourceId, namespace: &str, name: &str) -> Self {
         Self { id, namespace: namespace.to_owned(), name: name.to_owned(), sub: None }
     }
@@ -29,7 +29,7 @@ impl Target {
         self.sub.map_or(Subresource::None, |sub| sub.part)
     }
 
-    /// The subresource's name, as managed fields note it.
+    /// The subresource's name, as recorded in managed fields.
     pub fn sub_name(&self) -> Option<&'static str> {
         self.sub.map(|sub| sub.name)
     }

@@ -1,5 +1,4 @@
-//! A lab without HTTP for the tests of this crate: a store, the table of kinds, and creates and deletes that take the
-//! steps of the real verbs.
+//! A lab without HTTP for this crate's tests: a store, a registry, and write helpers that take the same steps as the real verbs.
 
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -17,7 +16,7 @@ pub(crate) struct Lab {
     pub(crate) store: Store<LabIndex>,
 }
 
-/// A lab in which nothing exists.
+/// Creates a lab without any objects.
 pub(crate) fn empty(ranges: &[&str]) -> Lab {
     let registry = Registry::new(kinds::entries());
     let ranges: Vec<IpNet> = ranges.iter().map(|range| range.parse().unwrap()).collect();
@@ -31,7 +30,7 @@ pub(crate) fn empty(ranges: &[&str]) -> Lab {
     Lab { registry, store }
 }
 
-/// A lab with the cluster's own objects.
+/// Creates a lab with the system objects.
 pub(crate) fn lab(ranges: &[&str]) -> Lab {
     let lab = empty(ranges);
     let settings = bootstrap::Settings {
@@ -127,7 +126,7 @@ impl Lab {
         Ok(serde_json::from_slice(&stored.map_err(ApiError::from)?.body).unwrap())
     }
 
-    /// Stores an object as an older server may have: past all rules.
+    /// Stores an object without any rules, as an older server might have stored it.
     pub(crate) fn put_unchecked(&self, group: &str, resource: &str, object: &Value) {
         let id = self.registry.id(group, resource).unwrap();
         let info = self.registry.info(id);
@@ -139,7 +138,7 @@ impl Lab {
         done.unwrap();
     }
 
-    /// Removes an object past all rules.
+    /// Removes an object without running any rules.
     pub(crate) fn remove_unchecked(&self, group: &str, resource: &str, namespace: &str, name: &str) {
         let id = self.registry.id(group, resource).unwrap();
         let last = self.get(group, resource, namespace, name).unwrap();
@@ -162,7 +161,7 @@ impl Lab {
     }
 }
 
-/// What an index that is told of the lab's objects afresh says.
+/// Rebuilds the index from the lab's objects, and returns its usage.
 pub(crate) fn reload(lab: &Lab, ranges: &[&str]) -> super::ledger_index::Usage {
     let copy = empty(ranges);
     let objects: Vec<_> = lab.store.read(|view| {
@@ -183,7 +182,7 @@ pub(crate) fn reload(lab: &Lab, ranges: &[&str]) -> super::ledger_index::Usage {
 }
 
 impl Lab {
-    /// The verbs of this lab.
+    /// Converts the lab into the API that the real verbs take.
     pub(crate) fn into_api(self) -> super::verbs::Api {
         super::verbs::Api { registry: self.registry, store: self.store }
     }

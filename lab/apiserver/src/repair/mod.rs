@@ -1,8 +1,8 @@
-//! Looks for allocations that contradict the Services: what an IPAddress object says against what a Service says.
+//! Finds and repairs inconsistencies between IPAddress objects and Services.
 //!
-//! The lab's own requests can not bring that about; users who edit IPAddress objects by hand, and data directories of
-//! older servers, can. What contradicts what is decided by [`service_allocators::audit()`]; [`apply`] puts right what
-//! has one right answer and tells the rest in Events.
+//! The lab's own allocation cannot cause them, but manual edits of IPAddress objects and data directories of older servers can.
+//! [`service_allocators::audit()`] finds them. [`apply`] repairs those that have an unambiguous fix, and reports the others in
+//! Events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,16 @@ use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex, Registry, Tx};
 use crate::store::{Event, EventType, ListWatch, ResourceId, Store, Stored, Update, View, WriteError};
 
-/// How often the allocations are looked at, as upstream.
+/// The interval between repair passes, which is the same as upstream's.
 const INTERVAL: Duration = Duration::from_mins(3);
-/// How long an address without a Service may stay, as upstream.
+/// How long an IPAddress without a Service is kept, which is the same as upstream.
 const GRACE: Duration = Duration::from_mins(1);
 
-/// Repairs at once and every few minutes, until `closing`. When somebody deletes the IPAddress of a Service that still
-/// has the address, at once: until it is back another Service could take it. When somebody makes one for a Service that
-/// does not have it, after a minute, as upstream. Where a controller allocates, that is its business and nothing is done.
+/// Runs a repair pass at the start and every few minutes, until `closing` is cancelled.
+///
+/// Deleting the IPAddress of a Service that still has the address triggers a pass immediately, to restore the record of the
+/// allocation. Creating one for a Service that does not have the address triggers a pass after a minute, as upstream. If a
+/// controller allocates the addresses, it also repairs them, and this function returns immediately.
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     if api.store.read(|view| view.index().services.allocation) == Allocation::Reconcile {
         return;
@@ -73,13 +75,13 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     }
 }
 
-/// What an event of an IPAddress calls for.
+/// Whether and when an IPAddress event triggers a repair pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Call {
     None,
-    /// The allocator's address of a Service that does not have it.
+    /// An IPAddress with the allocator's label names a Service that does not have the address.
     Later,
-    /// The address of a Service that has it is gone.
+    /// The IPAddress was deleted although its Service has the address.
     Now,
 }
 
@@ -104,11 +106,11 @@ impl Call {
     }
 }
 
-/// Looks once, puts right what can be, and writes an Event about everything that concerns a Service; all in one
-/// transaction. Returns what was found. Looking alone holds nobody up.
+/// Runs one repair pass and returns its findings. The repairs, and an Event for each finding that concerns a Service, are written
+/// in one transaction. A pass that finds nothing does not block writers.
 ///
 /// # Errors
-/// When the store does not take the writes; nothing was changed then.
+/// If the write to the store fails, in which case nothing is changed.
 pub fn apply(
     store: &Store<LabIndex>,
     registry: &Registry,
@@ -146,14 +148,14 @@ pub fn apply(
     })
 }
 
-/// What is compared, as it is stored.
+/// The stored objects that a pass compares.
 struct Objects {
     services: Vec<Arc<Stored>>,
     addresses: Vec<Arc<Stored>>,
 }
 
 impl Objects {
-    /// Each object is read, reduced to what is compared, and dropped: tens of thousands must not be there at once.
+    /// Reduces each parsed object to the compared fields and drops it, so that tens of thousands are never in memory together.
     fn look(&self, limits: &Limits) -> Vec<Finding> {
         let claim = |stored: &Arc<Stored>| Some(Claim::of(&serde_json::from_slice(&stored.body).ok()?));
         let claims: Vec<Claim> = self.services.iter().filter_map(claim).collect();
@@ -163,7 +165,7 @@ impl Objects {
     }
 }
 
-/// What an IPAddress object of that name says; `None` when the name is no address.
+/// Returns the audit record of an IPAddress, or `None` if its name is not a valid address.
 fn holding(name: &str, object: &Value) -> Option<AddressRecord> {
     let parent = |field: &str| {
         object.pointer(&format!("/spec/parentRef/{field}")).and_then(Value::as_str).unwrap_or_default()
@@ -208,7 +210,7 @@ fn repair(tx: &mut Tx<'_>, registry: &Registry, finding: &Finding, now: Timestam
     Ok(())
 }
 
-/// One Event a Service and reason; what is seen again is counted.
+/// Emits one Event for each Service and reason. A repeated finding increments its count.
 fn tell(
     tx: &mut Tx<'_>,
     registry: &Registry,
@@ -272,7 +274,7 @@ mod tests {
     const ADDRESSES: (&str, &str) = ("networking.k8s.io", "ipaddresses");
 
     #[test]
-    fn nothing_is_found_when_all_is_right() {
+    fn a_consistent_store_has_no_findings() {
         let lab = lab(&["10.96.0.0/12", "fd00:10:96::/112"]);
         create(&lab, "a", &json!({"ports": [{"port": 80}], "ipFamilyPolicy": "PreferDualStack"}));
         create(&lab, "h", &json!({"ports": [{"port": 80}], "clusterIP": "None"}));
@@ -297,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_address_comes_back() {
+    fn a_deleted_ip_address_is_recreated() {
         let lab = lab(&["10.96.0.0/12"]);
         create(&lab, "a", &json!({"ports": [{"port": 80}], "clusterIP": "10.96.0.60"}));
         lab.remove_unchecked(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60");
@@ -311,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_contradicts_a_service_calls_for_a_pass() {
+    fn only_inconsistent_events_trigger_a_pass() {
         let lab = lab(&["10.96.0.0/12"]);
         let id = |group: &str, resource: &str| lab.registry.id(group, resource).unwrap();
         let mut watch = lab.store.read_and_watch(id(ADDRESSES.0, ADDRESSES.1), |_| ()).1;
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_allocator_leaked_is_freed() {
+    fn only_leaked_addresses_of_the_allocator_are_released() {
         let lab = lab(&["10.96.0.0/12"]);
         let labels = json!({"ipaddress.kubernetes.io/managed-by": ipaddress::MANAGER});
         let parent = json!({"resource": "services", "namespace": "default", "name": "gone"});
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_two_answers_is_only_told() {
+    fn an_ambiguous_finding_is_only_reported() {
         let lab = lab(&["10.96.0.0/12"]);
         create(&lab, "a", &json!({"ports": [{"port": 80}], "clusterIP": "10.96.0.60"}));
         lab.remove_unchecked(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60");

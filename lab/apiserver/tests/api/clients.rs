@@ -1,4 +1,4 @@
-//! What client libraries and kubectl ask for beside the verbs of objects.
+//! Tests the requests that client libraries and kubectl send in addition to the basic verbs.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::support::{Client, client};
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-/// Clients made from the OpenAPI documents ask for discovery with a slash at the end.
+/// Clients that are generated from the OpenAPI documents request discovery with a trailing slash.
 #[rstest]
 #[case("/version", 200)]
 #[case("/version/", 200)]
@@ -86,7 +86,7 @@ async fn paths(#[case] path: &str, #[case] code: u16) {
     "services \"web\": proxy is not served: Services carry no traffic without --network (docs/lab-api.md)"
 )]
 #[tokio::test]
-async fn what_is_not_served_is_named(
+async fn errors_name_the_unserved_resource(
     #[case] method: &str,
     #[case] path: &str,
     #[case] code: u16,
@@ -135,9 +135,9 @@ async fn evictions() {
     client.get(&format!("{PODS}/web")).await.expect(404);
 }
 
-/// What `kubectl debug` and `kubectl patch --subresource resize` send.
+/// These are the requests that `kubectl debug` and `kubectl patch --subresource resize` send.
 #[tokio::test]
-async fn parts_of_a_pod_are_written_by_themselves() {
+async fn pod_subresources_update_only_their_own_fields() {
     let client = client();
     make_pod(&client, "p").await;
     let strategic = "application/strategic-merge-patch+json";
@@ -158,7 +158,7 @@ async fn parts_of_a_pod_are_written_by_themselves() {
     );
 }
 
-/// What Helm's default driver does: a Secret a release, found by labels, updated by its whole.
+/// Helm's default driver stores one Secret for each release, finds it by labels, and updates it with a PUT.
 #[tokio::test]
 async fn secrets_as_helm_writes_them() {
     let client = client();
@@ -190,7 +190,7 @@ async fn secrets_as_helm_writes_them() {
 }
 
 #[tokio::test]
-async fn secrets_are_bytes() {
+async fn secret_values_are_stored_as_base64() {
     let client = client();
     let body = json!({"metadata": {"name": "s"}, "data": {"a": "eA=="}, "stringData": {"a": "y", "b": "z"}});
     let made = client.post(SECRETS, &body).await.expect(201);
@@ -205,9 +205,9 @@ async fn secrets_are_bytes() {
     client.merge(&format!("{SECRETS}/s"), &json!({"metadata": {"labels": {"a": "b"}}})).await.expect(200);
 }
 
-/// Older clients (kubectl before 1.22) send evictions in their first version.
+/// Older clients (kubectl before 1.22) send evictions as `policy/v1beta1`.
 #[tokio::test]
-async fn an_eviction_may_come_in_its_older_version() {
+async fn a_v1beta1_eviction_is_accepted() {
     let client = client();
     let pod = json!({"metadata": {"name": "old"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     client.post(PODS, &pod).await.expect(201);

@@ -1,4 +1,4 @@
-//! What becomes of dependents and of the content of a namespace, with the server's own controllers running.
+//! Tests garbage collection and namespace deletion, with the server's built-in controllers running.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn owned(name: &str, owner: &Value, blocks: bool) -> Value {
     map
 }
 
-/// Waits until the watch tells that the object is gone.
+/// Waits until the watch reports that the object was deleted.
 async fn gone(watch: &mut Watch, name: &str) {
     let seen = async {
         while let Some(event) = watch.next().await {
@@ -46,7 +46,7 @@ fn collect(client: &Client) -> Running {
 }
 
 #[tokio::test]
-async fn dependents_follow_their_owner() {
+async fn dependents_are_deleted_after_their_owner() {
     let client = client();
     let _running = collect(&client);
     let mut watch = client.open_watch(&format!("{CONFIG_MAPS}?watch=1")).await;
@@ -59,7 +59,7 @@ async fn dependents_follow_their_owner() {
 }
 
 #[tokio::test]
-async fn a_child_of_nobody_goes() {
+async fn a_dependent_of_a_missing_owner_is_deleted() {
     let client = client();
     let _running = collect(&client);
     let mut watch = client.open_watch(&format!("{CONFIG_MAPS}?watch=1")).await;
@@ -111,7 +111,7 @@ async fn orphans_lose_their_owner_and_stay() {
 #[case(false)]
 #[case(true)]
 #[tokio::test]
-async fn a_namespace_goes_when_it_is_empty(#[case] held: bool) {
+async fn a_namespace_is_deleted_once_it_is_empty(#[case] held: bool) {
     let client = client();
     let _running = collect(&client);
     let mut watch = client.open_watch("/api/v1/namespaces?watch=1").await;

@@ -1,4 +1,4 @@
-//! How objects go: finalizers, grace, preconditions, policies, collections, namespaces.
+//! Tests deletion: finalizers, grace periods, preconditions, propagation policies, collections and namespaces.
 
 use super::support::*;
 use rstest::rstest;
@@ -11,7 +11,7 @@ fn held(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_finalizer_holds_until_any_request_takes_it_away() {
+async fn a_finalizer_blocks_deletion_until_a_put_or_patch_removes_it() {
     let client = client();
     for (name, by_put) in [("a", true), ("b", false)] {
         let one = path(CONFIG_MAPS, name);
@@ -43,7 +43,7 @@ async fn an_object_under_deletion_is_still_updated() {
 }
 
 #[tokio::test]
-async fn options_that_are_null_are_none() {
+async fn null_delete_options_are_accepted() {
     let client = client();
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     client.delete_with(&path(CONFIG_MAPS, "a"), &Value::Null).await.expect(200);
@@ -61,7 +61,7 @@ async fn options_that_are_null_are_none() {
 #[case(json!({"gracePeriodSeconds": "1"}), 400)]
 #[case(json!({"dryRun": ["All"]}), 200)]
 #[tokio::test]
-async fn a_delete_that_must_not_happen_does_not(#[case] options: Value, #[case] code: u16) {
+async fn rejected_and_dry_run_deletes_write_nothing(#[case] options: Value, #[case] code: u16) {
     let client = client();
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let before = client.revision();
@@ -71,7 +71,7 @@ async fn a_delete_that_must_not_happen_does_not(#[case] options: Value, #[case] 
 }
 
 #[tokio::test]
-async fn a_bound_pod_gets_its_grace() {
+async fn a_bound_pod_gets_a_grace_period() {
     let client = client();
     let one = path(PODS, "p");
     client.post(PODS, &pod("p", "node")).await.expect(201);
@@ -107,7 +107,7 @@ async fn a_policy_becomes_a_finalizer() {
 }
 
 #[tokio::test]
-async fn an_old_client_that_deletes_dependents_is_told_that_its_object_is_still_there() {
+async fn orphan_dependents_false_returns_202_while_the_object_exists() {
     let client = client();
     let mut held = config_map("a");
     held["metadata"]["finalizers"] = json!(["example.com/hold"]);
@@ -118,7 +118,7 @@ async fn an_old_client_that_deletes_dependents_is_told_that_its_object_is_still_
 }
 
 #[tokio::test]
-async fn an_unknown_policy_is_refused_with_those_there_are() {
+async fn an_unknown_policy_is_rejected_with_the_supported_values() {
     let client = client();
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let refused =
@@ -130,7 +130,7 @@ async fn an_unknown_policy_is_refused_with_those_there_are() {
 }
 
 #[tokio::test]
-async fn a_collection_goes_by_selector() {
+async fn delete_collection_applies_the_selector() {
     let client = client();
     for name in ["a", "b", "c"] {
         client.post(CONFIG_MAPS, &config_map(name)).await.expect(201);
@@ -142,7 +142,7 @@ async fn a_collection_goes_by_selector() {
 }
 
 #[tokio::test]
-async fn a_namespace_is_closed_before_it_goes() {
+async fn a_terminating_namespace_rejects_new_objects() {
     let client = client();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
     client.post("/api/v1/namespaces", &namespace).await.expect(201);

@@ -1,4 +1,4 @@
-//! Reading collections: pages, past states, selectors, and the forms of an answer.
+//! Tests lists: pagination, older revisions, selectors and response formats.
 
 use super::support::*;
 use rstest::rstest;
@@ -13,7 +13,7 @@ async fn with_maps(names: &[&str]) -> Client {
 }
 
 #[tokio::test]
-async fn pages_show_the_state_of_the_first_one() {
+async fn all_pages_are_read_at_the_revision_of_the_first() {
     let client = with_maps(&["a", "b", "c", "d"]).await;
     let first = client.get(&format!("{CONFIG_MAPS}?limit=2")).await.expect(200);
     assert_eq!(names(&first), ["a", "b"]);
@@ -37,7 +37,7 @@ async fn pages_show_the_state_of_the_first_one() {
 #[case("limit=4", &["a", "b", "c", "d"], false)]
 #[case("limit=2&resourceVersion=0", &["a", "b", "c", "d"], false)]
 #[tokio::test]
-async fn a_full_page_is_the_last_one_when_nothing_at_all_follows(
+async fn a_full_page_has_a_continue_token_if_any_object_follows(
     #[case] query: &str,
     #[case] expected: &[&str],
     #[case] goes_on: bool,
@@ -63,7 +63,7 @@ async fn a_full_page_is_the_last_one_when_nothing_at_all_follows(
 }
 
 #[tokio::test]
-async fn a_past_state_is_read_exactly() {
+async fn list_honours_the_resource_version_match() {
     let client = with_maps(&["a", "b"]).await;
     let then = version(&client.get(CONFIG_MAPS).await.expect(200)).to_owned();
     client.delete(&path(CONFIG_MAPS, "a")).await.expect(200);
@@ -82,7 +82,7 @@ async fn a_past_state_is_read_exactly() {
 }
 
 #[tokio::test]
-async fn a_forgotten_state_says_how_to_go_on() {
+async fn an_expired_continue_token_returns_a_new_one() {
     let client = with_maps(&["a", "b", "c"]).await;
     let first = client.get(&format!("{CONFIG_MAPS}?limit=1")).await.expect(200);
     let token = first["metadata"]["continue"].as_str().unwrap().to_owned();
@@ -102,7 +102,7 @@ async fn a_forgotten_state_says_how_to_go_on() {
 }
 
 #[tokio::test]
-async fn a_long_list_is_whole() {
+async fn a_streamed_list_is_complete() {
     let client = client();
     for n in 0..900 {
         let mut map = config_map(&format!("m{n:04}"));
@@ -117,7 +117,7 @@ async fn a_long_list_is_whole() {
 }
 
 #[tokio::test]
-async fn answers_take_the_form_that_is_asked_for() {
+async fn responses_have_the_requested_format() {
     let client = with_maps(&["a"]).await;
     let yaml = client.get_as(&path(CONFIG_MAPS, "a"), "application/yaml").await;
     assert!(yaml.text.contains("\n  name: a\n"), "{}", yaml.text);
@@ -154,7 +154,7 @@ async fn answers_take_the_form_that_is_asked_for() {
 }
 
 #[tokio::test]
-async fn options_that_contradict_each_other_are_refused() {
+async fn invalid_and_conflicting_options_are_rejected() {
     let client = client();
     for (query, code) in [
         ("resourceVersionMatch=Exact", 422),
@@ -186,7 +186,7 @@ async fn options_that_contradict_each_other_are_refused() {
     "continue key is not valid: encoded start key empty (version meta.k8s.io/v1)"
 )]
 #[tokio::test]
-async fn a_token_that_no_list_has_given_is_refused(#[case] token: &str, #[case] why: &str) {
+async fn a_malformed_continue_token_is_rejected(#[case] token: &str, #[case] why: &str) {
     for more in ["", "&resourceVersion=5"] {
         let refused =
             client().get(&format!("{CONFIG_MAPS}?limit=1&continue={token}{more}")).await.expect(400);
@@ -194,7 +194,7 @@ async fn a_token_that_no_list_has_given_is_refused(#[case] token: &str, #[case] 
     }
 }
 
-/// What cannot be read is told before what may not be combined, and an empty number is none.
+/// Syntax errors are reported before invalid combinations of options, and an empty string is not a valid number.
 #[rstest]
 #[case("limit=", 400)]
 #[case("timeoutSeconds=", 400)]
@@ -203,7 +203,7 @@ async fn a_token_that_no_list_has_given_is_refused(#[case] token: &str, #[case] 
 #[case("watch=1&continue=x", 422)]
 #[case("fieldSelector=%3D", 200)]
 #[tokio::test]
-async fn options_are_judged_in_order(#[case] query: &str, #[case] code: u16) {
+async fn options_are_validated_in_order(#[case] query: &str, #[case] code: u16) {
     let answer = client().get(&format!("{CONFIG_MAPS}?{query}")).await;
     assert_eq!(answer.code.as_u16(), code, "{}", answer.text);
 }
@@ -212,6 +212,6 @@ async fn options_are_judged_in_order(#[case] query: &str, #[case] code: u16) {
 #[case("watch=1", "application/yaml")]
 #[case("limit=1", "application/*")]
 #[tokio::test]
-async fn forms_that_are_not_given(#[case] query: &str, #[case] accept: &str) {
+async fn unsupported_formats_are_rejected(#[case] query: &str, #[case] accept: &str) {
     assert_eq!(client().get_as(&format!("{CONFIG_MAPS}?{query}"), accept).await.code, 406);
 }

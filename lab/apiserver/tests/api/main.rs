@@ -1,4 +1,4 @@
-//! The verbs of the API against a lab in this process: what clients may rely on, whatever the kind.
+//! Tests the API's verbs against an in-process lab: the behaviour that clients may rely on for every kind.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::missing_panics_doc, missing_docs, unreachable_pub)]
 

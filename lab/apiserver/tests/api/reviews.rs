@@ -1,4 +1,4 @@
-//! Questions about callers, and requests in another's name.
+//! Tests reviews and impersonation.
 
 use axum::body::Body;
 use http::Request;
@@ -18,7 +18,7 @@ fn list_services() -> Value {
     json!({"verb": "list", "resource": "services", "namespace": "shop"})
 }
 
-/// A request of the token's holder, in the name that the headers give.
+/// Sends a request with the token and the given impersonation headers.
 async fn ask(
     client: &Client,
     method: &str,
@@ -36,7 +36,7 @@ async fn ask(
     (answer.code.as_u16(), answer.json())
 }
 
-/// What client libraries send has neither kind nor `apiVersion`; a server takes both from the path.
+/// Client libraries send neither `kind` nor `apiVersion`, so the server takes both from the path.
 #[tokio::test]
 async fn a_review_needs_no_kind() {
     let client = client();
@@ -73,13 +73,13 @@ async fn a_review_needs_no_kind() {
     ".authorization.k8s.io \"\" is invalid: spec.resourceAttributes.labelSelector.requirements: Required value: when \
      spec.resourceAttributes.labelSelector is specified, requirements or rawSelector is required")]
 #[tokio::test]
-async fn faults_of_a_question(#[case] path: &str, #[case] spec: Value, #[case] message: &str) {
+async fn invalid_access_reviews_are_rejected(#[case] path: &str, #[case] spec: Value, #[case] message: &str) {
     let refused = client().post(path, &json!({"spec": spec})).await.expect(422);
     assert_eq!(refused["message"], json!(message));
 }
 
 #[tokio::test]
-async fn a_question_has_no_metadata() {
+async fn an_access_review_with_metadata_is_rejected() {
     let body = json!({"metadata": {"name": "x"}, "spec": {"resourceAttributes": {}}});
     let refused = client().post(ACCESS, &body).await.expect(422);
     assert_eq!(refused["details"]["causes"][0]["field"], json!("metadata"));
@@ -109,14 +109,14 @@ async fn tokens(#[case] token: &str, #[case] expected: Value) {
     "nonResourceAttributes": {"path": "/metrics", "verb": "get"}}), true)]
 #[case::bob_metrics(json!({"user": "bob", "nonResourceAttributes": {"path": "/metrics", "verb": "get"}}), false)]
 #[tokio::test]
-async fn what_others_may_do(#[case] spec: Value, #[case] allowed: bool) {
+async fn subject_access_reviews_check_other_users(#[case] spec: Value, #[case] allowed: bool) {
     let answer = client().post(SUBJECT, &json!({"spec": spec})).await.expect(201);
     assert_eq!(answer["status"]["allowed"], json!(allowed));
 }
 
-/// A request in the name of somebody else gets what that one may do, and never more.
+/// An impersonated request has exactly the permissions of the impersonated user.
 #[tokio::test]
-async fn a_request_in_anothers_name() {
+async fn impersonation_uses_the_permissions_of_the_impersonated_user() {
     let client = guarded("secret");
     let bob = [("impersonate-user", "bob"), ("impersonate-group", "dev"), ("impersonate-uid", "7")];
     let (_, who) = ask(&client, "POST", WHOAMI, &bob, &json!({})).await;

@@ -84,7 +84,7 @@ async fn custom_resources_survive_a_restart() {
     let mut config = config("10.96.0.0/12");
     config.data_dir = Some(directory.path().join("data"));
     let client = client_of(&config);
-    // A restart meets the definitions in the opposite order.
+    // A restart loads the definitions in the opposite order.
     for kind in ["Widget", "Gadget"] {
         client.post(CRDS, &definition(kind)).await.expect(201);
     }

@@ -50,7 +50,7 @@ pub fn client_of(config: &LabConfig) -> Client {
     Client { router: lab.trusting(), api: lab.api() }
 }
 
-/// A lab that wants this token.
+/// Starts a lab that requires this token.
 pub fn guarded(token: &str) -> Client {
     let config = LabConfig { token: Some(Token::new(token)), ..config("10.96.0.0/16") };
     let lab = Portless::open(&config).unwrap();
@@ -62,7 +62,7 @@ impl Client {
         Arc::clone(&self.api)
     }
 
-    /// The store's revision: equal before and after means that nothing was written.
+    /// Returns the store's revision. If it is unchanged, nothing was written.
     pub fn revision(&self) -> u64 {
         #[allow(clippy::redundant_closure_for_method_calls)]
         // The method's lifetime is too narrow for `read`.
@@ -135,7 +135,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// The next event; `None` when the server has ended the watch.
+    /// Returns the next event, or `None` if the server has closed the watch.
     pub async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some((line, rest)) = self.text.split_once('\n') {

@@ -1,4 +1,4 @@
-//! What a refusal says, what a dry run shows, and that what is in use can not be taken.
+//! Tests error messages, dry runs, and that a value in use cannot be allocated again.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ async fn make(client: &Client, name: &str, spec: Value) -> Value {
 }
 
 #[tokio::test]
-async fn the_address_of_a_living_service_is_never_free() {
+async fn the_address_of_an_existing_service_is_never_free() {
     let client = client();
     make(&client, "a", json!({"clusterIP": "10.96.0.77"})).await;
     let thief = service("b", json!({"clusterIP": "10.96.0.77"}));
@@ -43,7 +43,7 @@ async fn the_address_of_a_living_service_is_never_free() {
     assert_eq!(client.get(&held).await.expect(200)["spec"]["parentRef"]["name"], json!("a"));
     let moved = client.merge(&held, &json!({"spec": {"parentRef": {"name": "b"}}})).await;
     assert_eq!(moved.code, 422, "{}", moved.text);
-    // With a finalizer it is marked first and comes back when that is gone.
+    // With a finalizer, the IPAddress is first marked for deletion, and is recreated when the finalizer is removed.
     client.merge(&held, &json!({"metadata": {"finalizers": ["example.com/hold"]}})).await.expect(200);
     client.delete(&held).await.expect(200);
     client.merge(&held, &json!({"metadata": {"finalizers": null}})).await.expect(200);
@@ -51,9 +51,9 @@ async fn the_address_of_a_living_service_is_never_free() {
     assert!(client.get(&held).await.expect(200)["metadata"].get("deletionTimestamp").is_none());
 }
 
-/// Who made a mistake hears of it, also while no address is left.
+/// Validation errors are reported even if no address is left.
 #[tokio::test]
-async fn a_full_range_does_not_hide_a_mistake() {
+async fn a_full_range_does_not_hide_validation_errors() {
     let client = client_of(&config("10.97.0.0/30"));
     make(&client, "a", json!({})).await;
     let full = client.post(SERVICES, &service("b", json!({}))).await.expect(500);
@@ -75,7 +75,7 @@ async fn a_full_range_does_not_hide_a_mistake() {
     client.merge(&path, &change).await.expect(422);
 }
 
-/// A dry run shows what could be given, is refused as the request itself, and takes nothing.
+/// A dry run returns values that could be allocated, fails like the real request, and allocates nothing.
 #[rstest]
 #[case::free(json!({"type": "NodePort"}), 201)]
 #[case::taken(json!({"clusterIP": "10.96.0.77"}), 422)]
@@ -105,7 +105,7 @@ async fn dry_runs(#[case] spec: Value, #[case] code: u16) {
 }
 
 #[tokio::test]
-async fn a_dry_run_of_a_change() {
+async fn a_dry_run_update_allocates_nothing() {
     let client = client();
     make(&client, "held", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30077}]})).await;
     make(&client, "a", json!({})).await;
@@ -120,7 +120,7 @@ async fn a_dry_run_of_a_change() {
 }
 
 #[tokio::test]
-async fn a_terminating_range_is_said() {
+async fn the_error_names_a_terminating_range() {
     let client = client();
     let range = json!({"metadata": {"name": "extra", "finalizers": ["example.com/hold"]}, "spec": {"cidrs": ["10.200.0.0/24"]}});
     client.post("/apis/networking.k8s.io/v1/servicecidrs", &range).await.expect(201);
@@ -136,7 +136,7 @@ async fn a_terminating_range_is_said() {
     );
 }
 
-/// What upstream answers with 500 and the client can mend is a 4xx with its field.
+/// Where upstream returns a 500 for a mistake that the client can correct, the lab returns a 4xx that names the field.
 #[rstest]
 #[case::unknown(json!({"spec": {"topologyKeys": ["*"]}}), "spec.topologyKeys")]
 #[case::twice(json!({"spec": {"ports": [{"port": 80}, {"port": 80}]}}), "spec.ports")]
@@ -146,7 +146,7 @@ async fn a_terminating_range_is_said() {
 #[case::finalizer(json!({"metadata": {"finalizers": ["a/b", "a/b"]}}), "metadata.finalizers")]
 #[case::status(json!({"status": {"colour": "red"}}), "status.colour")]
 #[tokio::test]
-async fn an_apply_with_a_mistake(#[case] change: Value, #[case] field: &str) {
+async fn an_invalid_apply_is_rejected_with_its_field(#[case] change: Value, #[case] field: &str) {
     let mut body = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "u"}});
     for (part, value) in change.as_object().unwrap() {
         for (name, value) in value.as_object().unwrap() {
@@ -161,7 +161,7 @@ async fn an_apply_with_a_mistake(#[case] change: Value, #[case] field: &str) {
 }
 
 #[tokio::test]
-async fn versions_that_are_none() {
+async fn invalid_resource_versions_are_rejected() {
     let client = client();
     let made = make(&client, "a", json!({})).await;
     let mut dumped = made.clone();
@@ -178,9 +178,9 @@ async fn versions_that_are_none() {
     assert_eq!(refused["details"]["causes"][0]["field"], json!("metadata.resourceVersion"));
 }
 
-/// A lab that is started with other ranges than its data has goes on with those, and says so where somebody looks.
+/// A lab that starts with other ranges than the stored ones keeps those, and reports that in its readiness check and in warnings.
 #[tokio::test]
-async fn ranges_of_another_start_are_told() {
+async fn a_range_flag_that_differs_from_the_store_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let stored = |range| LabConfig { data_dir: Some(dir.path().to_owned()), ..config(range) };
     drop(client_of(&stored("10.96.0.0/16")));

@@ -1,4 +1,4 @@
-//! Watches: where they begin, what a selector makes of an event, the mark of a streaming list, and how they end.
+//! Tests watches: their starting point, selectors, the bookmark of a streaming list, and timeouts.
 
 use super::support::*;
 use serde_json::{Value, json};
@@ -29,12 +29,12 @@ async fn an_object_enters_and_leaves_a_selection() {
     assert_eq!(told(&events), [("ADDED", "a"), ("DELETED", "a"), ("ADDED", "a"), ("DELETED", "a")]);
     let versions: Vec<u64> = events.iter().map(|e| version(&e["object"]).parse().unwrap()).collect();
     assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
-    // What leaves is shown as it was while it was selected.
+    // An object that stops matching is sent in its last matching version.
     assert_eq!(events[1]["object"]["metadata"]["labels"]["x"], "1");
 }
 
 #[tokio::test]
-async fn a_streaming_list_ends_with_a_mark() {
+async fn a_streaming_list_ends_with_a_bookmark() {
     let client = client();
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
@@ -58,7 +58,7 @@ async fn a_streaming_list_ends_with_a_mark() {
 }
 
 #[tokio::test]
-async fn a_mark_is_an_empty_object_of_the_kind() {
+async fn a_bookmark_is_an_empty_object_of_the_kind() {
     let client = client();
     for (collection, empty) in [
         ("/api/v1/namespaces/none/services", json!({"spec": {}, "status": {"loadBalancer": {}}})),
@@ -80,7 +80,7 @@ async fn a_mark_is_an_empty_object_of_the_kind() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_when_its_time_is_over() {
+async fn a_watch_closes_after_its_timeout() {
     let client = client();
     let mut watch =
         client.open_watch(&format!("{CONFIG_MAPS}?watch=1&resourceVersion=0&timeoutSeconds=1")).await;
@@ -114,7 +114,7 @@ async fn one_object_is_watched_by_its_path() {
     let client = client();
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     client.post(CONFIG_MAPS, &config_map("b")).await.expect(201);
-    // In its plain form the path of an object gives the object, also to who asks for a watch.
+    // A GET of an object's normal path ignores the `watch` parameter.
     let shown = client.get(&format!("{}?watch=1", path(CONFIG_MAPS, "b"))).await.expect(200);
     assert_eq!(shown["metadata"]["name"], "b");
     let old_form = client.watch("/api/v1/watch/namespaces/default/configmaps/a", 1).await;
@@ -122,7 +122,7 @@ async fn one_object_is_watched_by_its_path() {
 }
 
 #[tokio::test]
-async fn a_time_that_no_clock_reaches_is_a_long_time() {
+async fn extreme_timeouts_are_accepted() {
     let client = client();
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     for seconds in [i64::MAX, i64::MAX / 1000, -1, 0] {

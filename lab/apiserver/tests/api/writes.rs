@@ -1,4 +1,4 @@
-//! Creates, updates and patches: what they check, what they keep, and that a refused one leaves no trace.
+//! Tests creates, updates and patches: their validation, the fields that they keep, and that a rejected one writes nothing.
 
 use super::support::*;
 use axum::body::Body;
@@ -52,7 +52,7 @@ use serde_json::{Value, json};
 #[case("TRACE", "/version", "", "", 405)]
 #[case("GET", "/api/v1/nothing", "", "", 404)]
 #[tokio::test]
-async fn a_refused_request_leaves_no_trace(
+async fn a_rejected_request_writes_nothing(
     #[case] method: &str,
     #[case] path: &str,
     #[case] media: &str,
@@ -71,7 +71,7 @@ async fn a_refused_request_leaves_no_trace(
 }
 
 #[tokio::test]
-async fn an_oversized_body_is_refused() {
+async fn an_oversized_body_is_rejected() {
     let client = client();
     let request = Request::post(CONFIG_MAPS).body(Body::from(vec![b' '; 3 * 1024 * 1024 + 1])).unwrap();
     let status = client.send(request).await.expect(413);
@@ -117,7 +117,7 @@ const IGNORED: &str = r#"299 - "spec.externalName is ignored when spec.type is n
 #[case::strict("POST", "?fieldValidation=Strict", JSON, json!({"ports": [{"port": 0}], "x": 1}), 400, &[])]
 #[case::ignored("POST", "?fieldValidation=Ignore", JSON, json!({"ports": [{"port": 0}], "x": 1}), 422, &[])]
 #[tokio::test]
-async fn a_refusal_says_what_it_warned_of_before(
+async fn a_rejection_includes_the_earlier_warnings(
     #[case] method: &str,
     #[case] at: &str,
     #[case] media: &str,
@@ -139,7 +139,7 @@ async fn a_refusal_says_what_it_warned_of_before(
 #[case("+5", 422)]
 #[case("5", 201)]
 #[tokio::test]
-async fn an_update_that_makes_an_object_reads_its_version(#[case] given: &str, #[case] code: u16) {
+async fn create_on_update_validates_the_resource_version(#[case] given: &str, #[case] code: u16) {
     let client = client();
     let mut wanted = service("a");
     wanted["metadata"]["resourceVersion"] = json!(given);
@@ -147,7 +147,7 @@ async fn an_update_that_makes_an_object_reads_its_version(#[case] given: &str, #
 }
 
 #[tokio::test]
-async fn an_apply_that_names_a_uid_makes_no_object() {
+async fn an_apply_with_a_uid_does_not_create_an_object() {
     let client = client();
     let mut wanted = service("a");
     wanted["apiVersion"] = json!("v1");
@@ -162,7 +162,7 @@ async fn an_apply_that_names_a_uid_makes_no_object() {
 }
 
 #[tokio::test]
-async fn another_namespace_is_told_before_another_name() {
+async fn a_wrong_namespace_is_reported_before_a_wrong_name() {
     let client = client();
     let mut other = config_map("b");
     other["metadata"]["namespace"] = json!("other");
@@ -172,7 +172,7 @@ async fn another_namespace_is_told_before_another_name() {
 }
 
 #[tokio::test]
-async fn a_dry_run_shows_what_would_be_and_keeps_nothing() {
+async fn a_dry_run_returns_the_result_and_stores_nothing() {
     let client = client();
     let before = client.revision();
     let shown = client.post(&format!("{SERVICES}?dryRun=All"), &service("a")).await.expect(201);
@@ -184,7 +184,7 @@ async fn a_dry_run_shows_what_would_be_and_keeps_nothing() {
 }
 
 #[tokio::test]
-async fn only_a_real_version_is_too_much_for_a_create() {
+async fn create_rejects_only_a_valid_nonzero_resource_version() {
     let client = client();
     let of = |name: &str, version: &str| {
         let mut map = config_map(name);
@@ -217,9 +217,9 @@ async fn names_are_generated_and_stay_unique() {
     }
 }
 
-/// Report P03.
+/// Covers report P03 in `tests/reports`.
 #[tokio::test]
-async fn creating_what_exists_costs_nothing() {
+async fn a_duplicate_create_allocates_nothing() {
     let client = client_of(&config("10.97.0.0/28"));
     client.post(SERVICES, &service("a1")).await.expect(201);
     let before = client.revision();
@@ -276,7 +276,7 @@ async fn a_pod_is_bound_once() {
 }
 
 #[tokio::test]
-async fn a_scale_and_an_event_are_other_forms_of_an_object() {
+async fn scale_and_events_v1_are_views_of_stored_objects() {
     let client = client();
     let deployments = "/apis/apps/v1/namespaces/default/deployments";
     let deployment = json!({
@@ -308,24 +308,24 @@ async fn a_scale_and_an_event_are_other_forms_of_an_object() {
     assert_eq!(client.get(events).await.expect(200)["items"][0]["note"], "said");
 }
 
-/// The two members that say what a body is are read in any case.
+/// The field names `kind` and `apiVersion` are matched case-insensitively.
 #[rstest]
 #[case(json!({"KIND": "Pod", "metadata": {"name": "a"}}), 400)]
 #[case(json!({"Kind": "ConfigMap", "metadata": {"name": "a"}}), 201)]
 #[tokio::test]
-async fn a_body_says_what_it_is(#[case] body: Value, #[case] code: u16) {
+async fn the_kind_field_is_case_insensitive(#[case] body: Value, #[case] code: u16) {
     client().post(CONFIG_MAPS, &body).await.expect(code);
 }
 
 #[tokio::test]
-async fn the_first_document_counts() {
+async fn only_the_first_yaml_document_is_read() {
     let text = "metadata: {name: a}\ndata: {x: z}\n---\nmetadata: {name: b}\n";
     let answer = client().request("POST", CONFIG_MAPS, "application/yaml", text).await.expect(201);
     assert_eq!(answer["metadata"]["name"], "a");
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_not_another_one() {
+async fn a_put_with_a_uid_does_not_create_a_missing_object() {
     let client = client();
     let wanted = json!({"metadata": {"name": "a", "uid": "u"}});
     client.put(&path(CONFIG_MAPS, "a"), &wanted).await.expect(404);
@@ -335,7 +335,7 @@ async fn what_is_not_there_is_not_another_one() {
 }
 
 #[tokio::test]
-async fn nobody_owns_a_deletion_that_is_not() {
+async fn a_dropped_deletion_timestamp_has_no_field_manager() {
     let body =
         json!({"metadata": {"name": "a", "deletionTimestamp": "2026-01-01T00:00:00Z"}, "data": {"x": "y"}});
     let made = client().post(CONFIG_MAPS, &body).await.expect(201);
@@ -343,7 +343,7 @@ async fn nobody_owns_a_deletion_that_is_not() {
     assert_eq!(owned.get("f:metadata"), None, "{owned}");
 }
 
-/// Who applies what is there already owns it and wrote nothing.
+/// A manager that applies the existing values becomes their owner, but its entry has no time, because nothing changed.
 #[tokio::test]
 async fn an_apply_that_changes_nothing_has_no_time() {
     let client = client();
@@ -359,9 +359,9 @@ async fn an_apply_that_changes_nothing_has_no_time() {
     }
 }
 
-/// A newer API of a kind asks for more than the one it is stored in.
+/// events.k8s.io/v1 validates more strictly than core/v1, in which Events are stored.
 #[tokio::test]
-async fn events_are_whole_in_their_newer_api() {
+async fn events_v1_is_validated_strictly() {
     let client = client();
     let events = "/apis/events.k8s.io/v1/namespaces/default/events";
     let poor =
@@ -389,7 +389,7 @@ async fn events_are_whole_in_their_newer_api() {
     changed["note"] = json!("new");
     let refused = client.put(&path(events, "e"), &changed).await.expect(422);
     assert_eq!(refused["details"]["causes"][0]["field"], json!("message"));
-    // Through the older one it may change, as upstream.
+    // As upstream, core/v1 allows the change.
     let core = "/api/v1/namespaces/default/events";
     client.merge(&path(core, "e"), &json!({"message": "new"})).await.expect(200);
     client
@@ -398,9 +398,9 @@ async fn events_are_whole_in_their_newer_api() {
         .expect(201);
 }
 
-/// Managers of a version that the kind does not have are forgotten.
+/// Managed fields entries for a version that the kind does not have are dropped.
 #[tokio::test]
-async fn managers_of_an_unknown_version_are_forgotten() {
+async fn managers_of_an_unknown_version_are_dropped() {
     let client = client();
     let entry = |manager: &str, version: &str| {
         json!({
@@ -420,7 +420,7 @@ async fn managers_of_an_unknown_version_are_forgotten() {
     assert_eq!(left["metadata"].get("managedFields"), None);
 }
 
-/// A body of 3 MB of `{}` used to take 2 GB.
+/// Without this limit, a 3 MB body of `{}` takes 2 GB of memory.
 #[rstest]
 #[case::create("POST", SERVICES, "application/json", 400)]
 #[case::yaml("POST", SERVICES, "application/yaml", 400)]
@@ -432,7 +432,7 @@ async fn managers_of_an_unknown_version_are_forgotten() {
     400
 )]
 #[tokio::test]
-async fn a_body_has_no_more_objects_than_can_be_worked_on(
+async fn a_body_with_too_many_objects_is_rejected(
     #[case] method: &str,
     #[case] path: &str,
     #[case] media: &str,

@@ -1,11 +1,11 @@
-//! Bodies: small ones of every shape, and large ones that repeat one thing, which is what costs more than it should.
+//! Generates request bodies: small ones of every shape, and large repetitive ones, which expose excessive resource use.
 
 use std::fmt::Write as _;
 
 use rand::prelude::*;
 use rand::rngs::StdRng;
 
-/// Largest number of repetitions in a large input; more in long runs.
+/// The maximum number of repetitions in a large input. It is higher in long runs.
 static MANY: std::sync::LazyLock<usize> =
     std::sync::LazyLock::new(|| if crate::long_run().is_some() { 20_000 } else { 1_000 });
 
@@ -75,15 +75,15 @@ fn value(rng: &mut StdRng, depth: usize) -> String {
     }
 }
 
-/// The same thing many times, each with its number where a `@` stands.
+/// Repeats `item` many times, and replaces each `@` with the index of the repetition.
 pub(crate) fn repeated(rng: &mut StdRng, item: &str) -> String {
-    // A server reads no body of more than three megabytes.
+    // The server rejects bodies above 3 MiB, so much longer inputs are pointless.
     let count = rng.random_range(1..*MANY).min(1 + 4_000_000 / (1 + item.len()));
     let items: Vec<String> = (0..count).map(|at| item.replace('@', &at.to_string())).collect();
     items.join(",")
 }
 
-/// A list or map that is long in one place.
+/// Generates a long list or map.
 fn long(rng: &mut StdRng) -> String {
     let item = pick(
         rng,
@@ -145,7 +145,7 @@ fn nested(rng: &mut StdRng) -> String {
     format!("{}1{}", open.repeat(depth), close.repeat(depth))
 }
 
-/// Damages a text in a few places, now and then.
+/// Sometimes corrupts a few bytes of the text or truncates it.
 pub(crate) fn damaged(rng: &mut StdRng, text: String) -> Vec<u8> {
     let mut bytes = text.into_bytes();
     if rng.random_bool(0.3) {
@@ -169,7 +169,7 @@ pub(crate) fn json_body(rng: &mut StdRng) -> Vec<u8> {
 pub(crate) fn yaml_body(rng: &mut StdRng) -> Vec<u8> {
     let text = match rng.random_range(0..6) {
         0 => object(rng),
-        // Each alias stands for ten of the one before.
+        // Each alias expands to ten copies of the previous one.
         1 => {
             let mut text = "a0: &a0 x\n".to_owned();
             for at in 1..rng.random_range(2..12) {

@@ -1,8 +1,7 @@
-//! Every decoder of what a request brings, on requests that nobody would write: none may panic, and none may take more
-//! memory than a stated multiple of what it was given.
+//! Fuzzes every request decoder. None may panic, or use more memory than a fixed multiple of its input size.
 //!
-//! A few cases of each target run with the other tests. `hack/fuzz.sh MINUTES` runs the same for longer, with other seeds
-//! and larger inputs, and names inputs that take long.
+//! A few cases of each target run with the other tests. `hack/fuzz.sh MINUTES` runs them for longer, with other seeds and larger
+//! inputs, and also reports slow inputs.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -22,20 +21,20 @@ use crate::targets::{Target, targets};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// How many times its size, and that of the object it changes, a request may take.
+/// The memory that a request may use, as a multiple of its size plus that of the object that it changes.
 const FACTOR: usize = 256;
-/// What each object or list in it may take beyond that: `{}` is three bytes of a list, and an object once it has its defaults.
+/// The additional memory allowed for each object or list. A `{}` takes three bytes in a list, but becomes a whole defaulted object.
 const CONTAINER: usize = 2048;
 /// Cases of each target in a test run.
 const CASES: u64 = 60;
-/// An input that takes more of a processor than this is named, in long runs.
+/// In long runs, an input that takes more CPU time than this is a failure.
 const SLOW: Duration = Duration::from_secs(2);
 
-/// Runs one case and says what is wrong with it.
+/// Runs one case, and returns an error if it exceeds a limit.
 fn run(target: &Target, seed: u64) -> Result<(), String> {
     let mut rng = StdRng::seed_from_u64(seed);
     let body = (target.input)(&mut rng);
-    // In YAML, an item may be a line's hyphen.
+    // In YAML, a hyphen can start a list item.
     let containers = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b'-')).count();
     let allowed = target.base
         + FACTOR * (body.len() + target.beside)
@@ -55,18 +54,18 @@ fn run(target: &Target, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// What this process has used: others may keep the machine busy.
+/// Returns the CPU time of this process, which does not depend on the other load on the machine.
 fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-/// How long `hack/fuzz.sh` wants each target to run.
+/// Returns the duration for each target if `hack/fuzz.sh` started this run.
 fn long_run() -> Option<Duration> {
     let minutes = std::env::var("FUZZ_MINUTES").ok()?.parse::<f64>().ok()?;
     Some(Duration::from_secs_f64(minutes * 60.0))
 }
 
-/// Runs a target, and adds what is wrong.
+/// Runs all cases of a target, and appends its failures.
 fn run_all(target: &Target, failures: &mut Vec<String>) {
     let begun = Instant::now();
     let first = long_run().map_or(0, |_| rand::random::<u64>() >> 1);
@@ -74,11 +73,11 @@ fn run_all(target: &Target, failures: &mut Vec<String>) {
     while long_run().map_or(cases < CASES, |time| begun.elapsed() < time) {
         let seed = first + cases;
         cases += 1;
-        // An abort leaves no other trace of what it was given.
+        // If the process aborts, this line is the only record of the input.
         if std::env::var_os("FUZZ_TRACE").is_some() {
             eprintln!("{} seed {seed}", target.name);
         }
-        // What a failed case was given can be made again from the seed.
+        // The input of a failed case can be regenerated from its seed.
         let outcome =
             std::panic::catch_unwind(|| run(target, seed)).unwrap_or_else(|_| Err("panic".to_owned()));
         if let Err(fault) = outcome {
@@ -91,9 +90,9 @@ fn run_all(target: &Target, failures: &mut Vec<String>) {
     }
 }
 
-/// One test for all targets: memory is counted for the whole process, so they run one after the other.
+/// All targets run sequentially in one test, because memory is measured for the whole process.
 #[test]
-fn no_request_takes_more_than_its_share() {
+fn no_request_panics_or_exceeds_its_memory_limit() {
     let only = std::env::var("FUZZ_TARGET").ok();
     let seed = std::env::var("FUZZ_SEED").ok().and_then(|seed| seed.parse().ok());
     let mut failures = Vec::new();

@@ -1,4 +1,4 @@
-//! What stands in a request beside its body: selectors, tokens of pages, whole queries, the `Accept` header.
+//! Generates the parts of a request other than the body: selectors, continue tokens, whole queries and the `Accept` header.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 use crate::bodies::{damaged, pick, repeated};
 
-/// A server reads no longer request line.
+/// The server accepts no longer request line than this.
 const LONGEST: usize = 60_000;
 
 fn cut(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -51,7 +51,7 @@ pub(crate) fn field_selector(rng: &mut StdRng) -> Vec<u8> {
     damaged(rng, text)
 }
 
-/// A token as lists answer with, or nearly so.
+/// Generates a valid or nearly valid continue token.
 fn token(rng: &mut StdRng) -> Vec<u8> {
     let version = pick(rng, &["meta.k8s.io/v1", "meta.k8s.io/v2", ""]);
     let revision =
@@ -130,7 +130,7 @@ pub(crate) fn query(rng: &mut StdRng) -> Vec<u8> {
     cut(out)
 }
 
-/// Percent-encoded, but for letters and digits.
+/// Percent-encodes everything except letters and digits.
 fn escaped(bytes: &[u8]) -> Vec<u8> {
     let one = |byte: &u8| {
         if byte.is_ascii_alphanumeric() { vec![*byte] } else { format!("%{byte:02X}").into_bytes() }
@@ -138,7 +138,7 @@ fn escaped(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().flat_map(one).collect()
 }
 
-/// As it stands, but for what no request line may have.
+/// Returns the bytes unencoded, without those that cannot appear in a query value.
 fn plain(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().copied().filter(|byte| byte.is_ascii_graphic() && *byte != b'#' && *byte != b'&').collect()
 }

@@ -1,4 +1,4 @@
-//! Whole requests to a server in this process, so that what comes after decoding is tried as well.
+//! Sends whole requests to an in-process server, to also fuzz the steps after decoding.
 
 use std::cell::LazyCell;
 
@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 
 use crate::targets::live;
 
-/// No answer is longer than this: the server holds a handful of objects.
+/// The maximum length of a response. The server holds only a few objects.
 const LONGEST: usize = 1 << 20;
 
 struct Server {
@@ -56,7 +56,7 @@ fn start() -> Server {
 
 impl Server {
     fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
-        // What no request line can have never comes to a server.
+        // A path that is not a valid URI could never reach a server.
         let Ok(uri) = path.parse::<Uri>() else { return };
         let mut request = Request::builder().method(method).uri(uri);
         for (name, value) in headers {
@@ -68,14 +68,14 @@ impl Server {
             let code = response.status();
             let mut frames = BodyDataStream::new(response.into_body());
             let mut answer = Vec::new();
-            // A watch has no end: what there is at once is enough.
+            // A watch does not end, so read only the frames that are ready immediately.
             while let Some(frame) = futures::FutureExt::now_or_never(frames.next()).flatten() {
                 answer.extend(frame.unwrap());
             }
             // The OpenAPI document has a fixed size, which grows with the number of kinds.
             let limit = if path.starts_with("/openapi/") { 2 * LONGEST } else { LONGEST };
             assert!(answer.len() < limit, "an answer of {} bytes", answer.len());
-            // Upstream's code for that one mistake.
+            // An invalid resource version is the only client error that gets a 500, as upstream.
             let told = String::from_utf8_lossy(&answer).contains("resourceVersion: Invalid value");
             assert!(code.as_u16() != 500 || told, "{method} {path}: {}", String::from_utf8_lossy(&answer));
         });
@@ -88,7 +88,7 @@ fn ask(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-/// Collections, each with a name and a version in which a body is posted to it.
+/// The collections that each body is posted to.
 const COLLECTIONS: [&str; 8] = [
     "/api/v1/namespaces/default/services",
     "/api/v1/namespaces/default/configmaps",

@@ -1,4 +1,4 @@
-//! What is fuzzed: a way to make an input, and what takes it.
+//! The fuzz targets. Each has an input generator and a function that consumes the input.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub(crate) struct Target {
     pub(crate) name: &'static str,
     pub(crate) input: fn(&mut StdRng) -> Vec<u8>,
     pub(crate) run: fn(&[u8]),
-    /// Memory that a request of no size may take.
+    /// The memory that an empty request may use.
     pub(crate) base: usize,
     /// The size of the object that is changed.
     pub(crate) beside: usize,
@@ -31,7 +31,7 @@ pub(crate) fn targets() -> Vec<Target> {
         target("yaml", bodies::yaml_body, |body| decoded(body, Media::Yaml)),
         target("protobuf", bodies::protobuf_body, |body| decoded(body, Media::Protobuf)),
         Target {
-            // Copies may add 3 MiB of JSON, as upstream, whatever the size of the patch.
+            // As upstream, `copy` operations may add 3 MiB of JSON regardless of the size of the patch.
             base: 96 << 20,
             ..target("json-patch", bodies::json_patch, |body| patched(body, PatchForm::Json))
         },
@@ -129,13 +129,13 @@ fn fields_selected(body: &[u8]) {
     }
 }
 
-/// What a selector is refused with is not longer than a few times the selector.
+/// Asserts that a selector's error message is at most a few times as long as the selector.
 fn short(error: &dyn std::fmt::Display, selector: &[u8]) {
     let length = error.to_string().len();
     assert!(length < (64 << 10) + 8 * selector.len(), "an answer of {length} bytes");
 }
 
-/// An answer is no longer than a message may be, with its causes.
+/// Asserts that the size of an error response, including its causes, is bounded.
 fn answered<S: serde::Serialize>(refused: Option<S>) {
     if let Some(status) = refused {
         let length = serde_json::to_vec(&status).unwrap().len();

@@ -1,4 +1,4 @@
-//! ConfigMap: its keys, its size, and that an immutable one stays as it is.
+//! Validates the keys, size and immutability of ConfigMaps.
 
 use serde_json::{Map, Value};
 use service_api::errors::{self, FieldErrors, Path};
@@ -8,7 +8,7 @@ use service_api::names::config_map_key;
 use super::meta;
 use crate::registry::strategy::{Strategy, Subresource};
 
-/// Most bytes of all values together.
+/// The maximum total size of the values, in bytes.
 const MAX_SIZE: usize = 1 << 20;
 
 /// The rules of ConfigMap.
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_immutable_one_stays() {
+    fn an_immutable_config_map_rejects_changes() {
         let meta = json!({"name": "c", "namespace": "default", "resourceVersion": "1"});
         let old = json!({"metadata": meta, "immutable": true, "data": {"a": "1"}});
         let same = old.clone();

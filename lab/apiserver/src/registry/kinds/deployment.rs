@@ -1,4 +1,4 @@
-//! Deployment: defaults and update rules; who acts on it is `workloads`.
+//! The defaults, validation and update rules of Deployment. The `workloads` module has its controller.
 
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldErrors, Path};
@@ -11,7 +11,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Deployment;
 
-/// The numbers of a status.
+/// The numeric fields of the status.
 const STATUS: [&str; 7] = [
     "observedGeneration",
     "replicas",
@@ -22,7 +22,7 @@ const STATUS: [&str; 7] = [
     "collisionCount",
 ];
 
-/// Those of them that count some of the replicas.
+/// The status fields that count a subset of the replicas.
 const COUNTS: [&str; 3] = ["updatedReplicas", "readyReplicas", "availableReplicas"];
 
 impl Strategy for Deployment {
@@ -85,7 +85,7 @@ impl Strategy for Deployment {
     }
 }
 
-/// How pods are replaced, and within which times.
+/// Validates the strategy, the revision history limit and the progress deadline.
 fn strategy_faults(obj: &Value) -> FieldErrors {
     let path = Path::root("spec").child("strategy");
     let mut faults = FieldErrors::new();
@@ -150,14 +150,14 @@ fn rolling_faults(rolling: &Value, path: &Path, faults: &mut FieldErrors) {
     }
 }
 
-/// The number of a text such as `25%`.
+/// Parses a percentage such as `25%`.
 fn percent(text: &str) -> Option<u64> {
     let digits = text.strip_suffix('%')?;
     let numeric = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     numeric.then(|| digits.parse().unwrap_or(u64::MAX))
 }
 
-/// Neither a number but 0 nor a percentage but 0%; what is malformed counts as nothing.
+/// Whether the value is 0 or 0%. A malformed value counts as 0.
 fn is_nothing(value: &Value) -> bool {
     value.as_i64().unwrap_or_default() == 0 && value.as_str().and_then(percent).unwrap_or_default() == 0
 }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_selector_must_fit_and_stay() {
+    fn the_selector_is_immutable_and_must_match_the_template() {
         let mut old = sample();
         Deployment.default(&mut old);
         old["metadata"]["resourceVersion"] = json!("1");

@@ -1,4 +1,4 @@
-//! Endpoints: the rules of `service_api` on stored JSON.
+//! Applies the Endpoints rules of `service_api` to stored JSON.
 
 use serde_json::Value;
 use service_api::endpoints;

@@ -1,4 +1,4 @@
-//! EndpointSlice: the rules of `service_api` on stored JSON.
+//! Applies the EndpointSlice rules of `service_api` to stored JSON.
 
 use serde_json::Value;
 use service_api::endpointslice;

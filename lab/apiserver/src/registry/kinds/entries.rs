@@ -23,7 +23,7 @@ use crate::registry::strategy::{Plain, Strategy, Subresource};
 use crate::registry::table::table_of;
 use crate::schema::{self, StoredKind};
 
-/// All kinds; the position of an info is its resource's number.
+/// Returns all kinds. The index of an entry is its `ResourceId`.
 pub fn entries() -> Vec<ResourceInfo> {
     let mut entries = stored();
     entries.extend(reviews());
@@ -41,7 +41,7 @@ pub(crate) fn documented() -> Vec<ResourceInfo> {
     entries
 }
 
-/// Each with its singular name.
+/// The kinds that use the generic strategy, each with its singular name.
 static GENERIC_KINDS: LazyLock<Vec<(StoredKind, String)>> = LazyLock::new(|| {
     schema::stored_kinds().iter().map(|kind| (kind.clone(), kind.kind.to_lowercase())).collect()
 });
@@ -65,7 +65,7 @@ fn generic(stored: &StoredKind, singular: &'static str) -> ResourceInfo {
     }
 }
 
-/// The kinds that are asked and not kept.
+/// The review kinds, which are evaluated and not stored.
 fn reviews() -> [ResourceInfo; 6] {
     let authentication = Group { group: "authentication.k8s.io", version: "v1" };
     let authorization = Group { group: "authorization.k8s.io", version: "v1" };

@@ -1,6 +1,6 @@
-//! Event: one stored object, two APIs that show it (`v1` and `events.k8s.io/v1`).
+//! Events, which are stored once and served by two APIs (`v1` and `events.k8s.io/v1`).
 //!
-//! It is stored as core/v1. The newer API renames fields; what only the older one has is `deprecated…` there.
+//! They are stored as core/v1. The newer API renames some fields, and gives the obsolete ones a `deprecated` prefix.
 
 use serde_json::{Map, Value};
 use service_api::errors::FieldErrors;
@@ -9,7 +9,7 @@ use service_api::meta::Naming;
 use super::{event_rules, meta};
 use crate::registry::strategy::{Strategy, Subresource};
 
-/// Field of core/v1, field of events.k8s.io/v1.
+/// The name of each field in core/v1 and in events.k8s.io/v1.
 const RENAMED: [(&str, &str); 8] = [
     ("involvedObject", "regarding"),
     ("message", "note"),
@@ -24,7 +24,7 @@ const RENAMED: [(&str, &str); 8] = [
 const CORE: &str = "v1";
 const EVENTS: &str = "events.k8s.io/v1";
 
-/// The rules of Event in both APIs; bodies come in their stored form.
+/// The rules of Event in both APIs. Objects are passed in their stored form.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Event;
 
@@ -53,12 +53,12 @@ impl Strategy for Event {
     }
 }
 
-/// The event as events.k8s.io/v1 shows it.
+/// Converts a stored Event to events.k8s.io/v1.
 pub fn to_events_v1(core: Value) -> Value {
     renamed(core, EVENTS, |field| RENAMED.iter().find(|(core, _)| *core == field).map(|(_, events)| *events))
 }
 
-/// The stored form of an event of events.k8s.io/v1.
+/// Converts an events.k8s.io/v1 Event to its stored form.
 pub fn from_events_v1(event: Value) -> Value {
     renamed(event, CORE, |field| RENAMED.iter().find(|(_, events)| *events == field).map(|(core, _)| *core))
 }

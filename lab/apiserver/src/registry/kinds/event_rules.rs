@@ -1,7 +1,7 @@
-//! What an Event must be: little through core/v1, all of its fields through events.k8s.io/v1. Pure.
+//! Validates Events. core/v1 checks few fields, and events.k8s.io/v1 checks all of them. These functions are pure.
 //!
-//! Events come in their stored form, that of core/v1, whose fields the faults name, as upstream's do. Source: answers of
-//! Kubernetes 1.36.2 and the API reference of `events.k8s.io/v1`.
+//! Events are passed in their stored core/v1 form, and errors name the fields of that form, as upstream's do. The rules follow
+//! the responses of Kubernetes 1.36.2 and the API reference of `events.k8s.io/v1`.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -11,12 +11,12 @@ use service_api::names;
 
 use super::fields::{is_unset, text};
 
-/// Bytes of a reason, an action, the name of an instance.
+/// The maximum length of `reason`, `action` and `reportingInstance`, in bytes.
 const SHORT: usize = 128;
-/// Bytes of a message.
+/// The maximum length of a message, in bytes.
 const LONG: usize = 1024;
 
-/// Faults of an Event of either API; `component` is what the API calls who reports.
+/// Validates an Event of either API. `component` is that API's name for the field with the reporting controller.
 pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
     let mut faults = FieldErrors::new();
     let (own, involved) = (text(event, "/metadata/namespace"), text(event, "/involvedObject/namespace"));
@@ -24,7 +24,7 @@ pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
         faults.push(errors::invalid("involvedObject.namespace", involved, "does not match event.namespace"));
     };
     if is_unset(event.get("eventTime")) {
-        // Events of objects outside of namespaces are in this one.
+        // Events about cluster-scoped objects belong in the `default` namespace.
         let home = if involved.is_empty() { "default" } else { involved };
         if own != home {
             misplaced();
@@ -58,7 +58,7 @@ pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
     faults
 }
 
-/// Faults of a new Event of events.k8s.io/v1, but for those of its metadata.
+/// Validates a new events.k8s.io/v1 Event, except for its metadata.
 pub(super) fn create_faults(event: &Value) -> FieldErrors {
     let mut faults = faults(event, "reportingController");
     faults.extend(series_faults(event));
@@ -69,7 +69,7 @@ pub(super) fn create_faults(event: &Value) -> FieldErrors {
     if !matches!(kind, "Normal" | "Warning") {
         faults.push(errors::invalid("type", "", format!("has invalid value: {kind}")));
     }
-    // What only the older API has.
+    // Only the older API may set these fields.
     for field in ["firstTimestamp", "lastTimestamp", "count", "source"] {
         if !is_empty(event.get(field)) {
             faults.push(errors::invalid(field, "", "needs to be unset"));
@@ -78,9 +78,9 @@ pub(super) fn create_faults(event: &Value) -> FieldErrors {
     faults
 }
 
-/// Faults of a changed Event of events.k8s.io/v1, but for those of its metadata: only its series may change.
+/// Validates an update of an events.k8s.io/v1 Event, except for its metadata. Only `series` may change.
 pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
-    // Upstream looks at the reason twice.
+    // Upstream checks `reason` twice.
     const FIXED: [&str; 14] = [
         "involvedObject",
         "reason",
@@ -112,7 +112,7 @@ pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
     faults
 }
 
-/// An event that came again was seen twice at least, the last time at some time.
+/// A series must have a count of at least 2 and a last observed time.
 fn series_faults(event: &Value) -> FieldErrors {
     let mut faults = FieldErrors::new();
     let Some(series) = event.get("series").filter(|series| !series.is_null()) else { return faults };
@@ -125,7 +125,7 @@ fn series_faults(event: &Value) -> FieldErrors {
     faults
 }
 
-/// Is it what a Go program that knows nothing of the field sends?
+/// Whether the value is Go's zero value, which a Go client sends for a field that it does not set.
 fn is_empty(value: Option<&Value>) -> bool {
     match value {
         None | Some(Value::Null) => true,
@@ -136,7 +136,7 @@ fn is_empty(value: Option<&Value>) -> bool {
     }
 }
 
-/// The value as upstream prints it: the structs by the names of their fields in Go.
+/// Formats a value as upstream does, which prints structs with their Go field names.
 fn printed(field: &str, value: &Value) -> BadValue {
     let part = |name: &str| text(value, &format!("/{name}")).to_owned();
     match (field, value) {
@@ -176,7 +176,7 @@ struct Source {
     host: String,
 }
 
-/// The expected texts are answers of Kubernetes 1.36.2.
+/// The expected messages are responses of Kubernetes 1.36.2.
 #[cfg(test)]
 mod tests {
     use rstest::rstest;
@@ -219,7 +219,7 @@ mod tests {
         &[r#"series.count: Invalid value: "": should be at least 2"#]
     )]
     #[case("involvedObject", json!({"kind": "Node", "name": "n"}), &[])]
-    fn what_a_new_event_must_have(#[case] field: &str, #[case] value: Value, #[case] expected: &[&str]) {
+    fn create_validates_each_field(#[case] field: &str, #[case] value: Value, #[case] expected: &[&str]) {
         assert_eq!(told(&create_faults(&with(field, &value))), expected);
     }
 
@@ -235,12 +235,16 @@ mod tests {
         "related", json!({"kind": "x", "name": "y"}),
         r#"related: Invalid value: {"Kind":"x","Namespace":"","Name":"y","UID":"","APIVersion":"","ResourceVersion":"","FieldPath":""}: field is immutable"#
     )]
-    fn what_no_update_changes(#[case] field: &str, #[case] value: Value, #[case] expected: &str) {
+    fn update_rejects_changes_of_immutable_fields(
+        #[case] field: &str,
+        #[case] value: Value,
+        #[case] expected: &str,
+    ) {
         assert_eq!(told(&update_faults(&with(field, &value), &event())), [expected]);
     }
 
     #[test]
-    fn an_event_may_come_again() {
+    fn update_may_add_a_series() {
         let again = json!({"count": 2, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
         assert_eq!(told(&update_faults(&with("series", &again), &event())), [""; 0]);
     }
@@ -250,7 +254,11 @@ mod tests {
     #[case("default", "", true)]
     #[case("shop", "", false)]
     #[case("shop", "other", false)]
-    fn an_event_stays_with_its_object(#[case] own: &str, #[case] involved: &str, #[case] fits: bool) {
+    fn an_event_must_be_in_the_namespace_of_its_object(
+        #[case] own: &str,
+        #[case] involved: &str,
+        #[case] fits: bool,
+    ) {
         let event = json!({"metadata": {"namespace": own}, "involvedObject": {"namespace": involved}});
         assert_eq!(faults(&event, "reportingComponent").is_empty(), fits);
     }

@@ -12,12 +12,12 @@ pub(crate) fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-/// The list below a field, to change its entries; empty when there is none.
+/// Iterates mutably over the list at a JSON pointer. The iterator is empty if there is no list.
 pub(crate) fn each_mut<'a>(object: &'a mut Value, pointer: &str) -> impl Iterator<Item = &'a mut Value> {
     object.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-/// Is the field absent, null, or Go's zero for a text, list or map?
+/// Whether the field is absent, null, or an empty string, list or map.
 pub(crate) fn is_unset(value: Option<&Value>) -> bool {
     match value {
         None | Some(Value::Null) => true,
@@ -28,7 +28,7 @@ pub(crate) fn is_unset(value: Option<&Value>) -> bool {
     }
 }
 
-/// The object at a path of field names, made where it is missing; `None` if something else is in the way.
+/// Returns the object at a path of field names, and creates any missing objects. Returns `None` if the path has a value of another type.
 pub(crate) fn object_at<'a>(object: &'a mut Value, path: &[&str]) -> Option<&'a mut Map<String, Value>> {
     let mut here = object;
     for field in path {
@@ -53,7 +53,7 @@ pub(crate) fn default_fields<'a>(object: &mut Value, fields: impl IntoIterator<I
     }
 }
 
-/// Sets fields that are absent, null or the empty text.
+/// Sets fields that are absent, null or empty.
 pub(crate) fn default_texts<const N: usize>(object: &mut Value, fields: [(&str, &str); N]) {
     let Some(map) = object.as_object_mut() else { return };
     for (field, value) in fields {
@@ -63,7 +63,7 @@ pub(crate) fn default_texts<const N: usize>(object: &mut Value, fields: [(&str, 
     }
 }
 
-/// Makes the top-level field what it is in `old`, absent if it is absent there.
+/// Copies a top-level field from `old`, or removes it if `old` does not have it.
 pub(crate) fn keep(new: &mut Value, old: &Value, field: &str) {
     let Some(map) = new.as_object_mut() else { return };
     match old.get(field) {
@@ -72,7 +72,7 @@ pub(crate) fn keep(new: &mut Value, old: &Value, field: &str) {
     };
 }
 
-/// Makes one field of `metadata` what it is in `old`.
+/// Copies a field of `metadata` from `old`, or removes it if `old` does not have it.
 pub(crate) fn keep_metadata(new: &mut Value, old: &Value, field: &str) {
     let Some(map) = object_at(new, &["metadata"]) else { return };
     match old.get("metadata").and_then(|metadata| metadata.get(field)) {
@@ -88,7 +88,7 @@ pub(crate) fn set_generation(object: &mut Value, generation: i64) {
     }
 }
 
-/// The generation after an update: one more than before if `changed`.
+/// Sets the generation to that of `old`, plus one if `changed` is set.
 pub(crate) fn bump_generation(new: &mut Value, old: &Value, changed: bool) {
     let before = old.pointer("/metadata/generation").and_then(Value::as_i64).unwrap_or_default();
     set_generation(new, before + i64::from(changed));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_is_kept_also_when_it_was_absent() {
+    fn keep_removes_a_field_that_was_absent() {
         let mut new = json!({"status": {"x": 1}, "spec": {}});
         keep(&mut new, &json!({"spec": {"y": 1}}), "status");
         keep(&mut new, &json!({"spec": {"y": 1}}), "spec");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_made_but_never_over_other_values() {
+    fn object_at_creates_paths_without_overwriting_values() {
         let mut object = json!({"a": null, "t": "text"});
         assert!(object_at(&mut object, &["a", "b"]).is_some());
         assert!(object_at(&mut object, &["t", "b"]).is_none());

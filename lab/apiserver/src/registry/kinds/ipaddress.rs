@@ -1,6 +1,6 @@
-//! IPAddress: an address that is taken, and by whom.
+//! IPAddress objects, which record that an address is allocated and to which object.
 //!
-//! Creating one is taking the address, deleting it gives the address back; the ledger follows the objects. Source:
+//! Creating one allocates the address, and deleting it releases the address. The ledger is derived from these objects. See
 //! KEP-1880 and the API reference of IPAddress.
 
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ pub(crate) const GROUP: &str = "networking.k8s.io";
 pub(crate) const RESOURCE: &str = "ipaddresses";
 const FAMILY_LABEL: &str = "ipaddress.kubernetes.io/ip-family";
 const MANAGER_LABEL: &str = "ipaddress.kubernetes.io/managed-by";
-/// Who made the IPAddress objects of Services.
+/// The `managed-by` label value of the IPAddress objects of Services.
 pub(crate) const MANAGER: &str = "ipallocator.k8s.io";
 
 /// The rules of IPAddress.
@@ -50,7 +50,7 @@ impl Strategy for IPAddress {
         })
     }
 
-    /// The address of a living Service comes back at once; nobody else could have taken it meanwhile.
+    /// Recreates the IPAddress of an existing Service in the same transaction, so no other client can allocate the address in between.
     fn restore(&self, old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
         match text(old, "/metadata/name").parse() {
             Ok(address) => hand_on(address, None, tx, ctx),
@@ -59,7 +59,7 @@ impl Strategy for IPAddress {
     }
 }
 
-/// Makes the IPAddress of an address that some Service still has, other than the one that just gave it up.
+/// Creates the IPAddress for an address that a Service other than `given_up_by` still uses.
 pub(crate) fn hand_on(
     address: IpAddr,
     given_up_by: Option<&ServiceKey>,
@@ -107,20 +107,20 @@ pub(crate) fn object(address: IpAddr, family: Family, namespace: &str, name: &st
     })
 }
 
-/// Is the address that of this Service?
+/// Whether this Service is the parent of the IPAddress.
 pub(crate) fn belongs_to(address: &Value, namespace: &str, name: &str) -> bool {
     is_of_a_service(address)
         && text(address, "/spec/parentRef/namespace") == namespace
         && text(address, "/spec/parentRef/name") == name
 }
 
-/// Is the address that of some Service?
+/// Whether the parent of the IPAddress is a Service.
 pub(crate) fn is_of_a_service(address: &Value) -> bool {
     text(address, "/spec/parentRef/group").is_empty()
         && text(address, "/spec/parentRef/resource") == "services"
 }
 
-/// Was it made for a Service by the allocator, rather than by a user?
+/// Whether the allocator created the IPAddress for a Service, as opposed to a user.
 pub(crate) fn is_managed(address: &Value) -> bool {
     address
         .pointer("/metadata/labels")
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_object_says_whose_address_it_is() {
+    fn the_object_names_its_service_as_parent() {
         let object = object("fd00::9".parse().unwrap(), Family::V6, "shop", "web", Timestamp::UNIX_EPOCH);
         assert_eq!(object["metadata"]["name"], json!("fd00::9"));
         assert_eq!(object["metadata"]["labels"][FAMILY_LABEL], json!("IPv6"));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_a_gateway_is_no_services() {
+    fn an_address_with_a_parent_in_another_group_belongs_to_no_service() {
         let object = json!({"spec": {"parentRef": {"group": "example.com", "resource": "services", "namespace": "a", "name": "b"}}});
         assert!(!belongs_to(&object, "a", "b"));
         assert!(!is_managed(&object));

@@ -1,4 +1,4 @@
-//! Lease: who leads, and for how long.
+//! Validates Leases, which record a leader and the duration of its term.
 
 use serde_json::Value;
 use service_api::errors::{self, FieldErrors};

@@ -1,4 +1,4 @@
-//! Faults of `metadata` for kinds that are kept as plain JSON.
+//! Validates `metadata` for the kinds that are handled as plain JSON.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use service_api::meta::{
     Naming, validate_object_meta, validate_object_meta_update, validate_object_meta_update_common,
 };
 
-/// Faults of a new object's metadata.
+/// Validates the metadata of a new object.
 pub(super) fn faults(object: &Value, naming: Naming) -> FieldErrors {
     match of(object) {
         Ok(metadata) => validate_object_meta(&metadata, naming),
@@ -15,7 +15,7 @@ pub(super) fn faults(object: &Value, naming: Naming) -> FieldErrors {
     }
 }
 
-/// Faults of an update's metadata.
+/// Validates the metadata of an update.
 pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
     match (of(new), of(old)) {
         (Ok(new), Ok(old)) => validate_object_meta_update(&new, &old),
@@ -23,7 +23,7 @@ pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
     }
 }
 
-/// Faults of an update's metadata, for kinds that do not look at it themselves: each is told once.
+/// Validates the metadata of an update for the kinds that have no metadata validation of their own, so each error is reported once.
 pub(super) fn common_update_faults(new: &Value, old: &Value) -> FieldErrors {
     match (of(new), of(old)) {
         (Ok(new), Ok(old)) => validate_object_meta_update_common(&new, &old),

@@ -1,6 +1,6 @@
-//! The kinds of the lab: the rules of each, one file a kind, and the table of all.
+//! The lab's kinds: one file with the rules of each kind, and the table of all kinds.
 //!
-//! A kind's file never stores anything itself but through the transaction it is handed.
+//! These modules write only through the transaction that is passed to them.
 
 pub mod configmap;
 pub(super) mod crd;

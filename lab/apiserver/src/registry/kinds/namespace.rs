@@ -1,4 +1,4 @@
-//! Namespace: its phase, and that it stays until everything in it is gone.
+//! The rules of Namespace: its phase, and the finalizer that keeps it until its content is deleted.
 
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldError, FieldErrors, Path};
@@ -14,7 +14,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 pub const FINALIZER: &str = "kubernetes";
 /// The label that carries a namespace's own name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
-/// Namespaces that can not be deleted.
+/// Namespaces that cannot be deleted.
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// The rules of Namespace.
@@ -46,7 +46,7 @@ impl Strategy for Namespace {
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
         let mut faults = meta::faults(obj, Naming::CLUSTER_LABEL);
-        // Upstream names the list here, and the item where the list is changed.
+        // Upstream's error names the list on a create, and the item on an update of `finalize`.
         faults.extend(finalizer_faults(obj, |path, _| path));
         faults
     }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_namespace_is_active_and_held() {
+    fn a_new_namespace_is_active_and_has_the_finalizer() {
         let mut object = json!({"metadata": {"name": "shop"}, "status": {"phase": "Terminating"}});
         Namespace.default(&mut object);
         Namespace.prepare_create(&mut object);
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(object["status"]["phase"], json!("Terminating"));
     }
 
-    /// As Kubernetes 1.36.2 answers.
+    /// The expected messages are responses of Kubernetes 1.36.2.
     #[test]
     fn finalizers_have_qualified_names() {
         let with = |name: &str| json!({"metadata": {"name": "shop", "resourceVersion": "1"}, "spec": {"finalizers": [name]}});
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn some_namespaces_stay() {
+    fn system_namespaces_cannot_be_deleted() {
         let named = |name: &str| json!({"metadata": {"name": name}});
         assert!(Namespace.refuse_delete(&named("shop")).is_none());
         let error = Namespace.refuse_delete(&named("default")).unwrap();

@@ -1,4 +1,4 @@
-//! Node: what it can carry and where its pods' addresses come from.
+//! The rules of Node: its capacity, taints and pod CIDRs.
 
 use std::collections::HashSet;
 
@@ -64,7 +64,7 @@ impl Strategy for Node {
     }
 }
 
-/// Upstream names the taints as if they stood in the metadata.
+/// Validates the taints. Upstream's errors name them as if they were in the metadata.
 fn taint_faults(node: &Value) -> FieldErrors {
     let path = Path::root("metadata").child("taints");
     let mut faults = FieldErrors::new();
@@ -107,7 +107,7 @@ struct Printed<'a> {
     time_added: Value,
 }
 
-/// The ranges that a node's pods have their addresses from: one, or two of different families.
+/// Validates the pod CIDRs. A node has at most one for each IP family.
 fn pod_range_faults(node: &Value) -> FieldErrors {
     let path = Path::root("spec").child("podCIDRs");
     let ranges: Vec<&str> = list(node, "/spec/podCIDRs").iter().filter_map(Value::as_str).collect();
@@ -138,7 +138,7 @@ fn address_faults(node: &Value) -> FieldErrors {
     twice.map(fault).collect()
 }
 
-/// `podCIDR` and `podCIDRs` are two views of the same.
+/// Keeps `podCIDR` and the first entry of `podCIDRs` equal.
 fn sync_pod_ranges(node: &mut Value) {
     let one = text(node, "/spec/podCIDR").to_owned();
     let first = list(node, "/spec/podCIDRs").first().and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_and_provider_stay() {
+    fn pod_cidrs_and_provider_id_are_immutable() {
         let node = |ranges: Value, provider: &str| {
             json!({"metadata": {"name": "n", "resourceVersion": "1"},
                 "spec": {"podCIDRs": ranges, "podCIDR": ranges[0], "providerID": provider}})
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_can_give_away_what_it_has() {
+    fn allocatable_and_pod_cidrs_are_defaulted() {
         let mut node = json!({"status": {"capacity": {"cpu": "4"}}, "spec": {"podCIDR": "10.244.1.0/24"}});
         Node.default(&mut node);
         assert_eq!(node["status"]["allocatable"], json!({"cpu": "4"}));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_and_status_are_written_apart() {
+    fn spec_and_status_are_updated_separately() {
         let old = json!({"spec": {"unschedulable": true}, "status": {"capacity": {"cpu": "4"}}});
         let sent = json!({"spec": {}, "status": {}});
         let mut new = sent.clone();

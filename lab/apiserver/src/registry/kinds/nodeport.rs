@@ -1,7 +1,7 @@
-//! NodePort: a port of every node that is taken, and by whom.
+//! NodePort objects, which record that a node port is allocated and to which object.
 //!
-//! Creating one is taking the port, deleting it gives the port back; the ledger follows the objects. Those of Services
-//! are written with the Service.
+//! Creating one allocates the port, and deleting it releases the port. The ledger is derived from these objects. A Service's
+//! NodePort objects are written in the same transaction as the Service.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ impl Strategy for NodePort {
     }
 }
 
-/// The NodePort of this name with this spec; `held` is what is stored of it now.
+/// Returns the NodePort with this name and spec. `held` is the stored object to update, if there is one.
 pub(crate) fn object(name: &str, spec: &NodePortSpec, held: Option<Value>, now: Timestamp) -> Value {
     let mut object = held.unwrap_or_else(|| {
         json!({
@@ -55,12 +55,12 @@ pub(crate) fn object(name: &str, spec: &NodePortSpec, held: Option<Value>, now: 
     object
 }
 
-/// Is the port that of this holder?
+/// Whether the NodePort has this parent.
 pub(crate) fn belongs_to(port: &Value, parent: &PortParent) -> bool {
     port.pointer("/spec/parentRef").is_some_and(|held| *held == json!(parent))
 }
 
-/// Has the stored port this spec already?
+/// Whether the stored NodePort already has this spec.
 pub(crate) fn says(port: &Value, spec: &NodePortSpec) -> bool {
     port.get("spec").is_some_and(|held| *held == json!(spec))
 }

@@ -1,6 +1,6 @@
-//! NodePortRange: ports that there are, and for what kind of choice.
+//! NodePortRange objects, which define the available node ports and how they are allocated.
 //!
-//! The ledger takes it up when it is stored and drops it when it is gone.
+//! The ledger adds a range when it is stored, and removes it when it is deleted.
 
 use serde_json::Value;
 use service_api::crds::nodeportrange;

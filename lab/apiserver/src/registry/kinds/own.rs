@@ -1,5 +1,5 @@
-//! The rules of our own kinds, which decoding does not know as well as Kubernetes': a word that is none of a fixed set
-//! comes as far as this.
+//! Helpers that validate the project's CRDs. Decoding checks them less strictly than Kubernetes' kinds, so an unknown enum value
+//! is first detected here.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use service_api::errors::{BadValue, FieldErrors, invalid};
 
 use super::typed;
 
-/// Judges a new object through its type.
+/// Deserializes a new object into its Rust type and validates it.
 pub(super) fn judge<T: DeserializeOwned>(
     object: &Value,
     rules: impl FnOnce(&T) -> FieldErrors,
@@ -15,7 +15,7 @@ pub(super) fn judge<T: DeserializeOwned>(
     read(object).map_or_else(|faults| faults, |typed| rules(&typed))
 }
 
-/// Judges an update through the types of both versions.
+/// Deserializes both versions of an updated object into their Rust type and validates the update.
 pub(super) fn judge_update<T: DeserializeOwned>(
     new: &Value,
     old: &Value,

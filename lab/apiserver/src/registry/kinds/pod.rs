@@ -1,6 +1,6 @@
-//! Pod: what a client may say of it, and how long it lives after a delete.
+//! The rules of Pod: the fields that a client may set, and the grace period of a deletion.
 //!
-//! Enough for controllers, kubectl and simulated nodes: what of the spec is judged stands in `pod_validate`.
+//! They cover what the controllers, kubectl and the simulated nodes need. `pod_validate` lists the validated parts of the spec.
 
 use std::collections::HashSet;
 
@@ -134,7 +134,7 @@ impl Strategy for Pod {
     }
 }
 
-/// What upstream's admission adds to a pod: its priority, its account and how long it stands a lost node.
+/// Applies the defaults of upstream's admission plugins: the priority, the ServiceAccount, and the tolerations of failed nodes.
 fn admit(pod: &mut Value) {
     let Some(spec) = pod.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     default_fields(
@@ -149,7 +149,7 @@ fn admit(pod: &mut Value) {
     stand_lost_nodes(spec);
 }
 
-/// The same for an update: who writes a pod anew from its manifest leaves out what was filled in.
+/// Applies the same defaults to an update, because a client that replaces a pod from its manifest omits them.
 fn admit_update(new: &mut Value, old: &Value) {
     let Some(spec) = new.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     let fields = ["serviceAccountName", "serviceAccount", "priority", "preemptionPolicy"];
@@ -158,7 +158,7 @@ fn admit_update(new: &mut Value, old: &Value) {
     stand_lost_nodes(spec);
 }
 
-/// Adds the tolerations of nodes that are not ready or can not be reached, five minutes each, unless there are others.
+/// Adds five-minute tolerations of not-ready and unreachable nodes, unless the pod already tolerates those taints.
 fn stand_lost_nodes(spec: &mut Value) {
     let known: Vec<String> =
         list(spec, "/tolerations").iter().map(|toleration| text(toleration, "/key").to_owned()).collect();
@@ -178,7 +178,7 @@ fn stand_lost_nodes(spec: &mut Value) {
     }
 }
 
-/// One address field and its list are two views of the same: the single one wins where both are given and differ.
+/// Keeps a single address field and its list consistent. If both are set and differ, the single field takes precedence.
 fn sync_addresses(pod: &mut Value, single: &str, plural: &str) {
     let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) else { return };
     let one = status.get(single).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -212,7 +212,7 @@ const IMMUTABLE: &str = "pod updates may not change fields other than `spec.cont
 fn spec_update_faults(new: &Value, old: &Value) -> FieldErrors {
     let (spec, before) = (new.get("spec").unwrap_or(&Value::Null), old.get("spec").unwrap_or(&Value::Null));
     if spec == before {
-        // What is stored stays, whoever let it in.
+        // An unchanged spec is accepted even if it is not valid under the current rules.
         return FieldErrors::new();
     }
     let path = Path::root("spec");
@@ -269,7 +269,7 @@ fn spec_update_faults(new: &Value, old: &Value) -> FieldErrors {
     faults
 }
 
-/// A deadline may be set and shortened.
+/// `activeDeadlineSeconds` may only be set or reduced.
 fn deadline_change(spec: &Value, before: &Value) -> Option<FieldError> {
     let deadline = |spec: &Value| spec.get("activeDeadlineSeconds").and_then(Value::as_i64);
     let path = Path::root("spec").child("activeDeadlineSeconds");
@@ -285,10 +285,10 @@ fn deadline_change(spec: &Value, before: &Value) -> Option<FieldError> {
     }
 }
 
-/// What a pod costs its ReplicaSet to delete.
+/// The JSON pointer of the annotation that tells a ReplicaSet the cost of deleting the pod.
 const COST: &str = "/metadata/annotations/controller.kubernetes.io~1pod-deletion-cost";
 
-/// The fault of a cost of deletion that is none.
+/// Validates that the deletion cost is a 32-bit integer in canonical form.
 fn cost_faults(pod: &Value) -> FieldErrors {
     let cost = text(pod, COST);
     let canonical = cost.parse::<i32>().is_ok_and(|number| number.to_string() == cost);
@@ -335,26 +335,26 @@ mod tests {
     }
 
     #[test]
-    fn an_unscheduled_pod_goes_at_once() {
+    fn an_unscheduled_pod_has_no_grace_period() {
         let mut object = pod(&json!({"phase": "Pending"}));
         object["spec"]["nodeName"] = json!("");
         assert_eq!(Pod.grace_seconds(&object, None), Some(0));
     }
 
     #[test]
-    fn a_creator_has_no_say_in_the_status() {
+    fn create_resets_the_status() {
         let mut object = pod(&json!({"phase": "Running", "podIP": "10.0.0.1"}));
         Pod.prepare_create(&mut object);
         assert_eq!(object["status"], json!({"phase": "Pending", "qosClass": "BestEffort"}));
         assert_eq!(object["spec"]["tolerations"].as_array().unwrap().len(), 2);
     }
 
-    /// `kubectl apply` twice, or `replace`, of a manifest with tolerations of its own or without any.
+    /// Covers a second `kubectl apply`, or a `replace`, of a manifest with and without its own tolerations.
     #[rstest]
     #[case(json!({}))]
     #[case(json!({"tolerations": [{"key": "a", "operator": "Exists", "effect": "NoSchedule"}]}))]
     #[case(json!({"tolerations": [{"operator": "Exists"}]}))]
-    fn what_is_filled_in_is_filled_in_again(#[case] spec: Value) {
+    fn admission_defaults_are_reapplied_on_update(#[case] spec: Value) {
         let mut manifest = pod(&json!({}));
         for (field, value) in spec.as_object().unwrap() {
             manifest["spec"][field] = value.clone();
@@ -374,7 +374,7 @@ mod tests {
     #[case::longer(json!({"activeDeadlineSeconds": 50}), "spec.activeDeadlineSeconds")]
     #[case::without(json!({"activeDeadlineSeconds": null}), "spec.activeDeadlineSeconds")]
     #[case::gate(json!({"schedulingGates": [{"name": "old"}, {"name": "new"}]}), "spec.schedulingGates[1].name")]
-    fn what_an_update_may_not_do(#[case] change: Value, #[case] field: &str) {
+    fn forbidden_spec_updates_are_rejected(#[case] change: Value, #[case] field: &str) {
         let mut old = pod(&json!({}));
         old["spec"]["nodeName"] = json!("");
         old["spec"]["activeDeadlineSeconds"] = json!(5);
@@ -395,13 +395,13 @@ mod tests {
     #[case("+1", false)]
     #[case("01", false)]
     #[case("2147483648", false)]
-    fn costs_of_deletion(#[case] cost: &str, #[case] fine: bool) {
+    fn the_deletion_cost_must_be_a_canonical_integer(#[case] cost: &str, #[case] fine: bool) {
         let annotations = json!({"controller.kubernetes.io/pod-deletion-cost": cost});
         assert_eq!(cost_faults(&json!({"metadata": {"annotations": annotations}})).is_empty(), fine);
     }
 
     #[test]
-    fn a_pod_that_may_not_be_scheduled_yet_says_so() {
+    fn a_gated_pod_gets_the_scheduling_gated_condition() {
         let mut object = pod(&json!({}));
         object["spec"]["schedulingGates"] = json!([{"name": "a"}]);
         Pod.prepare_create(&mut object);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_toleration_stays_but_for_its_time() {
+    fn only_the_seconds_of_a_toleration_may_change() {
         let mut old = pod(&json!({}));
         Pod.default(&mut old);
         Pod.prepare_create(&mut old);

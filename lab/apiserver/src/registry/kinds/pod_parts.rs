@@ -1,6 +1,6 @@
-//! `pods/ephemeralcontainers` and `pods/resize`: each writes one part of a pod's spec; whatever else is sent is left out.
+//! The `pods/ephemeralcontainers` and `pods/resize` subresources. Each updates one part of a pod's spec and ignores the rest.
 //!
-//! Nothing acts on these parts here: containers do not run. Source: the API reference of Pod v1.
+//! These parts have no effect in the lab, because no containers run. The rules follow the API reference of Pod v1.
 
 use std::collections::HashSet;
 
@@ -11,13 +11,13 @@ use service_api::names;
 use super::fields::{each_mut, list, text};
 use super::pod_spec::qos_class;
 
-/// Leaves of `new` the ephemeral containers, and takes the rest of the spec from `old`.
+/// Keeps the ephemeral containers of `new`, and takes the rest of the spec from `old`.
 pub(super) fn take_ephemeral(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(&mut new["spec"], old["spec"].clone());
     super::fields::keep(&mut new["spec"], &sent, "ephemeralContainers");
 }
 
-/// Leaves of `new` what its containers ask for, and takes the rest of the spec from `old`.
+/// Keeps the container resources and resize policies of `new`, and takes the rest of the spec from `old`.
 pub(super) fn take_resources(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(&mut new["spec"], old["spec"].clone());
     for containers in ["/containers", "/initContainers"] {
@@ -32,7 +32,7 @@ pub(super) fn take_resources(new: &mut Value, old: &Value) {
     }
 }
 
-/// Faults of ephemeral containers: they can be added, and neither changed nor removed.
+/// Validates the ephemeral containers, which can be added but not changed or removed.
 pub(super) fn ephemeral_faults(new: &Value, old: &Value) -> FieldErrors {
     let path = Path::root("spec").child("ephemeralContainers");
     let mut faults = FieldErrors::new();
@@ -74,7 +74,7 @@ pub(super) fn ephemeral_faults(new: &Value, old: &Value) -> FieldErrors {
     faults
 }
 
-/// The fault of a resize that would make the pod one of another class.
+/// Validates that a resize does not change the pod's quality of service class.
 pub(super) fn resize_faults(new: &Value, old: &Value) -> FieldErrors {
     let class = qos_class(new);
     if class == qos_class(old) {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resize_changes_what_containers_ask_for_and_no_class() {
+    fn a_resize_changes_only_resources_and_keeps_the_qos_class() {
         let old = pod();
         let mut new = old.clone();
         new["spec"]["containers"][0] =

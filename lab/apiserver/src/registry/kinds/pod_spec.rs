@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::fields::{default_fields, default_texts, each_mut, is_unset, list, text};
 
-/// Sets what a pod's author may leave out.
+/// Applies the defaults of a pod spec.
 pub(super) fn default_pod_spec(spec: &mut Value) {
     if !spec.is_object() {
         return;
@@ -28,7 +28,7 @@ pub(super) fn default_pod_spec(spec: &mut Value) {
     }
 }
 
-/// Two names of one field.
+/// Keeps `serviceAccountName` and its deprecated alias `serviceAccount` equal.
 fn sync_service_account(spec: &mut Value) {
     let name = match text(spec, "/serviceAccountName") {
         "" => text(spec, "/serviceAccount"),
@@ -74,7 +74,7 @@ fn default_container(container: &mut Value, host_network: bool) {
     }
 }
 
-/// Has the image a tag other than `latest`, or a digest?
+/// Whether the image has a digest or a tag other than `latest`.
 fn names_a_version(image: &str) -> bool {
     let name = image.rsplit('/').next().unwrap_or_default();
     match (name.contains('@'), name.split_once(':')) {
@@ -84,7 +84,7 @@ fn names_a_version(image: &str) -> bool {
     }
 }
 
-/// A limit without a request is the request too.
+/// A missing request defaults to the limit.
 fn default_requests(container: &mut Value) {
     let Some(limits) = container.pointer("/resources/limits").and_then(Value::as_object).cloned() else {
         return;
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minimal_pod_gets_what_kubectl_shows() {
+    fn a_minimal_pod_gets_the_defaults() {
         let mut spec = json!({"containers": [{"name": "c", "image": "registry.test/app:1", "ports": [{"containerPort": 80}],
             "readinessProbe": {"httpGet": {"port": 80}, "periodSeconds": 5}}]});
         default_pod_spec(&mut spec);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_requests_too() {
+    fn requests_default_to_limits() {
         let mut spec = json!({"containers": [{"resources": {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1"}}}]});
         default_pod_spec(&mut spec);
         assert_eq!(spec["containers"][0]["resources"]["requests"], json!({"cpu": "1", "memory": "1Gi"}));

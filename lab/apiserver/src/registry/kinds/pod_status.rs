@@ -1,6 +1,6 @@
-//! Faults of a pod's status: what is copied into endpoints, and what kubectl and controllers go by.
+//! Validates the fields of a pod's status that are copied into endpoints, or that kubectl and the controllers depend on.
 //!
-//! Container statuses and resource claims are not judged (`docs/lab-api.md` says so). Source: the API reference of Pod v1.
+//! Container statuses and resource claims are not validated, as `docs/lab-api.md` documents. The rules follow the API reference of Pod v1.
 
 use serde_json::Value;
 use service_api::address::{Family, parse_lenient, validate_ip};
@@ -9,7 +9,7 @@ use service_api::names;
 
 use super::fields::{list, text};
 
-/// Faults of the status of `pod`.
+/// Validates the status of `pod`.
 pub(super) fn faults(pod: &Value) -> FieldErrors {
     let path = Path::root("status");
     let mut faults = FieldErrors::new();
@@ -21,7 +21,7 @@ pub(super) fn faults(pod: &Value) -> FieldErrors {
     for (at, condition) in list(pod, "/status/conditions").iter().enumerate() {
         let path = path.child("conditions").index(at);
         let kind = text(condition, "/type");
-        // Upstream writes this one name as Go does.
+        // Upstream's error uses the Go name of this field.
         let name = path.child("Type");
         faults.extend(names::qualified_name(kind).into_iter().map(|why| errors::invalid(&name, kind, why)));
         generation_faults(condition.get("observedGeneration"), &path, &mut faults);
@@ -44,7 +44,7 @@ fn generation_faults(generation: Option<&Value>, path: &Path, faults: &mut Field
     }
 }
 
-/// Each is an address, and there is at most one of each family.
+/// Validates that each entry is an IP address, and that there is at most one of each family.
 fn address_faults(pod: &Value, field: &str, faults: &mut FieldErrors) {
     let pointer = format!("/status/{field}");
     let path = Path::root("status").child(field);

@@ -1,8 +1,7 @@
-//! Faults of a pod's spec, in pods and in the templates of workloads: what is copied into endpoints, and what every author
-//! gets wrong now and then.
+//! Validates the spec of pods and pod templates: the fields that are copied into endpoints, and those with common mistakes.
 //!
-//! Covers names, ports, variables, mounts, host names, policies, tolerations and gates, in upstream's order; security
-//! contexts, affinities, resources, probes and the sources of volumes are not judged (`docs/lab-api.md` says so). Source:
+//! Names, ports, environment variables, mounts, host names, policies, tolerations and gates are validated in upstream's order.
+//! Security contexts, affinities, resources, probes and volume sources are not, as `docs/lab-api.md` documents. The rules follow
 //! the API reference of Pod v1.
 
 use std::collections::HashSet;
@@ -13,16 +12,16 @@ use service_api::names;
 
 use super::fields::{list, text};
 
-/// Where a spec stands.
+/// The kind of object that contains a pod spec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SpecOf {
-    /// In a pod.
+    /// A pod.
     Pod,
-    /// In a template; what the pods will be given later may be missing.
+    /// A pod template, which may lack fields that are set when its pods are created.
     Template,
 }
 
-/// Faults of the spec at `path`.
+/// Validates the spec at `path`.
 pub(super) fn spec_faults(spec: &Value, path: &Path, of: SpecOf) -> FieldErrors {
     let mut faults = FieldErrors::new();
     let volumes = volume_names(spec, path, &mut faults);
@@ -64,10 +63,10 @@ pub(super) fn spec_faults(spec: &Value, path: &Path, of: SpecOf) -> FieldErrors 
     faults
 }
 
-/// Linux takes no longer host name than this, in bytes.
+/// The maximum length of a Linux host name, in bytes.
 const MAX_HOSTNAME: usize = 64;
 
-/// A host name that is given as a whole.
+/// Validates `hostnameOverride`.
 fn override_faults(spec: &Value, path: &Path, faults: &mut FieldErrors) {
     let name = text(spec, "/hostnameOverride");
     if name.is_empty() {
@@ -93,7 +92,7 @@ fn number(object: &Value, field: &str) -> i64 {
     object.get(field).and_then(Value::as_i64).unwrap_or_default()
 }
 
-/// A name that may be missing but not malformed.
+/// Validates an optional name.
 fn named(name: &str, path: &Path, rule: fn(&str) -> Vec<String>, faults: &mut FieldErrors) {
     if !name.is_empty() {
         faults.extend(rule(name).into_iter().map(|why| errors::invalid(path, name, why)));
@@ -109,7 +108,7 @@ fn one_of(spec: &Value, path: &Path, field: &str, allowed: &[&str], faults: &mut
     }
 }
 
-/// The names of the volumes that are in order.
+/// Validates the volume names, and returns the valid ones.
 fn volume_names<'a>(spec: &'a Value, path: &Path, faults: &mut FieldErrors) -> HashSet<&'a str> {
     let mut names = HashSet::new();
     for (at, volume) in list(spec, "/volumes").iter().enumerate() {
@@ -164,7 +163,7 @@ fn init_container_faults(spec: &Value, path: &Path, volumes: &HashSet<&str>, fau
         } else if !name.is_empty() {
             seen.insert(name);
         }
-        // They run one by one.
+        // Init containers run one at a time, so each is checked separately.
         host_port_conflicts(std::slice::from_ref(container), whole, at, faults);
         if text(container, "/restartPolicy") == "Always" {
             continue;
@@ -178,7 +177,7 @@ fn init_container_faults(spec: &Value, path: &Path, volumes: &HashSet<&str>, fau
     }
 }
 
-/// What is the same for containers of all kinds.
+/// Validates the fields that regular and init containers share.
 fn common_faults(container: &Value, path: &Path, volumes: &HashSet<&str>, faults: &mut FieldErrors) {
     let name = text(container, "/name");
     if name.is_empty() {
@@ -274,7 +273,7 @@ fn restart_faults(container: &Value, path: &Path, faults: &mut FieldErrors) {
     }
 }
 
-/// One port of a node serves one container. `first` is the place of the first container in its list.
+/// Validates that no host port is used twice. `first` is the index of the first container in its list.
 fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, faults: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for (at, container) in containers.iter().enumerate() {
@@ -292,7 +291,7 @@ fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, faults: 
     }
 }
 
-/// On the node's network a container's port is the node's.
+/// With `hostNetwork`, a host port must equal its container port.
 fn host_port_faults(spec: &Value, path: &Path, of: SpecOf, faults: &mut FieldErrors) {
     for (at, container) in list(spec, "/containers").iter().enumerate() {
         for (nth, port) in list(container, "/ports").iter().enumerate() {
@@ -364,7 +363,7 @@ fn toleration_faults(tolerations: &[Value], path: &Path, faults: &mut FieldError
     }
 }
 
-/// An effect of a toleration or taint, if there is one, is one of three.
+/// Validates the optional effect of a toleration or a taint.
 pub(super) fn effect_faults(effect: &str, path: &Path, faults: &mut FieldErrors) {
     let known = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
     if !effect.is_empty() && !known.contains(&effect) {
@@ -455,7 +454,7 @@ mod tests {
     #[case(json!({"hostNetwork": true, "containers": [{"name": "c", "image": "i", "ports": [{"containerPort": 80, "hostPort": 81}]}]}),
         &["spec.containers[0].ports[0].hostPort: Invalid value: 81: must match `containerPort` when `hostNetwork` is true"])]
     #[case(json!({"activeDeadlineSeconds": 0}), &["spec.activeDeadlineSeconds: Invalid value: 0"])]
-    fn faults_of_pods(#[case] change: Value, #[case] expected: &[&str]) {
+    fn invalid_pod_specs_are_rejected(#[case] change: Value, #[case] expected: &[&str]) {
         let found = found(&change, SpecOf::Pod);
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {

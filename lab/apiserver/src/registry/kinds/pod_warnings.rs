@@ -1,6 +1,6 @@
-//! What is odd about a pod's spec and not refused: ports, port names and variables that are given twice.
+//! Warnings about valid but suspicious pod specs, such as duplicate ports, port names and environment variables.
 //!
-//! Source: the warnings that the API server of Kubernetes gives for pods and for templates.
+//! They follow the warnings that kube-apiserver returns for pods and pod templates.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -83,7 +83,7 @@ fn hidden_variables(container: &Value, path: &Path, warnings: &mut Vec<String>) 
 }
 
 fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
-    // Number and protocol to where such a port stands, with its port and address on the node.
+    // Maps a port number and protocol to the field path, host port and host IP of each such port.
     type Others<'a> = Vec<(Path, i64, &'a str)>;
     let mut seen: HashMap<(i64, &str), Others<'_>> = HashMap::new();
     for (container, path) in containers {
@@ -92,7 +92,7 @@ fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
             let number = |field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
             let (host_port, host_ip) = (number("hostPort"), text(port, "/hostIP"));
             let others = seen.entry((number("containerPort"), text(port, "/protocol"))).or_default();
-            // One answer names a few of them; a list of thousands of equal ports helps nobody.
+            // Compare with only a few, because thousands of equal ports would otherwise produce a useless number of warnings.
             for (other, their_port, their_ip) in others.iter().take(MOST_OTHERS) {
                 let what = if (host_ip, host_port) == (*their_ip, *their_port) {
                     "duplicate"
@@ -110,7 +110,7 @@ fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
     }
 }
 
-/// A port is compared with so many others of its number and protocol.
+/// The maximum number of ports with the same number and protocol that a port is compared with.
 const MOST_OTHERS: usize = 8;
 
 fn port_name_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
@@ -155,7 +155,7 @@ mod tests {
     #[case(json!({"containers": [{"env": [{"name": "A", "value": "1"}, {"name": "A", "value": "$(A)2"}]}]}), &[])]
     #[case(json!({"hostAliases": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.1"}]}),
         &["spec.hostAliases[1].ip: duplicate ip \"10.0.0.1\""])]
-    fn oddities(#[case] spec: Value, #[case] expected: &[&str]) {
+    fn suspicious_specs_produce_warnings(#[case] spec: Value, #[case] expected: &[&str]) {
         assert_eq!(spec_warnings(&spec, &Path::root("spec")), expected);
     }
 }

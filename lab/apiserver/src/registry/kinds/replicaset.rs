@@ -1,4 +1,4 @@
-//! ReplicaSet: defaults and update rules; who acts on it is `workloads`.
+//! The defaults, validation and update rules of ReplicaSet. The `workloads` module has its controller.
 
 use serde_json::{Value, json};
 use service_api::errors::FieldErrors;
@@ -11,11 +11,11 @@ use crate::registry::strategy::{Strategy, Subresource};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicaSet;
 
-/// The numbers of a status.
+/// The numeric fields of the status.
 const STATUS: [&str; 5] =
     ["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration"];
 
-/// Those of them that count some of the replicas.
+/// The status fields that count a subset of the replicas.
 const COUNTS: [&str; 3] = ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"];
 
 impl Strategy for ReplicaSet {

@@ -1,6 +1,6 @@
-//! Secret: its keys, its size, what each type must hold, and that an immutable one stays as it is.
+//! Validates the keys, size and immutability of Secrets, and the keys that each type requires.
 //!
-//! Values are base64 of bytes; `stringData` is a way to write them as text and is never shown. Source: the API reference
+//! Values are base64-encoded. `stringData` is a write-only field that sets them as plain text. The rules follow the API reference
 //! of Secret v1.
 
 use serde_json::{Map, Value, json};
@@ -13,7 +13,7 @@ use super::meta;
 use crate::decode::scan;
 use crate::registry::strategy::{Strategy, Subresource};
 
-/// Most bytes of all values together.
+/// The maximum total size of the values, in bytes.
 const MAX_SIZE: usize = 1 << 20;
 const ACCOUNT_ANNOTATION: &str = "kubernetes.io/service-account.name";
 const REDACTED: &str = "<secret contents redacted>";
@@ -60,7 +60,7 @@ impl Strategy for Secret {
     }
 }
 
-/// Writes `stringData` into `data`, over what is there.
+/// Merges `stringData` into `data`, overwriting existing keys.
 fn take_string_data(obj: &mut Value) {
     let Some(Value::Object(texts)) = obj.as_object_mut().and_then(|obj| obj.remove("stringData")) else {
         return;
@@ -114,13 +114,13 @@ fn data_faults(obj: &Value) -> FieldErrors {
     faults
 }
 
-/// How many bytes base64 stands for.
+/// Returns the number of bytes that a base64 string decodes to.
 fn decoded_length(encoded: &str) -> usize {
     let padding = encoded.bytes().rev().take_while(|byte| *byte == b'=').count();
     (encoded.len() / 4 * 3).saturating_sub(padding)
 }
 
-/// What a type must hold and does not.
+/// Validates the keys that the Secret's type requires.
 fn type_faults(obj: &Value) -> FieldErrors {
     let path = Path::root("data");
     let missing = |key: &str| errors::required(path.key(key), "");
@@ -150,7 +150,7 @@ fn type_faults(obj: &Value) -> FieldErrors {
     }
 }
 
-/// The value must be there and be a JSON object.
+/// Validates that the key exists and that its value is a JSON object.
 fn json_faults(obj: &Value, key: &str) -> FieldErrors {
     let path = Path::root("data").key(key);
     let Some(encoded) = value(obj, key) else { return errors::required(path, "").into() };
@@ -174,7 +174,7 @@ fn json_faults(obj: &Value, key: &str) -> FieldErrors {
     fault.into_iter().map(|why| errors::invalid(&path, REDACTED, why)).collect()
 }
 
-/// A certificate or key that is no PEM; it is stored all the same.
+/// Warns about a certificate or key that is not PEM. The Secret is stored anyway.
 fn tls_warning(obj: &Value) -> Option<String> {
     if text(obj, "/type") != "kubernetes.io/tls" {
         return None;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_become_bytes() {
+    fn string_data_is_merged_into_data() {
         let mut secret = json!({"data": {"a": "eA==", "b": "eQ=="}, "stringData": {"b": "new", "c": ""}});
         Secret.default(&mut secret);
         assert_eq!(secret, json!({"type": "Opaque", "data": {"a": "eA==", "b": "bmV3", "c": ""}}));
@@ -220,7 +220,7 @@ mod tests {
     #[case::docker(json!({"type": "kubernetes.io/dockerconfigjson"}), &["data[.dockerconfigjson]: Required value"])]
     #[case::broken(json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": base64(b"{")}}),
         &["data[.dockerconfigjson]: Invalid value: \"<secret contents redacted>\": unexpected end of JSON input"])]
-    fn faults(#[case] secret: Value, #[case] expected: &[&str]) {
+    fn invalid_secrets_are_rejected(#[case] secret: Value, #[case] expected: &[&str]) {
         let mut found = data_faults(&secret);
         found.extend(type_faults(&secret));
         let found = messages(&found);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn an_immutable_one_and_its_type_stay() {
+    fn an_immutable_secret_rejects_changes_of_data_and_type() {
         let meta = json!({"name": "s", "namespace": "default", "resourceVersion": "1"});
         let old = json!({"metadata": meta, "type": "Opaque", "immutable": true, "data": {"a": "eA=="}});
         assert_eq!(Secret.validate_update(&old, &old, Subresource::None), []);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_is_told() {
+    fn a_key_that_is_not_pem_produces_a_warning() {
         let pem = base64(b"-----BEGIN CERTIFICATE-----");
         let secret = json!({"type": "kubernetes.io/tls", "data": {"tls.crt": pem, "tls.key": "eA=="}});
         assert_eq!(tls_warning(&secret).unwrap(), "tls: failed to find any PEM data in key input");

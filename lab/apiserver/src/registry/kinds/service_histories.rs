@@ -1,4 +1,4 @@
-//! Random histories of Services against what they must add up to.
+//! A property test that applies random sequences of Service requests and checks the allocation invariants.
 
 use std::collections::BTreeSet;
 
@@ -115,7 +115,7 @@ fn take(lab: &Lab, step: &Step) {
     }
 }
 
-/// Addresses and node ports of all Services, with how often each is used.
+/// Returns the cluster IPs and node ports of all Services, with one entry for each Service that uses a value.
 fn used(lab: &Lab) -> (Vec<String>, Vec<i64>) {
     let (mut addresses, mut ports) = (Vec::new(), Vec::new());
     for name in lab.names("", "services") {
@@ -139,7 +139,7 @@ fn used(lab: &Lab) -> (Vec<String>, Vec<i64>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// No address and no port is given twice or kept by nobody; a reload agrees; a repair pass finds nothing.
+    /// No address or port is allocated twice or leaked, a reloaded ledger is the same, and a repair pass finds nothing.
     #[test]
     fn services_and_their_allocations_agree(steps in proptest::collection::vec(step(), 1..40)) {
         let lab = lab(&RANGES);

@@ -1,7 +1,7 @@
-//! How large a Service may be, and what is wrong with a large one before anything is allocated for it.
+//! The size limits of a Service, and the validation of large Services before allocation.
 //!
-//! A Service is judged while the transaction holds the writer's lock, for its faults are told with those of its allocation.
-//! What is too much to be judged there is bounded here, or judged beforehand.
+//! A Service is validated while its transaction holds the write lock, because its errors are reported together with those of the
+//! allocation. Fields that would take too long to validate there are limited here, or validated in advance.
 
 use serde_json::Value;
 use service_api::errors::{self, FieldErrors, Path};
@@ -11,10 +11,10 @@ use service_api::service;
 use super::fields::list;
 use super::{meta, typed};
 
-/// Beyond this many ports, or labels and the like, a Service is looked at before anything is allocated for it.
+/// A Service with more ports or metadata entries than this is validated before allocation.
 const MANY: usize = 500;
 
-/// Lists and maps that take their time, besides the ports.
+/// The lists and maps, other than the ports, that are expensive to validate.
 const BOUNDED: [&str; 7] = [
     "spec/selector",
     "spec/clusterIPs",
@@ -25,12 +25,12 @@ const BOUNDED: [&str; 7] = [
     "status/conditions",
 ];
 
-/// What of the metadata takes its time.
+/// The metadata fields that are expensive to validate.
 const METADATA: [&str; 5] = ["labels", "annotations", "finalizers", "ownerReferences", "managedFields"];
 
-/// Faults of a Service that is too large, or so faulty that no more than some faults are told.
+/// Returns the errors of a Service that is too large, or that has so many errors that the list is truncated.
 ///
-/// Fewer faults are told together with the others, once it is known what can be allocated.
+/// A shorter list of errors is reported later, together with the allocation errors.
 pub(super) fn faults(obj: &Value) -> FieldErrors {
     let ports = members(obj.pointer("/spec/ports"));
     let mut faults = FieldErrors::new();
@@ -69,7 +69,7 @@ pub(super) fn faults(obj: &Value) -> FieldErrors {
     FieldErrors::new()
 }
 
-/// How many members a list or a map has.
+/// Returns the number of entries in a list or a map.
 fn members(value: Option<&Value>) -> usize {
     match value {
         Some(Value::Array(items)) => items.len(),
@@ -103,13 +103,13 @@ mod tests {
     #[case(json!({"spec": {"ports": many(10_001)}}), "spec.ports: Too many: 10001: must have at most 10000 items")]
     #[case(json!({"status": {"loadBalancer": {"ingress": [{"ports": many(6_000)}, {"ports": many(6_000)}]}}}),
         "status.loadBalancer.ingress: Too many: 12000: must have at most 10000 items")]
-    fn a_service_has_a_size(#[case] object: Value, #[case] expected: &str) {
+    fn oversized_fields_are_rejected(#[case] object: Value, #[case] expected: &str) {
         let found: Vec<String> = faults(&object).iter().map(ToString::to_string).collect();
         assert_eq!(found, [expected]);
     }
 
     #[test]
-    fn many_faults_of_the_metadata_are_told_before_anything_is_allocated() {
+    fn many_metadata_errors_are_reported_before_allocation() {
         let service = |labels: Value| json!({"metadata": {"name": "a", "namespace": "b", "labels": labels}, "spec": {}});
         assert!(faults(&service(map(1000, "!", "!"))).is_cut());
         assert_eq!(faults(&service(map(1000, "a", "b"))), []);

@@ -1,4 +1,4 @@
-//! A Service and its allocation in one transaction.
+//! Tests that a Service and its allocations are stored in one transaction.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ fn key(name: &str) -> (&str, &str, &str, &str) {
 }
 
 #[test]
-fn an_address_comes_and_goes_with_its_service() {
+fn an_ip_address_is_created_and_deleted_with_its_service() {
     let lab = lab(&["10.96.0.0/12"]);
     let made = lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.10"}))).unwrap();
     assert_eq!(made["spec"]["clusterIPs"], json!(["10.96.0.10"]));
@@ -43,7 +43,7 @@ fn an_address_comes_and_goes_with_its_service() {
 }
 
 #[test]
-fn a_users_own_address_blocks_and_stays() {
+fn a_user_created_ip_address_blocks_allocation() {
     let lab = lab(&["10.96.0.0/12"]);
     let gateway = json!({"metadata": {"name": "10.96.0.50"}, "spec": {"parentRef":
         {"group": "example.com", "resource": "gateways", "namespace": "default", "name": "gw"}}});
@@ -72,7 +72,7 @@ fn deleting_a_service_spares_an_address_that_is_no_longer_its_own() {
     );
 }
 
-/// The address of a living Service can not be had, whatever becomes of its IPAddress.
+/// The address of an existing Service cannot be allocated, even if its IPAddress is deleted.
 #[test]
 fn an_address_in_use_is_never_free() {
     let lab = lab(&["10.96.0.0/12"]);
@@ -90,10 +90,10 @@ fn an_address_in_use_is_never_free() {
     lab.create("", "services", asked()).unwrap();
 }
 
-/// Objects of older servers may have one address twice: a third Service does not get it, and when one of the two goes
-/// it is the other's.
+/// An older server may have stored two Services with the same address. A third Service cannot get it, and when one of the two is
+/// deleted, the IPAddress passes to the other.
 #[test]
-fn an_address_of_two_services_stays_taken() {
+fn an_address_of_two_services_stays_allocated() {
     let lab = lab(&["10.96.0.0/12"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.60"}))).unwrap();
     let mut twin = lab.get("", "services", "default", "a").unwrap();
@@ -111,7 +111,7 @@ fn an_address_of_two_services_stays_taken() {
 }
 
 #[test]
-fn a_refused_dual_stack_service_takes_nothing() {
+fn a_rejected_dual_stack_service_allocates_nothing() {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]);
     let ask = |second: &str| {
         service(
@@ -135,7 +135,7 @@ fn a_refused_dual_stack_service_takes_nothing() {
 #[case::out_of_range("10.97.0.11", "fd00::b", "fd00::b")]
 #[case::taken("10.97.0.11", "fd00:97::aa", "fd00:97::aa")]
 #[case::v6_first("fd00:97::b", "10.98.0.11", "10.98.0.11")]
-fn a_bad_second_address_is_blamed_and_the_first_is_free(
+fn an_invalid_second_address_is_reported_and_the_first_stays_free(
     #[case] good: &str,
     #[case] bad: &str,
     #[case] blamed: &str,
@@ -172,7 +172,7 @@ fn an_upgrade_with_a_bad_second_address_changes_nothing() {
 }
 
 #[test]
-fn a_service_that_would_become_headless_in_two_families_is_refused_on_one_stack_too() {
+fn an_update_to_headless_dual_stack_is_rejected_on_a_single_stack_cluster() {
     let lab = lab(&["10.96.0.0/12"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.10"}))).unwrap();
     let refused = lab.update(key("a"), Subresource::None, |new| {
@@ -187,7 +187,7 @@ fn a_service_that_would_become_headless_in_two_families_is_refused_on_one_stack_
 }
 
 #[test]
-fn a_duplicate_costs_nothing_even_in_a_full_range() {
+fn a_duplicate_name_is_a_conflict_even_in_a_full_range() {
     let lab = lab(&["10.97.0.0/29"]);
     lab.create("", "services", service("a1", json!({}))).unwrap();
     for name in ["f1", "f2", "f3", "f4"] {
@@ -210,7 +210,7 @@ fn a_duplicate_costs_nothing_even_in_a_full_range() {
 }
 
 #[test]
-fn a_dry_run_takes_nothing() {
+fn a_dry_run_allocates_nothing() {
     let lab = lab(&["10.96.0.0/12"]);
     let spec = json!({"type": "NodePort"});
     let before = lab.revision();
@@ -218,15 +218,15 @@ fn a_dry_run_takes_nothing() {
     assert_eq!(lab.revision(), before);
     assert_eq!(usage(&lab).allocated_ports, 0);
     assert_eq!(lab.names(NET, "ipaddresses"), ["10.96.0.1"]);
-    // What it shows could really be had.
+    // The values in the response can really be allocated.
     let (address, port) = (&shown["spec"]["clusterIP"], &shown["spec"]["ports"][0]["nodePort"]);
     let asked = json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
     lab.create("", "services", service("a", asked)).unwrap();
 }
 
-/// A dry run is refused as the request itself would be.
+/// A dry run is rejected with the same error as the real request.
 #[test]
-fn a_dry_run_tells_the_truth() {
+fn a_dry_run_fails_like_the_real_request() {
     let lab = lab(&["10.97.0.0/29"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.97.0.3"}))).unwrap();
     let both = |spec: Value| {
@@ -246,7 +246,7 @@ fn a_dry_run_tells_the_truth() {
 
 #[rstest]
 #[case::to_external_name(&json!({"type": "ExternalName", "externalName": "x.example"}))]
-fn a_type_change_gives_back(#[case] change: &Value) {
+fn a_type_change_releases_unneeded_values(#[case] change: &Value) {
     let lab = lab(&["10.96.0.0/12"]);
     lab.create("", "services", service("a", json!({"type": "NodePort", "clusterIP": "10.96.0.10"}))).unwrap();
     assert_eq!(usage(&lab).allocated_ports, 1);
@@ -263,7 +263,7 @@ fn a_type_change_gives_back(#[case] change: &Value) {
 }
 
 #[test]
-fn endpoints_go_with_their_service_and_slices_stay() {
+fn deleting_a_service_deletes_its_endpoints_but_not_its_slices() {
     let lab = lab(&["10.96.0.0/12"]);
     lab.create("", "services", service("a", json!({}))).unwrap();
     lab.create("", "endpoints", json!({"metadata": {"name": "a", "namespace": "default"}})).unwrap();
@@ -329,7 +329,7 @@ fn an_added_range_is_used_and_a_removed_one_is_not() {
 }
 
 #[test]
-fn a_service_without_a_name_is_told_so() {
+fn a_service_without_a_name_is_rejected() {
     let lab = lab(&["10.96.0.0/12"]);
     let refused = lab.create("", "services", service("", json!({"clusterIP": "10.96.0.10"}))).unwrap_err();
     assert_eq!(

@@ -1,4 +1,4 @@
-//! ServiceAccount: a name, as far as the lab goes.
+//! The rules of ServiceAccount. The lab validates only its metadata.
 
 use serde_json::Value;
 use service_api::errors::FieldErrors;

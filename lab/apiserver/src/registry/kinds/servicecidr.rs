@@ -1,6 +1,6 @@
-//! ServiceCIDR: a range that Services take addresses from.
+//! ServiceCIDR objects, which define the ranges that cluster IPs are allocated from (KEP-1880).
 //!
-//! The ledger takes it up when it is stored and drops it when it is gone or says that it is not ready. Source: KEP-1880.
+//! The ledger adds a range when it is stored, and stops using it when it is deleted or not ready.
 
 use serde_json::Value;
 use service_api::servicecidr;

@@ -1,6 +1,6 @@
-//! ServicePool: which part of the ranges the Services of a selector get.
+//! ServicePool objects, which assign a part of the ranges to the Services that match a selector.
 //!
-//! The ledger's pools are made anew when one is stored or gone.
+//! The ledger rebuilds its pools whenever one is stored or deleted.
 
 use serde_json::Value;
 use service_api::crds::{cooling, servicepool};

@@ -1,15 +1,14 @@
-//! The labels that tell where a pod's node is, copied to the pod: upstream's admission plugin `PodTopologyLabels`.
+//! Copies a node's topology labels to its pods, like upstream's `PodTopologyLabels` admission plugin.
 
 use serde_json::Value;
 
 use super::fields::object_at;
 use crate::registry::{Registry, Tx};
 
-/// Labels of a node that its pods have too.
+/// The node labels that are copied.
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
-/// Gives a pod that goes to `node` the node's topology labels, whatever it had before. A node that does not exist has
-/// none.
+/// Copies the topology labels of `node` to the pod, overwriting its own values. Does nothing if the node does not exist.
 pub(in crate::registry) fn copy_labels(pod: &mut Value, node: &str, tx: &Tx<'_>, registry: &Registry) {
     let Some(id) = registry.id("", "nodes") else { return };
     let Some(node) = tx.get(id, "", node).and_then(|stored| stored.parse().ok()) else { return };

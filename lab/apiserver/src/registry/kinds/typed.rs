@@ -1,7 +1,7 @@
-//! From JSON to the types of `k8s-openapi` and back, for kinds whose rules are written on types.
+//! Converts between JSON and the `k8s-openapi` types, for the kinds whose rules are written for those types.
 //!
-//! A condition without a transition time is printed with `null`, which the types do not take. Go holds it as the first
-//! instant of year 1, and so do they meanwhile.
+//! A condition without a transition time is printed with `null`, which the types do not accept. While an object is typed, that
+//! time is represented as in Go: as the first instant of year 1.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -19,7 +19,7 @@ const CONDITIONS: &str = "/status/conditions";
 const TRANSITION: &str = "lastTransitionTime";
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
-/// Replaces one spelling of a missing transition time by the other.
+/// Converts missing transition times from one representation to the other.
 fn respell(object: &mut Value, from: &Value, to: &Value) {
     let conditions = object.pointer_mut(CONDITIONS).and_then(Value::as_array_mut);
     for time in conditions.into_iter().flatten().filter_map(|condition| condition.get_mut(TRANSITION)) {
@@ -39,22 +39,22 @@ fn deserialize<T: DeserializeOwned>(object: &Value) -> Result<T, serde_json::Err
     T::deserialize(&*object)
 }
 
-/// The object as a type.
+/// Deserializes the object into its type.
 ///
 /// # Errors
-/// A fault that says why it is none; decoding should have refused it before.
+/// An internal error if that fails, because decoding should already have rejected the object.
 pub(super) fn read<T: DeserializeOwned>(object: &Value) -> Result<T, FieldErrors> {
     deserialize(object).map_err(|error| errors::internal("", error.to_string()).into())
 }
 
-/// Changes the object through its type. What is no such object stays as it is; validation will say so.
+/// Edits the object through its type. An object that cannot be deserialized is left unchanged for validation to reject.
 pub(super) fn edit<T: DeserializeOwned + Serialize>(object: &mut Value, change: impl FnOnce(&mut T)) {
     let Ok(mut typed) = deserialize(object) else { return };
     change(&mut typed);
     write(object, &typed);
 }
 
-/// Changes an update through the types of both versions.
+/// Edits the new version of an object, with both versions deserialized.
 pub(super) fn edit_update<T: DeserializeOwned + Serialize>(
     new: &mut Value,
     old: &Value,
@@ -65,7 +65,7 @@ pub(super) fn edit_update<T: DeserializeOwned + Serialize>(
     write(new, &typed);
 }
 
-/// Puts the typed object in the place of the JSON, printed as Go would print it.
+/// Replaces the JSON with the typed object, serialized as Go would serialize it.
 pub(super) fn write<T: Serialize>(object: &mut Value, typed: &T) {
     let Ok(mut value) = serde_json::to_value(typed) else { return };
     for field in ["apiVersion", "kind"] {
@@ -79,7 +79,7 @@ pub(super) fn write<T: Serialize>(object: &mut Value, typed: &T) {
     *object = value;
 }
 
-/// Prepares a new object, then judges it; it is read and written once for both.
+/// Prepares and validates a new object, with one conversion in each direction for both steps.
 pub(super) fn check_create<T: DeserializeOwned + Serialize>(
     object: &mut Value,
     prepare: impl FnOnce(&mut T),
@@ -95,7 +95,7 @@ pub(super) fn check_create<T: DeserializeOwned + Serialize>(
     }
 }
 
-/// [`check_create`], with a preparation that can be refused.
+/// Like [`check_create`], but the preparation can fail.
 ///
 /// # Errors
 /// Those of `allocate`.
@@ -113,8 +113,8 @@ pub(super) fn allocate_create<T: DeserializeOwned + Serialize, E>(
     Ok(judge(&typed))
 }
 
-/// Carries over what no update changes, prepares the update, then judges it; both versions are read once, the new one is
-/// written once.
+/// Copies the system fields from `old`, then prepares and validates the update. Each version is deserialized once, and the new
+/// one is serialized once.
 pub(super) fn check_update<T: DeserializeOwned + Serialize>(
     new: &mut Value,
     old: &Value,
@@ -131,7 +131,7 @@ pub(super) fn check_update<T: DeserializeOwned + Serialize>(
     }
 }
 
-/// [`check_update`], with a preparation that can be refused.
+/// Like [`check_update`], but the preparation can fail.
 ///
 /// # Errors
 /// Those of `allocate`.
@@ -152,7 +152,7 @@ pub(super) fn allocate_update<T: DeserializeOwned + Serialize, E>(
     Ok(judge(&typed, &before))
 }
 
-/// Judges an object through its type.
+/// Deserializes an object and validates it.
 pub(super) fn judge<T: DeserializeOwned>(
     object: &Value,
     rules: impl FnOnce(&T) -> FieldErrors,

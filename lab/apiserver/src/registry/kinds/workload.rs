@@ -1,4 +1,4 @@
-//! What Deployment and ReplicaSet have in common: template, selector, replicas and the scale of both.
+//! The rules that Deployment and ReplicaSet share: the template, the selector, the replicas and the `scale` subresource.
 
 use std::collections::BTreeMap;
 
@@ -53,14 +53,14 @@ pub(super) fn ignored_fields(obj: &Value, sub: Subresource, fields: &[(&str, Val
         .collect()
 }
 
-/// Faults of an object that shall be created.
+/// Validates a new object.
 pub(super) fn create_faults(obj: &Value) -> FieldErrors {
     let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
     faults.extend(spec_faults(obj));
     faults
 }
 
-/// Faults of an update; `numbers` are those of the status, and `counts` those of them that are parts of `replicas`.
+/// Validates an update. `numbers` are the numeric status fields, and `counts` are those that count a subset of `replicas`.
 pub(super) fn update_faults(
     new: &Value,
     old: &Value,
@@ -82,7 +82,7 @@ pub(super) fn update_faults(
     faults
 }
 
-/// Faults of the spec that both kinds share, in upstream's order.
+/// Validates the spec fields that both kinds share, in upstream's order.
 fn spec_faults(obj: &Value) -> FieldErrors {
     let path = Path::root("spec");
     let mut faults = FieldErrors::new();
@@ -100,7 +100,7 @@ fn spec_faults(obj: &Value) -> FieldErrors {
     faults
 }
 
-/// Faults of the selector itself. With one that cannot be read nothing else is looked at, which is what is returned.
+/// Validates the selector. Returns `true` if it is malformed, in which case the template is not validated.
 fn selector_faults(selector: Option<&Value>, path: &Path, faults: &mut FieldErrors) -> bool {
     let Some(selector) = selector else {
         faults.push(errors::required(path, ""));
@@ -130,7 +130,7 @@ fn selector_faults(selector: Option<&Value>, path: &Path, faults: &mut FieldErro
     malformed
 }
 
-/// Faults of one of a selector's `matchExpressions`.
+/// Validates one entry of a selector's `matchExpressions`.
 fn expression_faults(expression: &Value, path: &Path, faults: &mut FieldErrors) {
     let values = list(expression, "/values");
     match text(expression, "/operator") {
@@ -157,7 +157,7 @@ fn expression_faults(expression: &Value, path: &Path, faults: &mut FieldErrors) 
     }
 }
 
-/// Faults of the template, and of its labels if the selector does not choose them.
+/// Validates the template, and that the selector matches its labels.
 fn template_faults(obj: &Value, selector: Option<&Value>, path: &Path, faults: &mut FieldErrors) {
     let template = obj.pointer("/spec/template").unwrap_or(&Value::Null);
     let labels = template.pointer("/metadata/labels");
@@ -193,7 +193,7 @@ fn template_faults(obj: &Value, selector: Option<&Value>, path: &Path, faults: &
     }
 }
 
-/// Faults of a status: counts that are negative, and those of `counts` that are larger than `replicas`.
+/// Validates that none of `numbers` is negative, and that none of `counts` exceeds `replicas`.
 fn status_faults(obj: &Value, numbers: &[&str], counts: &[&str]) -> FieldErrors {
     let path = Path::root("status");
     let number =
@@ -216,7 +216,7 @@ fn status_faults(obj: &Value, numbers: &[&str], counts: &[&str]) -> FieldErrors 
     faults
 }
 
-/// The fault of a changed selector, if it changed.
+/// Validates that the selector is unchanged.
 fn selector_change(new: &Value, old: &Value) -> FieldErrors {
     let (now, before) = (new.pointer("/spec/selector"), old.pointer("/spec/selector"));
     if now == before {
@@ -226,7 +226,7 @@ fn selector_change(new: &Value, old: &Value) -> FieldErrors {
         .into()
 }
 
-/// Does a `LabelSelector` choose an object with these labels?
+/// Whether a `LabelSelector` matches these labels.
 pub fn matches(selector: &Value, labels: Option<&Value>) -> bool {
     let label = |key: &str| labels.and_then(|labels| labels.get(key)).and_then(Value::as_str);
     let wanted = selector.get("matchLabels").and_then(Value::as_object);
@@ -269,7 +269,7 @@ pub fn scale_of(obj: &Value) -> Value {
     out
 }
 
-/// Takes a Scale's replicas and resource version over into the object it scales.
+/// Copies a Scale's replicas and resource version to the object that it scales.
 pub fn apply_scale(obj: &mut Value, scale: &Value) {
     let replicas = scale.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or_default();
     if let Some(spec) = object_at(obj, &["spec"]) {
@@ -322,7 +322,7 @@ mod tests {
     #[case::expression(json!({"matchExpressions": [{"key": "a b", "operator": "In", "values": ["-"]}]}),
         &["spec.selector.matchExpressions[0].key: Invalid value: \"a b\"", "spec.selector.matchExpressions[0].values[0]: Invalid value: \"-\"",
           "spec.selector: Invalid value"])]
-    fn faults_of_selectors(#[case] selector: Value, #[case] expected: &[&str]) {
+    fn invalid_selectors_are_rejected(#[case] selector: Value, #[case] expected: &[&str]) {
         let template = json!({"metadata": {"labels": {"a": "1"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let mut object = json!({"spec": {"selector": selector, "template": template}});
         default_common(&mut object);
@@ -341,7 +341,7 @@ mod tests {
           "spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in ReplicaSet is not Supported"])]
     #[case(json!({"spec": {"ephemeralContainers": [{"name": "e", "image": "i"}]}}),
         &["spec.template.spec.ephemeralContainers: Forbidden: ephemeral containers not allowed in pod template"])]
-    fn faults_of_templates(#[case] change: Value, #[case] expected: &[&str]) {
+    fn invalid_templates_are_rejected(#[case] change: Value, #[case] expected: &[&str]) {
         let mut template = json!({"metadata": {"labels": {"a": "1"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         for (part, fields) in change.as_object().unwrap() {
             for (field, value) in fields.as_object().unwrap() {
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_counts_no_more_than_there_are() {
+    fn status_counts_must_not_be_negative_or_exceed_the_replicas() {
         let object = json!({"status": {"replicas": 1, "readyReplicas": 2, "availableReplicas": 3, "collisionCount": -1}});
         let faults =
             status_faults(&object, &["replicas", "collisionCount"], &["readyReplicas", "availableReplicas"]);

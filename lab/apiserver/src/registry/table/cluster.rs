@@ -112,7 +112,7 @@ static EVENT_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
     ]
 });
 
-/// The object is in its core/v1 form; the events.k8s.io view is turned back before it is printed.
+/// The object is in its core/v1 form. An events.k8s.io Event is converted back before it is printed.
 fn event(object: &Value, now: Timestamp) -> Row {
     let at = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
     let first = since(at("/firstTimestamp").or_else(|| at("/eventTime")), now);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_the_old_and_of_the_new_kind() {
+    fn event_rows_support_old_and_new_fields() {
         let old = json!({
             "firstTimestamp": "1969-12-31T23:58:20Z", "lastTimestamp": "1969-12-31T23:59:50Z", "count": 7,
             "type": "Warning", "reason": "Unhealthy", "message": " probe failed\n",

@@ -1,4 +1,4 @@
-//! Column definitions; a column that shows a field describes itself by that field's OpenAPI description.
+//! Column definitions. A column that shows a field uses that field's OpenAPI description.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schemars::JsonSchema;
@@ -14,7 +14,7 @@ pub struct Column {
     pub kind: &'static str,
     /// OpenAPI format; `name` marks the primary identifier.
     pub format: &'static str,
-    /// What it shows.
+    /// The description of the column.
     pub description: String,
     /// 0: always shown; 1: only with `-o wide`.
     pub priority: i32,
@@ -31,7 +31,7 @@ impl Column {
         Self::text(name, &description::<T>(field))
     }
 
-    /// The same where the description names the field as v1.36 did: by its Go name, which is the heading.
+    /// Like `field`, but the description starts with the field's Go name, as it did in v1.36. That name is also the heading.
     pub(super) fn field_of_v136<T: JsonSchema>(name: &'static str, field: &str) -> Self {
         let text = description::<T>(field);
         match text.strip_prefix(field) {

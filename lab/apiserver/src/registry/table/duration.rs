@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-/// How long ago `then` (RFC 3339) was, seen from `now`; `<unknown>` when there is no such time.
+/// Returns the time from `then` (RFC 3339) to `now`, or `<unknown>` if `then` is missing or invalid.
 pub fn since(then: Option<&str>, now: Timestamp) -> String {
     match then.and_then(|t| t.parse::<Timestamp>().ok()) {
         Some(then) => human(now.as_second() - then.as_second()),
@@ -10,7 +10,7 @@ pub fn since(then: Option<&str>, now: Timestamp) -> String {
     }
 }
 
-/// A span of whole seconds in at most two units, coarser the longer it is.
+/// Formats a number of seconds with at most two units. Longer durations are less precise.
 pub fn human(seconds: i64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     let (days, years) = (hours / 24, hours / (24 * 365));

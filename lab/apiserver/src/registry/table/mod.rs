@@ -1,7 +1,6 @@
-//! Table columns: what `kubectl get` and `-o wide` show of each kind.
+//! The columns that `kubectl get` and `-o wide` show for each kind.
 //!
-//! Owns the columns and how a row is computed from an object. It never wraps rows into a `Table` answer (the HTTP
-//! encoder does) and never reads anything but the object and the time.
+//! A row is computed only from the object and the current time. The HTTP encoder wraps the rows in a `Table` response.
 
 mod cluster;
 mod columns;
@@ -23,9 +22,9 @@ pub use workload::selector;
 /// One object in a table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Row {
-    /// As many as there are columns (IPAddress has one more, as upstream).
+    /// One cell for each column. As upstream, IPAddress rows have one extra cell.
     pub cells: Vec<Value>,
-    /// Row conditions, for completed pods; left out of the answer when empty.
+    /// The row conditions, which completed pods have. They are omitted from the response if empty.
     pub conditions: Vec<Value>,
 }
 
@@ -39,7 +38,7 @@ impl Row {
 pub struct Table {
     /// The columns, in order.
     pub columns: fn() -> &'static [Column],
-    /// The row of one object at a time.
+    /// Computes the row of an object at the given time.
     pub row: fn(&Value, Timestamp) -> Row,
 }
 
@@ -104,7 +103,7 @@ fn labels(object: &Value, pointer: &str) -> String {
     if pairs.is_empty() { "<none>".into() } else { pairs.join(",") }
 }
 
-/// The first three of many, and how many more there are.
+/// Joins the first three items, and appends the number of the remaining ones.
 fn first_three(items: &[String]) -> String {
     let shown = items.iter().take(3).map(String::as_str).collect::<Vec<_>>().join(",");
     if items.len() > 3 { format!("{shown} + {} more...", items.len() - 3) } else { shown }
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn every_column_says_what_it_shows() {
+    fn every_column_has_a_description() {
         for kind in KINDS.into_iter().chain(["IPAddress"]) {
             for column in (table_of(kind).columns)() {
                 assert!(!column.description.is_empty(), "{kind} {}", column.name);

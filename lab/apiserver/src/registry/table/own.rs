@@ -1,4 +1,4 @@
-//! Rows of our own kinds: the columns that their CustomResourceDefinitions have on a real server.
+//! Rows of the project's CRDs, with the columns that their CustomResourceDefinitions have on a real server.
 
 use std::sync::LazyLock;
 

@@ -23,7 +23,7 @@ pub fn text(kind: &str, objects: &[Value], wide: bool, now: Timestamp) -> String
         let row = (table.row)(object, now);
         lines.push(columns.iter().map(|(at, _)| row.cells.get(*at).map(cell).unwrap_or_default()).collect());
     }
-    // The shortest column is six wide, and three blanks stand between two.
+    // A column is at least six characters wide, including the three spaces that separate it from the next.
     let widths: Vec<usize> = (0..columns.len())
         .map(|at| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or_default() + 3)
         .map(|width| width.max(6))
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_below_each_other() {
+    fn columns_are_aligned() {
         let service = |name: &str, address: &str| {
             json!({
                 "metadata": {"name": name, "creationTimestamp": "1969-12-31T23:59:55Z"},

@@ -60,7 +60,7 @@ fn pod(object: &Value, now: Timestamp) -> Row {
     Row { cells, conditions }
 }
 
-/// What the containers of a pod amount to.
+/// The aggregated state of a pod's containers.
 struct Summary<'a> {
     containers: usize,
     ready: usize,
@@ -108,7 +108,7 @@ impl<'a> Summary<'a> {
         summary
     }
 
-    /// Takes in the init containers up to the first unfinished one; true when there is one.
+    /// Counts the init containers up to the first unfinished one, and returns whether there is one.
     fn count_init(&mut self, object: &'a Value, sidecars: &[&str]) -> bool {
         let total = list(object, "/spec/initContainers").len();
         for (position, status) in list(object, "/status/initContainerStatuses").iter().enumerate() {
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn restarts_say_when() {
+    fn restarts_show_the_time_of_the_last_one() {
         let object = json!({"spec": {"containers": [{}]}, "status": {"phase": "Running", "containerStatuses": [
             {"restartCount": 2, "ready": true, "state": {"running": {}},
                 "lastState": {"terminated": {"finishedAt": "1969-12-31T23:59:00Z"}}}

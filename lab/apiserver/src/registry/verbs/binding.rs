@@ -1,4 +1,4 @@
-//! Binding a pod to a node: `POST …/pods/{name}/binding`, what a scheduler does.
+//! Binds a pod to a node with `POST …/pods/{name}/binding`, as a scheduler does.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

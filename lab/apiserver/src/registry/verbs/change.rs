@@ -1,4 +1,4 @@
-//! Replacing an object: PUT, all patches, and their way to a create or to the end of a deletion.
+//! Updates by PUT and by all patch types, including those that create an object or complete its deletion.
 
 use std::sync::Arc;
 
@@ -18,32 +18,32 @@ use crate::store::Stored;
 use super::create::{Draft, create_in, match_namespace};
 use super::{Answer, Api, WriteOutcome, owners, warned};
 
-/// What the client wants the object to be.
+/// The object that the client wants to store.
 pub struct Computed {
     /// The new object: decoded and defaulted.
     pub object: Value,
     /// Texts for `Warning` headers.
     pub warnings: Vec<String>,
-    /// `managedFields` are settled (server-side apply).
+    /// Whether `managedFields` is already up to date, as it is after a server-side apply.
     pub tracked: bool,
 }
 
-/// What a change may do beside replacing.
+/// Options that control an update.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules<'a> {
-    /// Make the object if it does not exist.
+    /// Whether to create the object if it does not exist.
     pub create: bool,
     /// The uid that the object must have.
     pub uid: Option<&'a str>,
-    /// The new object is the old one, patched.
+    /// Whether the new object is the result of a patch.
     pub patch: bool,
 }
 
-/// Replaces an object by what `compute` makes of it (`None`: there is none yet), in one transaction.
+/// Replaces an object with the result of `compute`, in one transaction. `compute` gets `None` if the object does not exist.
 ///
 /// # Errors
-/// 404 when there is none and none may be made, 409 when the client's version is not the latest, 400 for another name,
-/// 422 for faults, and whatever `compute` refuses.
+/// 404 if the object does not exist and may not be created, 409 if the client's version is outdated, 400 if the name differs, 422
+/// if the object is invalid, and any error of `compute`.
 pub fn change(
     api: &Api,
     target: &Target,
@@ -60,15 +60,15 @@ pub fn change(
     })
 }
 
-/// How often a change is worked out anew when somebody else was faster, as upstream for patches.
+/// The maximum number of attempts if other clients update the object concurrently. Upstream uses the same limit for patches.
 const ATTEMPTS: usize = 5;
 
-/// [`change`], with nearly all of the work before the transaction: what the client wants is worked out against the version
-/// that is there, and the transaction sees whether that is still there. If not, it is worked out anew, so `compute` may be
-/// called several times.
+/// Like [`change`], but does nearly all the work before the transaction. The update is computed against the current version, and
+/// the transaction checks that this version is still current. If it is not, the update is retried, so `compute` may be called
+/// several times.
 ///
 /// # Errors
-/// Those of [`change`], and 409 when others are faster each time.
+/// Those of [`change`], and 409 if every attempt conflicts with another write.
 pub fn change_apart(
     api: &Api,
     target: &Target,
@@ -95,29 +95,29 @@ pub fn change_apart(
     Err(ApiError::conflict(request.info, &target.name, status::STALE))
 }
 
-/// A change that is worked out.
+/// An update that is ready for its transaction.
 struct Prepared {
     step: Step,
-    /// Said whatever comes of it.
+    /// The warnings to return whether or not the update succeeds.
     warnings: Vec<String>,
 }
 
-/// What is left to do in a transaction.
+/// The work that remains for the transaction.
 enum Step {
-    /// There was no object.
+    /// Create the object, which does not exist.
     Make(Draft),
-    /// The object is replaced, once something is allocated for it.
+    /// Allocate the object's values, then replace it.
     Allocate { old: Value, repaired: bool, new: Value },
-    /// The object is replaced.
+    /// Replace the object.
     Replace(Settled),
 }
 
-/// An update that is prepared and found to be good.
+/// An update that is prepared and valid.
 struct Settled {
     old: Value,
     new: Value,
     warnings: Vec<String>,
-    /// There is something to write.
+    /// Whether the object changed and must be written.
     differs: bool,
 }
 
@@ -130,7 +130,7 @@ struct UpdateRequest<'a> {
 }
 
 impl UpdateRequest<'_> {
-    /// Works out what the object is to be; nothing of it needs a transaction.
+    /// Computes the new object. None of this needs a transaction.
     fn prepare(
         &self,
         stored: Option<&Arc<Stored>>,
@@ -222,7 +222,7 @@ impl UpdateRequest<'_> {
         Err(ApiError::invalid(self.info, meta(object, "name"), faults))
     }
 
-    /// Does what is left. `stored` is what the change was prepared for, and is still there.
+    /// Completes the update. `stored` is the version that it was prepared against, and must still be current.
     fn finish(
         &self,
         stored: Option<&Arc<Stored>>,
@@ -255,7 +255,7 @@ impl UpdateRequest<'_> {
         self.settle(old, repaired, new, findings)
     }
 
-    /// Takes an update that is checked, unless something is wrong with it.
+    /// Accepts a validated update, or returns its validation errors.
     fn settle(
         &self,
         old: Value,
@@ -272,7 +272,7 @@ impl UpdateRequest<'_> {
         Ok(Settled { old, new, warnings, differs })
     }
 
-    /// Puts the new object in the place of the old one, or ends the deletion that waited for it.
+    /// Replaces the old object, or removes it if the update completes its deletion.
     fn put(&self, stored: &Arc<Stored>, settled: Settled, tx: &mut Tx<'_>) -> Result<WriteOutcome, ApiError> {
         let Settled { old, new, warnings, differs } = settled;
         let strategy = &*self.info.strategy;
@@ -330,7 +330,7 @@ impl UpdateRequest<'_> {
         }
     }
 
-    /// The version the client saw must be the latest; none stands for the latest where the kind allows it.
+    /// Checks that the client's resource version is the latest. A missing one counts as the latest if the kind allows that.
     fn check_version(&self, new: &mut Value, old: &Value, stored: &Stored) -> Result<(), ApiError> {
         let version = given_version(self.info, new)?;
         if version == 0 {
@@ -347,7 +347,7 @@ impl UpdateRequest<'_> {
         Ok(())
     }
 
-    /// Does this update take the last thing away that held a deleted object?
+    /// Whether this update removes the last obstacle to the deletion of the object.
     fn is_last_step_of_deletion(&self, new: &Value, old: &Value) -> bool {
         is_deleting(old)
             && meta_number(old, "deletionGracePeriodSeconds").unwrap_or(0) == 0
@@ -369,10 +369,10 @@ impl UpdateRequest<'_> {
     }
 }
 
-/// Namespace and name of the body must be those of the path.
+/// Checks that the namespace and name of the body match those of the path.
 ///
 /// # Errors
-/// 400 when they are not.
+/// 400 if they do not.
 pub fn match_target(object: &mut Value, target: &Target) -> Result<(), ApiError> {
     match_namespace(object, &target.namespace)?;
     let (name, wanted) = (meta(object, "name"), target.name.as_str());
@@ -391,10 +391,10 @@ pub fn other_name(name: &str, wanted: &str) -> ApiError {
     ))
 }
 
-/// The resource version of an object in a body, 0 for none.
+/// Returns the resource version of an object in a request body, or 0 if it has none.
 ///
 /// # Errors
-/// 422 with Go's words, if it is no number.
+/// 422 with Go's error message if it is not a number.
 fn given_version(info: &ResourceInfo, object: &Value) -> Result<u64, ApiError> {
     match meta(object, "resourceVersion") {
         "" => Ok(0),

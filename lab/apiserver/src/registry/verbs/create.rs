@@ -1,4 +1,4 @@
-//! Making an object.
+//! Creates objects.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -14,14 +14,14 @@ use crate::registry::{Target, Tx};
 use super::namespace::admit_create;
 use super::{Answer, Api, WriteOutcome, owners, warned};
 
-/// How often a generated name may turn out to be taken, as upstream.
+/// The maximum number of attempts to generate an unused name, which is the same as upstream's.
 const NAME_ATTEMPTS: usize = 8;
 
-/// Makes the object of a POST: decoded, defaulted, not yet tracked.
+/// Creates the object of a POST. It must be decoded and defaulted, and its managed fields are set here.
 ///
 /// # Errors
-/// 400 for another namespace in the body, 404 or 403 for a namespace in which nothing can be made, 422 for faults, 409
-/// when the name is taken, and what the allocation for the kind refuses.
+/// 400 if the body names another namespace, 404 or 403 if the namespace is missing or terminating, 422 if the object is invalid,
+/// 409 if the name is in use, and any error of the kind's allocation.
 pub fn create(
     api: &Api,
     target: &Target,
@@ -34,7 +34,7 @@ pub fn create(
     drop_deletion(&mut object);
     let context = UpdateContext { manager: &options.manager, subresource: None, now };
     track_update(api.registry.schema(target.id), None, &mut object, &context);
-    // What is no version is passed over.
+    // An invalid resource version is ignored.
     let versioned = meta(&object, "resourceVersion").parse::<u64>().is_ok_and(|version| version != 0);
     let strategy = &*api.info(target).strategy;
     let faults = strategy.faults_at_sight(&object);
@@ -45,7 +45,7 @@ pub fn create(
             None => {
                 api.transact(options.dry_run, |tx| create_in(api, target, draft, options, now, versioned, tx))
             }
-            // A long list of faults takes its time: it is told, and the object dropped, while others write.
+            // A long list of errors is slow to format, so the response is built and the object dropped without holding the write lock.
             Some(faults) => api
                 .transact(true, |tx| {
                     admit_create(&api.registry, tx, info, &target.namespace, draft.shown_name())
@@ -58,17 +58,17 @@ pub fn create(
     warned(made, Vec::from_iter(repeated))
 }
 
-/// A new object on its way into a transaction.
+/// A new object that is ready for its transaction.
 pub(super) struct Draft {
     object: Value,
-    /// The server chose the name.
+    /// Whether the server generated the name.
     generated: bool,
-    /// Of a kind for which nothing is allocated.
+    /// The validation result, if the kind allocates nothing and is therefore validated in advance.
     checked: Option<Findings>,
 }
 
 impl Draft {
-    /// Does what needs no transaction; the object is decoded, defaulted and tracked.
+    /// Runs the steps that need no transaction. The object must be decoded and defaulted, and have its managed fields.
     pub(super) fn new(strategy: &dyn Strategy, mut object: Value, now: Timestamp) -> Self {
         set_system_fields(&mut object, now);
         let generated = meta(&object, "name").is_empty() && !meta(&object, "generateName").is_empty();
@@ -79,22 +79,22 @@ impl Draft {
         Self { object, generated, checked }
     }
 
-    /// The faults of an object that was checked and has some.
+    /// Takes the validation errors, if the object was validated and has any.
     fn take_faults(&mut self) -> Option<FieldErrors> {
         let checked = self.checked.as_mut().filter(|checked| !checked.faults.is_empty())?;
         Some(std::mem::take(&mut checked.faults))
     }
 
-    /// The name by which its author knows it.
+    /// Returns the name that the client knows, which is `generateName` if the name was generated.
     fn shown_name(&self) -> &str {
         meta(&self.object, if self.generated { "generateName" } else { "name" })
     }
 }
 
-/// Makes the namespace of a body that of the path.
+/// Sets the namespace of a body to that of the path.
 ///
 /// # Errors
-/// 400 when the body names another one.
+/// 400 if the body names another namespace.
 pub fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), ApiError> {
     let given = meta(object, "namespace");
     if given == namespace {
@@ -112,7 +112,7 @@ pub fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), ApiErr
     Ok(())
 }
 
-/// Makes an object inside a transaction. `versioned`: the client gave it a resource version.
+/// Creates an object inside a transaction. `versioned` is whether the client set a resource version.
 pub(super) fn create_in(
     api: &Api,
     target: &Target,
@@ -141,7 +141,7 @@ pub(super) fn create_in(
         Some(findings) => strategy.begin_create(&mut object, tx, &context).map(|()| findings),
     };
     let Findings { faults, mut warnings } = findings.map_err(|refused| {
-        // A full range is no reason to try again when the object exists already.
+        // If the object already exists, report that instead of a full range, because a retry could not succeed.
         let moot = taken && refused.code() >= 500;
         if moot { ApiError::already_exists(info, &name) } else { refused }
     })?;
@@ -175,7 +175,7 @@ fn set_system_fields(object: &mut Value, now: Timestamp) {
     drop_deletion(object);
 }
 
-/// A new object is not being deleted, whatever its author says.
+/// Removes the deletion fields and `selfLink`, which a client may not set on a new object.
 fn drop_deletion(object: &mut Value) {
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
         object::meta_mut(object).remove(field);

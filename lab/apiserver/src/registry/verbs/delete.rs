@@ -1,4 +1,4 @@
-//! Removing objects: at once, after a grace period, or after their finalizers and dependents.
+//! Deletes objects: immediately, after a grace period, or after their finalizers and dependents.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::store::Stored;
 use super::namespace::admit_delete;
 use super::{Answer, Api, Done, WriteOutcome};
 
-/// The finalizer that lets dependents be orphaned before their owner goes.
+/// The finalizer that keeps an owner until its dependents are orphaned.
 pub(crate) const ORPHAN: &str = "orphan";
-/// The finalizer that lets dependents be deleted before their owner goes.
+/// The finalizer that keeps an owner until its dependents are deleted.
 pub(crate) const FOREGROUND: &str = "foregroundDeletion";
 
 /// Deletes one object.
 ///
 /// # Errors
-/// 404 when there is none, 409 when a precondition does not hold, 403 when it may not go.
+/// 404 if it does not exist, 409 if a precondition fails, and 403 if it may not be deleted.
 pub fn delete(
     api: &Api,
     target: &Target,
@@ -45,10 +45,10 @@ pub fn delete(
     })
 }
 
-/// Deletes what was listed before, one by one; what has vanished meanwhile is passed over. The answer is that list.
+/// Deletes the listed objects one by one, and skips those that no longer exist.
 ///
 /// # Errors
-/// Of the first object that cannot be deleted; those before it are.
+/// The error of the first object that cannot be deleted. The objects before it stay deleted.
 pub fn delete_collection(
     api: &Api,
     target: &Target,
@@ -73,7 +73,7 @@ struct Deletion<'a> {
 }
 
 impl Deletion<'_> {
-    /// The answer, and whether the object is still there.
+    /// Returns the response, and whether the object still exists.
     fn run(&self, stored: &Arc<Stored>, tx: &mut Tx<'_>) -> Result<(Answer, bool), ApiError> {
         let strategy = &*self.info.strategy;
         let mut old = object::parse(&stored.body);
@@ -102,7 +102,7 @@ impl Deletion<'_> {
             return Ok((self.store(stored, new, &old, tx)?, true));
         }
         strategy.after_delete(&old, tx, &self.context)?;
-        // With a grace period of zero upstream stores the mark and deletes right after; watches see the mark.
+        // With a grace period of zero, upstream marks the object and then deletes it, so watches see the deletion timestamp.
         let last = if graceful.is_some() { new } else { old.clone() };
         if self.options.dry_run {
             return Ok((self.gone_or_shown(Answer::Value(last.clone()), &last), false));
@@ -134,7 +134,7 @@ impl Deletion<'_> {
         Ok(())
     }
 
-    /// A kind that holds its objects itself (namespaces): they are marked and their own finalizers do the rest.
+    /// Marks an object of a kind that has its own finalizers (namespaces). Removing those completes the deletion.
     fn mark_held(&self, stored: &Arc<Stored>, old: Value, tx: &mut Tx<'_>) -> Result<Answer, ApiError> {
         if is_deleting(&old) {
             return Ok(Answer::Stored(Arc::clone(stored)));
@@ -149,7 +149,7 @@ impl Deletion<'_> {
         Ok(Answer::Stored(tx.put(stored.resource, new)?))
     }
 
-    /// Settles how long the object lives on and marks it accordingly, where the kind knows graceful deletion.
+    /// Determines the grace period and sets the deletion fields, if the kind supports graceful deletion.
     fn grace(&self, new: &mut Value, old: &Value) -> Grace {
         let asked = self.options.grace_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
         if is_deleting(old) {
@@ -176,7 +176,7 @@ impl Deletion<'_> {
         Grace::Until(seconds)
     }
 
-    /// Puts the collector's finalizers in or takes them out, as the request asks.
+    /// Adds or removes the garbage collector's finalizers according to the propagation policy.
     fn set_gc_finalizers(&self, new: &mut Value) {
         let Some(propagation) = self.options.propagation else { return };
         let before: Vec<String> = meta_list(new, "finalizers").into_iter().map(str::to_owned).collect();
@@ -224,13 +224,13 @@ impl Deletion<'_> {
     }
 }
 
-/// How a deletion goes on.
+/// The grace period of a deletion.
 enum Grace {
-    /// The kind knows no graceful deletion.
+    /// The kind has no graceful deletion.
     Unknown,
-    /// The object lives so many seconds more.
+    /// The grace period is this many seconds.
     Until(i64),
-    /// An earlier deletion is under way and will end no later than this one.
+    /// An earlier deletion is in progress, and this request does not shorten its grace period.
     Pending,
 }
 

@@ -1,7 +1,7 @@
-//! Evicting a pod: `POST …/pods/{name}/eviction`, what `kubectl drain` does.
+//! Evicts a pod with `POST …/pods/{name}/eviction`, as `kubectl drain` does.
 //!
-//! There are no disruption budgets in the lab, so nothing holds an eviction up. Source: "API-initiated Eviction" of the
-//! Kubernetes documentation.
+//! The lab does not enforce disruption budgets, so nothing blocks an eviction. See "API-initiated Eviction" in the Kubernetes
+//! documentation.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use super::{Answer, Api, WriteOutcome, delete};
 
 const CONDITION: &str = "DisruptionTarget";
 
-/// Deletes the pod, its status saying why.
+/// Sets the pod's `DisruptionTarget` condition and deletes it.
 ///
 /// # Errors
 /// 404 when there is no such pod, 409 when a precondition does not hold.
@@ -27,7 +27,7 @@ pub fn evict(
     now: Timestamp,
 ) -> Result<WriteOutcome, ApiError> {
     let pod = Target::object(target.id, &target.namespace, &target.name);
-    // Would it go at all? Then its status may say that it goes.
+    // Check with a dry run that the deletion will succeed before setting the condition.
     let dry_run = DeleteOptions { dry_run: true, ..options.clone() };
     delete(api, &pod, &dry_run, now)?;
     if !options.dry_run {
@@ -41,7 +41,7 @@ pub fn evict(
     Ok(WriteOutcome::created(Answer::Status(Box::new(done)), Vec::new()))
 }
 
-/// Sets the condition, and says which pod that was.
+/// Sets the condition, and returns the UID of the pod.
 fn mark(api: &Api, target: &Target, now: Timestamp) -> Result<String, ApiError> {
     api.transact(false, |tx| {
         let found = tx.get(target.id, &target.namespace, &target.name).cloned();
@@ -55,7 +55,7 @@ fn mark(api: &Api, target: &Target, now: Timestamp) -> Result<String, ApiError> 
     })
 }
 
-/// Adds or changes the condition; `false` if it is there.
+/// Adds or updates the condition. Returns `false` if it is already set.
 fn set_condition(pod: &mut Value, now: Timestamp) -> bool {
     let condition = json!({
         "type": CONDITION, "status": "True", "lastProbeTime": null, "lastTransitionTime": object::time_text(now),

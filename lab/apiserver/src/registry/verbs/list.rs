@@ -22,31 +22,31 @@ const TOO_OLD_TOKEN: &str = "The provided continue parameter is too old to displ
      were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 const TOO_OLD_EXACT: &str = "The resourceVersion for the provided list is too old.";
 
-/// Which state of the collection is read.
+/// The revision at which a collection is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListAt {
-    /// The latest.
+    /// The latest revision.
     Latest,
-    /// The latest, which must not be older than this.
+    /// The latest revision, which must be at least this one.
     NotOlderThan(u64),
-    /// This one.
+    /// Exactly this revision.
     Exactly(u64),
 }
 
-/// What part of a collection is asked for.
+/// A request for one page of a collection.
 #[derive(Clone, Debug)]
 pub struct PageRequest<'a> {
-    /// Which state.
+    /// The revision to read at.
     pub at: ListAt,
-    /// At most so many objects; 0 is all.
+    /// The maximum number of objects, where 0 means unlimited.
     pub limit: usize,
-    /// The token of the page before, empty for the first page.
+    /// The token from the previous page. It is empty for the first page.
     pub continue_token: &'a str,
-    /// What is selected.
+    /// The label and field selectors.
     pub selection: &'a Selection,
 }
 
-/// A part of a collection.
+/// One page of a collection.
 #[derive(Debug, Default)]
 pub struct Page {
     /// The revision it was read at.
@@ -59,10 +59,10 @@ pub struct Page {
     pub remaining: Option<u64>,
 }
 
-/// The version of what a token holds.
+/// The version of the continue token's format.
 const VERSION: &str = "meta.k8s.io/v1";
 
-/// Where a list goes on: clients must treat it as opaque.
+/// A continue token, which marks where the next page starts. Clients must treat it as opaque.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Token {
@@ -104,16 +104,16 @@ impl Token {
         Ok(token)
     }
 
-    /// The key of the last object of the page before.
+    /// Returns the key of the last object of the previous page.
     fn key(&self) -> Option<(&str, &str)> {
         self.start.trim_end_matches('\0').split_once('/')
     }
 }
 
-/// Checks that a token is one that a list has answered with.
+/// Checks that a continue token is well-formed.
 ///
 /// # Errors
-/// 400 in upstream's words.
+/// 400 with upstream's message.
 pub fn check_token(text: &str) -> Result<(), ApiError> {
     Token::decode(text).map(|_| ())
 }
@@ -121,7 +121,7 @@ pub fn check_token(text: &str) -> Result<(), ApiError> {
 /// Reads a page of a collection.
 ///
 /// # Errors
-/// 410 when the state asked for is forgotten, 504 when it is not reached yet, 400 for a bad token.
+/// 410 if the requested revision is too old, 504 if it is in the future, and 400 for an invalid token.
 pub fn list(api: &Api, target: &Target, request: &PageRequest<'_>) -> Result<Page, ApiError> {
     if request.continue_token.is_empty() {
         return read(api, target, request, request.at, None);
@@ -134,7 +134,7 @@ pub fn list(api: &Api, target: &Target, request: &PageRequest<'_>) -> Result<Pag
     })
 }
 
-/// 410 with a token that goes on at the latest state.
+/// Returns a 410 with a token that continues at the latest revision.
 fn expired_token(namespace: &str, name: &str) -> ApiError {
     let token = Token { v: VERSION.to_owned(), rv: -1, start: format!("{namespace}/{name}\0") };
     let mut status = status::gone(TOO_OLD_TOKEN);
@@ -155,7 +155,8 @@ fn read(
     let selected = |stored: &Arc<Stored>| selection.is_everything() || selection.matches(info, stored);
     let enough = if limit == 0 { usize::MAX } else { limit };
     let narrow = target.namespace_filter();
-    // How many are left is told only where all of them are selected, and the one name that is selected has been found.
+    // The remaining objects are counted only without a selector. With one, it is enough to know whether any follow, and a
+    // selector for a single name has no next page.
     let most_left = match (only, selection.is_everything()) {
         (Some(_), _) => 0,
         (None, true) => usize::MAX,
@@ -175,7 +176,7 @@ fn read(
         (revision, all.cloned().collect(), 0)
     });
     if !selection.is_everything() {
-        // Not while the store is looked at: a selector may have thousands of terms.
+        // This runs outside the store's read lock, because a selector may have thousands of terms.
         (objects, rest) = select(objects.into_iter(), selected, enough, most_left);
     }
     let wanted = match at {
@@ -188,12 +189,12 @@ fn read(
     if let ListAt::Exactly(wanted) = at
         && wanted < revision
     {
-        // First what there is, then what has changed: the other way round a change between would not be taken back.
+        // Read the objects before the changes. In the opposite order, a change between the two reads would not be undone.
         let now = api.store.read(|view| view.list(target.id, narrow, None).cloned().collect::<Vec<_>>());
         let before = first_changes(&api.store, target.id, wanted)
             .map_err(|_| ApiError::from(status::gone(TOO_OLD_EXACT)))?;
         if before.is_empty() {
-            // Other resources have changed since, this one has not.
+            // Only other resources have changed since that revision.
             return Ok(page(wanted, objects, rest, selection));
         }
         let past = past(now, target, before);
@@ -204,7 +205,7 @@ fn read(
     Ok(page(revision, objects, rest, selection))
 }
 
-/// The first `enough` objects that are selected, and how many of all follow them, up to `most_left`.
+/// Returns the first `enough` matching objects, and the number of objects after them, matching or not, up to `most_left`.
 fn select(
     mut all: impl Iterator<Item = Arc<Stored>>,
     selected: impl Fn(&Arc<Stored>) -> bool,
@@ -215,8 +216,7 @@ fn select(
     (objects, all.take(most_left).count())
 }
 
-/// A page with a token for what is left in the collection behind a full page. Nobody has looked yet whether it is
-/// selected, so the last page may be empty.
+/// Builds a page, with a continue token if any objects follow. Those have not been matched yet, so the last page may be empty.
 fn page(revision: u64, objects: Vec<Arc<Stored>>, rest: usize, selection: &Selection) -> Page {
     let mut out = Page { revision, ..Page::default() };
     if rest > 0 {
@@ -228,13 +228,13 @@ fn page(revision: u64, objects: Vec<Arc<Stored>>, rest: usize, selection: &Selec
     out
 }
 
-/// Does the object come after that key in a list?
+/// Whether the object sorts after the key in a list.
 fn is_after(stored: &Stored, (namespace, name): (&str, &str)) -> bool {
     let key = |namespace: &str, name: &str| [namespace.as_bytes(), b"/", name.as_bytes()].concat();
     key(&stored.namespace, &stored.name) > key(namespace, name)
 }
 
-/// The collection as it was: what there is, with the changes since taken back.
+/// Reconstructs an earlier state of the collection by undoing the later changes.
 fn past(now: Vec<Arc<Stored>>, target: &Target, mut before: FirstStates) -> Vec<Arc<Stored>> {
     let in_scope = |stored: &Stored| target.namespace.is_empty() || *stored.namespace == *target.namespace;
     let mut objects: Vec<Arc<Stored>> = Vec::with_capacity(now.len());
@@ -250,10 +250,10 @@ fn past(now: Vec<Arc<Stored>>, target: &Target, mut before: FirstStates) -> Vec<
     objects
 }
 
-/// What objects were before their first change, by namespace and name.
+/// The version of each object before its first change, by namespace and name.
 type FirstStates = HashMap<(Arc<str>, Arc<str>), Option<Arc<Stored>>>;
 
-/// For each object changed after `revision`, what it was at `revision`.
+/// Returns the version at `revision` of each object that has changed since.
 fn first_changes(
     store: &Store,
     resource: ResourceId,

@@ -1,7 +1,7 @@
-//! Create, read, update, patch and delete, for every kind, in upstream's order of steps.
+//! Create, read, update, patch and delete for every kind, with the steps in upstream's order.
 //!
-//! Each verb runs its checks and its write in one transaction of the store, so that what was checked is what is written
-//! and a refused request leaves nothing behind. Dry runs take the same way and are thrown away.
+//! Each verb writes in one store transaction, which also runs its checks or confirms that the checked version is still current. A
+//! rejected request therefore leaves nothing behind. A dry run takes the same steps, and its transaction is discarded.
 
 mod binding;
 mod change;
@@ -35,7 +35,7 @@ pub use delete::{delete, delete_collection};
 pub use evict::evict;
 pub use list::{ListAt, Page, PageRequest, check_token, list};
 
-/// The kinds and the objects of one lab. Servers share it.
+/// The registry and the store of one lab. Several servers can share it.
 pub struct Api {
     /// The kinds.
     pub registry: Registry,
@@ -43,34 +43,34 @@ pub struct Api {
     pub store: Store,
 }
 
-/// What a verb answers with.
+/// The response body of a verb.
 #[derive(Debug)]
 pub enum Answer {
     /// A stored version.
     Stored(Arc<Stored>),
-    /// An object that is not stored like this (a dry run, the last state of a removed object).
+    /// An object that is not stored in this form, such as the result of a dry run or the last state of a deleted object.
     Value(Value),
     /// A Status of success.
     Status(Box<Status>),
 }
 
-/// What came of a granted request, as its HTTP code tells.
+/// The status code of a successful request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// 200: it is done.
+    /// 200: the request is complete.
     Now,
-    /// 201: something new was made.
+    /// 201: an object was created.
     Created,
-    /// 202: a deletion that was asked to wait for dependents has begun.
+    /// 202: a deletion with `orphanDependents=false` has started, and the object still exists.
     Accepted,
 }
 
-/// A granted request.
+/// The result of a successful write.
 #[derive(Debug)]
 pub struct WriteOutcome {
-    /// What to show.
+    /// The response body.
     pub answer: Answer,
-    /// What came of it.
+    /// The status code.
     pub done: Done,
     /// Texts for `Warning` headers.
     pub warnings: Vec<String>,
@@ -86,10 +86,10 @@ impl WriteOutcome {
     }
 }
 
-/// The end of a request, good or bad, with what was to be said before it.
+/// Prepends `warnings` to those of a successful or failed request.
 ///
 /// # Errors
-/// That of the result.
+/// The error of `result`.
 pub fn warned(
     result: Result<WriteOutcome, ApiError>,
     mut warnings: Vec<String>,

@@ -1,4 +1,4 @@
-//! May something be made in a namespace, and may a namespace go? Upstream's admission plugin `NamespaceLifecycle`.
+//! Checks that a namespace accepts new objects, or that it may be deleted, like upstream's `NamespaceLifecycle` admission plugin.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::Value;
@@ -11,7 +11,7 @@ use crate::registry::{Registry, Tx};
 /// Namespaces that no request may delete.
 const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
 
-/// Checks that a namespaced object of that name may be made there.
+/// Checks that an object may be created in the namespace.
 ///
 /// # Errors
 /// 404 when the namespace does not exist, 403 when it is being deleted.
@@ -26,7 +26,7 @@ pub(super) fn admit_create(
     let Some(stored) = tx.get(id, "", namespace) else {
         return Err(ApiError::not_found(registry.info(id), namespace));
     };
-    // The phase is in no index; bodies of namespaces are small, and few are ever in this state.
+    // The phase is not indexed. Searching the text is cheap, because namespaces are small and rarely terminating.
     if !contains(&stored.body, b"\"Terminating\"") {
         return Ok(());
     }
@@ -46,10 +46,10 @@ pub(super) fn admit_create(
     Err(error)
 }
 
-/// Checks that a delete does not take a namespace the server needs.
+/// Checks that a delete does not target a namespace that the server needs.
 ///
 /// # Errors
-/// 403 for those.
+/// 403 if it does.
 pub(super) fn admit_delete(info: &ResourceInfo, name: &str) -> Result<(), ApiError> {
     if info.group.is_empty() && info.resource == "namespaces" && IMMORTAL.contains(&name) {
         return Err(ApiError::forbidden(info, name, "this namespace may not be deleted"));

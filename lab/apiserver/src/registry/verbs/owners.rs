@@ -1,4 +1,4 @@
-//! Owner references that a client repeats: they are stored once, and the client is told.
+//! Removes duplicate owner references and warns the client about them.
 
 use std::collections::HashSet;
 
@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use crate::registry::object::meta_mut;
 
-/// When upstream looks at the owners of an object, as its warning says.
+/// The stage at which upstream finds the duplicates, which its warning names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     /// In the body of a create or an update.
     Sent,
-    /// In what a patch made of the object, which is looked at behind mutating admission only.
+    /// In the result of a patch, which upstream checks only after mutating admission.
     Patched,
 }
 
