@@ -1,7 +1,7 @@
-//! Who set which field: `metadata.managedFields` of every write, as upstream keeps it.
+//! Tracks which manager set which field in `metadata.managedFields` on every write, as upstream does.
 //!
-//! Pure: the caller says who writes and what time it is. Sets of fields are worked on in the form that they are stored
-//! in (see [`set`]), so that a create costs one walk over the object.
+//! These functions are pure: the caller passes the manager and the time. Field sets are processed in their stored form (see
+//! [`set`]), so a create needs only one walk over the object.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -18,7 +18,7 @@ use entries::{ManagedFieldsEntry, Operation};
 /// At most this many bytes of a User-Agent become the name of a manager.
 const MAX_MANAGER: usize = 128;
 
-/// Who writes, and through what.
+/// The manager, subresource and time of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct UpdateContext<'a> {
     /// The manager, see [`manager_name`].
@@ -31,9 +31,9 @@ pub struct UpdateContext<'a> {
 
 /// Computes `new`'s `managedFields` after a create (`old` is `None`), update or patch.
 ///
-/// To be called on the decoded and defaulted object before allocation, as upstream does: what the server itself fills in
-/// afterwards has no owner. `new` may carry the `managedFields` that the client sent: `[{}]` forgets all managers, valid
-/// entries replace the stored ones, anything else is ignored.
+/// Call it on the decoded and defaulted object before allocation, as upstream does, so that the fields that the server fills in
+/// later have no owner. `new` may have the `managedFields` that the client sent: `[{}]` removes all managers, valid entries
+/// replace the stored ones, and anything else is ignored.
 pub fn track_update(
     kind: &'static KindSchema,
     old: Option<&Value>,
@@ -44,7 +44,7 @@ pub fn track_update(
     let stored = old.and_then(|o| o["metadata"].get("managedFields"));
     let reset = ctx.subresource.is_none() && sent.as_ref().is_some_and(entries::is_reset);
     let sent = sent.filter(|_| ctx.subresource.is_none() && !reset);
-    // Most clients send back what they were given, or nothing.
+    // Most clients send back the stored entries, or none.
     let as_stored = !reset && (sent.is_none() || sent.as_ref() == stored);
     if as_stored && old.is_some() && stored.is_none() {
         // Tracking starts again with the next apply.
@@ -101,7 +101,7 @@ pub(crate) fn clone_unmanaged(object: &Value) -> Value {
     Value::Object(copy.collect())
 }
 
-/// Moves what changed from whoever owned it to the manager of the write.
+/// Transfers the changed fields from their previous owners to the manager of the write.
 pub(crate) fn record_update(
     managed: &mut Vec<ManagedFieldsEntry>,
     changes: compare::Changes,
@@ -130,12 +130,12 @@ pub(crate) fn record_update(
     entries::cap(managed);
 }
 
-/// Takes `metadata.managedFields` out of an object.
+/// Removes `metadata.managedFields` from an object and returns it.
 pub(crate) fn take_managed(object: &mut Value) -> Option<Value> {
     object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
 }
 
-/// Puts the entries into an object; none are no field at all.
+/// Writes the entries to an object. If there are none, the field is not set.
 pub(crate) fn put_managed(object: &mut Value, managed: Vec<ManagedFieldsEntry>) {
     if managed.is_empty() {
         return;
@@ -145,7 +145,7 @@ pub(crate) fn put_managed(object: &mut Value, managed: Vec<ManagedFieldsEntry>) 
     }
 }
 
-/// Puts the old `managedFields` back when their times are all that a write would change, so that it is no write.
+/// Restores the old `managedFields` if a write would change only their times, so that the write becomes a no-op.
 pub fn settle_times(old: &Value, new: &mut Value) {
     let (Some(before), Some(after)) =
         (old["metadata"].get("managedFields"), new["metadata"].get("managedFields"))
@@ -182,8 +182,8 @@ fn same_but_managed(old: &Value, new: &Value) -> bool {
         })
 }
 
-/// The manager of a write: the query parameter `fieldManager`, or what stands before the first `/` of the User-Agent
-/// (printable characters only, at most 128 bytes).
+/// Returns the manager of a write: the `fieldManager` query parameter, or else the User-Agent up to its first `/`, limited to
+/// printable characters and 128 bytes.
 pub fn manager_name(field_manager: &str, user_agent: &str) -> String {
     if !field_manager.is_empty() {
         return field_manager.to_owned();
