@@ -1,7 +1,7 @@
-//! Clients that other people wrote take the lab for a cluster: the Python client `kubernetes`, `kr8s`, the JavaScript client
+//! Tests the lab with third-party clients: the Python client `kubernetes`, `kr8s`, the JavaScript client
 //! `@kubernetes/client-node`, and Helm with its default driver.
 //!
-//! `hack/install-clients.sh` installs the pinned libraries into `CLIENTS_DIR`; the tests download nothing.
+//! `hack/install-clients.sh` installs the pinned libraries into `CLIENTS_DIR`, so the tests download nothing.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -21,11 +21,11 @@ const KUBERNETES: &str = include_str!("clients/kubernetes.py");
 const KR8S: &str = include_str!("clients/kr8s.py");
 const NODE: &str = include_str!("clients/client-node.mjs");
 
-/// What a program prints; an error is what it complains of.
+/// Runs a program, and returns its standard output, or its standard error if it fails.
 async fn run(program: &Path, arguments: &[&str], dir: &Path) -> Result<String, String> {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).current_dir(dir);
-    // What Helm keeps of its own is kept here too.
+    // This keeps Helm's cache and configuration in the temporary directory too.
     for home in ["HOME", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"] {
         command.env(home, dir);
     }
@@ -42,7 +42,7 @@ fn installed(path: &str) -> PathBuf {
     Path::new(&service_tests::require::variable("CLIENTS_DIR")).join(path)
 }
 
-/// A lab with a node, whose kubeconfig is in the directory.
+/// Starts a lab with one node, and writes its kubeconfig to `dir`.
 async fn lab(dir: &TempDir) -> Server {
     let kubeconfig = dir.path().join("kubeconfig");
     let options =
@@ -53,7 +53,7 @@ async fn lab(dir: &TempDir) -> Server {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs CLIENTS_DIR"]
-async fn python_clients_take_the_lab_for_a_cluster() {
+async fn python_clients_work_with_the_lab() {
     let dir = tempfile::tempdir().unwrap();
     let programs = installed("venv/bin");
     let server = lab(&dir).await;
@@ -67,7 +67,7 @@ async fn python_clients_take_the_lab_for_a_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs CLIENTS_DIR and node"]
-async fn the_javascript_client_takes_the_lab_for_a_cluster() {
+async fn the_javascript_client_works_with_the_lab() {
     let dir = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(installed("node_modules"), dir.path().join("node_modules")).unwrap();
     let script = dir.path().join("client.mjs");

@@ -108,7 +108,7 @@ async fn api() {
     assert_pass(selected("api"), 4, None, ContentType::default()).await;
 }
 
-/// Most of the time of these cases is waiting for quiet, so many run at once.
+/// These cases spend most of their time waiting for the controllers to settle, so many run concurrently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controllers() {
     assert_pass(selected("controllers"), 24, None, ContentType::default()).await;

@@ -1,4 +1,4 @@
-//! A server that is killed under write load has everything that it answered. The long run is `hack/crash-loop.sh`.
+//! A server that is killed under write load keeps every write that it acknowledged. `hack/crash-loop.sh` runs this for longer.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use service_tests::{crash, launch::Launcher};
 const ROUNDS: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_answered_is_there_after_a_kill() {
+async fn acknowledged_writes_survive_a_kill() {
     let launcher = Launcher::Binary(PathBuf::from(env!("CARGO_BIN_EXE_control-plane-under-test")));
     let dir = tempfile::tempdir().unwrap();
     let tally = crash::run(&launcher, dir.path(), ROUNDS, 1).await.unwrap_or_else(|error| panic!("{error}"));

@@ -1,5 +1,5 @@
-//! Disks that take no writes: one that is full, and one that the kernel made read-only. Reads go on, writes are told to come
-//! back, readiness names the store, and a server whose disk has room again goes on by itself.
+//! Tests a full disk, and one that the kernel has remounted read-only. Reads continue, writes get a 503 with `Retry-After`, the
+//! readiness check names the store, and the server recovers by itself when the disk has space again.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,29 +19,31 @@ use tokio::time::sleep;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-/// How long the server may take to notice that there is room.
+/// How long the server may take to notice that the disk has space again.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A file system that is unmounted at the end.
+/// A file system that is unmounted on drop.
 struct Mount {
     dir: TempDir,
-    /// What a loop device shows.
+    /// The directory with the backing file of the loop device.
     _image: Option<TempDir>,
 }
 
 impl Mount {
+    /// Mounts a tmpfs.
+    ///
     /// # Errors
-    /// In words, why it cannot be mounted here.
+    /// A message that explains why it cannot be mounted here.
     fn in_memory(options: &str) -> Result<Self, String> {
         let mount = Self { dir: TempDir::new().map_err(|error| error.to_string())?, _image: None };
         run("mount", &["-t", "tmpfs", "-o", options, "tmpfs", &mount.path()])?;
         Ok(mount)
     }
 
-    /// One that the kernel makes read-only at its first error, as most disks of servers are mounted.
+    /// Mounts an ext4 image that the kernel remounts read-only on its first error, like most server disks.
     ///
     /// # Errors
-    /// In words, why it cannot be mounted here.
+    /// A message that explains why it cannot be mounted here.
     fn of_a_file() -> Result<Self, String> {
         let image = TempDir::new().map_err(|error| error.to_string())?;
         let file = image.path().join("image");
@@ -62,7 +64,7 @@ impl Mount {
         self.dir.path().join("data")
     }
 
-    /// The file of the kernel that makes it meet an error.
+    /// Returns the sysfs file that injects an error into the file system.
     fn trigger(&self) -> Result<PathBuf, String> {
         let source = run("findmnt", &["-n", "-o", "SOURCE", &self.path()])?;
         let device = Path::new(source.trim()).file_name().unwrap_or_default().to_owned();
@@ -77,7 +79,7 @@ impl Drop for Mount {
     }
 }
 
-/// What a program prints; an error is what it complains of.
+/// Runs a program, and returns its standard output, or its standard error if it fails.
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output =
         Command::new(program).args(arguments).output().map_err(|error| format!("{program}: {error}"))?;
@@ -93,7 +95,7 @@ async fn start(data: &Path) -> Server {
 }
 
 async fn write(client: &Client, name: &str, size: usize) -> Answer {
-    // What does not become smaller on the disk.
+    // The text is random, so that compression does not shrink it much on disk.
     let text: String =
         StdRng::from_rng(&mut rand::rng()).sample_iter(Alphanumeric).take(size).map(char::from).collect();
     let body = json!({"metadata": {"name": name}, "data": {"a": text}}).to_string();
@@ -109,7 +111,7 @@ async fn names(client: &Client) -> Vec<String> {
     items.iter().map(|item| item["metadata"]["name"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Nothing is written, and everything else works.
+/// Asserts that the write got a 503, and that the server is live but not ready.
 async fn only_writes_are_refused(client: &Client, refused: &Answer) {
     assert_eq!(refused.code, 503, "{}", refused.json());
     assert_eq!(refused.headers.get(header::RETRY_AFTER).unwrap(), "1");
@@ -158,7 +160,7 @@ async fn a_full_disk() {
 
 #[tokio::test]
 #[ignore = "needs root, mkfs.ext4 and a loop device"]
-async fn a_disk_that_is_read_only_all_at_once() {
+async fn a_disk_that_becomes_read_only_rejects_only_writes() {
     service_tests::require::private_namespaces();
     let mount = Mount::of_a_file().unwrap();
     let trigger = mount.trigger().unwrap();
@@ -172,6 +174,6 @@ async fn a_disk_that_is_read_only_all_at_once() {
     assert!(message.contains("Read-only file system"), "{message}");
     assert_eq!(names(&client).await, ["before"]);
     assert_eq!(write(&client, "again", 10).await.code, 503);
-    // The kernel takes no writes until it is mounted anew, which no process can outlive.
+    // The file system stays read-only until it is mounted again, and the server must exit before that is possible.
     server.process.kill().await.unwrap();
 }

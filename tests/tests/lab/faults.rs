@@ -1,4 +1,4 @@
-//! Bad input and faults: what cannot be served is said in one line or in Kubernetes' own form, and nothing is lost or changed.
+//! Tests bad input and faults. Each failure is reported in one line or as a Kubernetes Status, and no data is lost or changed.
 
 use std::{path::Path, process::Stdio};
 
@@ -16,7 +16,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CIDRS: [&str; 1] = ["10.96.0.0/16"];
 const PORTS: &str = "30000-32767";
 
-/// Runs the binary to its end, which must be a failure said in one line.
+/// Runs the binary, asserts that it fails with a single error line, and returns that line.
 async fn fails(arguments: &[&str]) -> String {
     let mut command = Command::new(BINARY);
     service_tests::process::clear_settings(&mut command);
@@ -30,7 +30,7 @@ async fn fails(arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn the_last_word_is_json_where_the_log_is() {
+async fn the_final_error_is_json_with_the_json_log_format() {
     let mut command = Command::new(BINARY);
     service_tests::process::clear_settings(&mut command);
     command.args([
@@ -52,7 +52,7 @@ async fn the_last_word_is_json_where_the_log_is() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken() {
+async fn startup_fails_if_the_port_is_in_use() {
     let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let said = fails(&["lab", "--secure-port", &port, "--controllers", "none"]).await;
@@ -60,7 +60,7 @@ async fn a_port_that_is_taken() {
 }
 
 #[tokio::test]
-async fn a_token_file_that_is_not_there_and_a_token_that_is_none() {
+async fn startup_fails_with_a_missing_token_file_or_an_invalid_token() {
     let said = fails(&["lab", "--secure-port", "0", "--token-file", "/nowhere/token"]).await;
     assert!(said.contains("--token-file /nowhere/token"), "{said}");
     let said = fails(&["lab", "--secure-port", "0", "--token", "a b c d"]).await;
@@ -68,7 +68,7 @@ async fn a_token_file_that_is_not_there_and_a_token_that_is_none() {
 }
 
 #[tokio::test]
-async fn a_data_directory_that_is_in_use() {
+async fn startup_fails_if_the_data_directory_is_in_use() {
     let lab = Lab::start_on_disk(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     let dir = lab.data_dir().unwrap().to_str().unwrap().to_owned();
     let said = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", &dir]).await;
@@ -78,7 +78,7 @@ async fn a_data_directory_that_is_in_use() {
 }
 
 #[tokio::test]
-async fn a_data_directory_that_cannot_be_one() {
+async fn startup_fails_if_the_data_directory_is_not_a_directory() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for path in [file.path().to_str().unwrap(), "/dev/null/nothing"] {
         let said = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
@@ -86,7 +86,7 @@ async fn a_data_directory_that_cannot_be_one() {
     }
 }
 
-/// All files below a directory with their content.
+/// Returns the path and content of every file under a directory.
 fn content(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -102,7 +102,7 @@ fn content(dir: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn a_data_directory_that_was_damaged() {
+async fn startup_fails_on_a_corrupt_data_directory_and_leaves_it_unchanged() {
     let mut lab = Lab::start_on_disk(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     for number in 0..50 {
         assert_eq!(
@@ -136,7 +136,7 @@ async fn a_data_directory_that_was_damaged() {
 }
 
 #[tokio::test]
-async fn an_api_server_that_cannot_be_used() {
+async fn run_fails_with_a_missing_kubeconfig_or_rejected_credentials() {
     let said = fails(&["run", "--secure-port", "0", "--kubeconfig", "/nowhere/kubeconfig"]).await;
     assert!(said.contains("kubeconfig /nowhere/kubeconfig"), "{said}");
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
@@ -152,7 +152,7 @@ async fn an_api_server_that_cannot_be_used() {
 }
 
 #[tokio::test]
-async fn a_leader_that_ends_lets_go_of_its_lease() {
+async fn a_leader_releases_its_lease_on_exit() {
     const LEASE: &str =
         "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/service-controller-manager";
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
@@ -163,7 +163,7 @@ async fn a_leader_that_ends_lets_go_of_its_lease() {
         let (code, lease) = lab.client.get(LEASE).await.unwrap();
         (code == 200).then(|| ledger::text(&lease["spec"], "holderIdentity"))
     };
-    // The second one leads as soon as the first has let go, without waiting for its lease to expire.
+    // The second process becomes the leader as soon as the first releases the Lease, without waiting for it to expire.
     for leader in ["first", "second"] {
         let mut command = Command::new(BINARY);
         service_tests::process::clear_settings(&mut command);
@@ -179,7 +179,7 @@ async fn a_leader_that_ends_lets_go_of_its_lease() {
 }
 
 #[tokio::test]
-async fn a_kubeconfig_that_cannot_be_meant() {
+async fn run_fails_with_an_invalid_kubeconfig() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     let path = file.to_str().unwrap();
@@ -194,9 +194,9 @@ async fn a_kubeconfig_that_cannot_be_meant() {
     }
 }
 
-/// Requests that must be refused, each with its code.
+/// Each request must be rejected with its expected status code.
 #[tokio::test]
-async fn refused_requests_change_nothing() {
+async fn rejected_requests_change_nothing() {
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     lab.create("there", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}))
         .await
@@ -242,7 +242,7 @@ async fn refused_requests_change_nothing() {
         let status = answer.json();
         assert_eq!(answer.code, code, "{method} {path} {shown}: {status}");
         if path.contains("none.example.com") {
-            // A path that nobody serves is answered before the machinery of the API, in plain text.
+            // A path outside the known API groups gets a plain-text 404 instead of a Status.
             assert_eq!(&answer.body[..], b"404 page not found\n");
             continue;
         }
@@ -259,7 +259,7 @@ async fn refused_requests_change_nothing() {
     lab.stop().await.unwrap();
 }
 
-/// All Services and addresses with the version of the store.
+/// Returns the lists of all Services and IPAddresses, which include the store's revision.
 async fn everything(lab: &Lab) -> (Value, Value) {
     let services = lab.client.get("/api/v1/services").await.unwrap().1;
     let addresses = lab.client.get("/apis/networking.k8s.io/v1/ipaddresses").await.unwrap().1;
@@ -267,7 +267,7 @@ async fn everything(lab: &Lab) -> (Value, Value) {
 }
 
 #[tokio::test]
-async fn a_wrong_token_sees_nothing() {
+async fn a_wrong_or_missing_token_is_unauthorized() {
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     for token in [None, Some("admintoken2"), Some("Admintoken"), Some("")] {
         let mut target = lab.server.target.clone();

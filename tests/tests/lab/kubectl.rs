@@ -1,11 +1,11 @@
-//! The real kubectl works against the lab: what a person types, and what they see. Every kubectl that is found is tried; the
-//! newest comes from `hack/install-kubectl.sh`.
+//! Runs the real kubectl against the lab and checks its output. Every kubectl that is found is tested, and
+//! `hack/install-kubectl.sh` installs the newest.
 
 use service_tests::kubectl::programs;
 use service_tests::person::{Person as Lab, has};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// What a deletion and a rollout need beside the API.
+/// The controllers and nodes that deletions and rollouts need.
 const CONTROLLERS: [&str; 4] =
     ["--controllers", "garbage-collector-controller,namespace-controller", "--nodes", "2"];
 
@@ -229,7 +229,7 @@ async fn wait_and_watch(lab: &Lab) {
     let waiting = lab.kubectl.run(&["wait", "svc", "watched", "--for=delete", "--timeout", "20s"], "");
     let (waited, _) = tokio::join!(waiting, lab.ok("delete svc watched"));
     let waited = waited.unwrap();
-    // The Service may have been gone before kubectl looked.
+    // The Service may have been deleted before `kubectl wait` fetched it.
     assert!(waited.success || waited.err.contains("not found"), "{waited:?}");
     lab.ok("wait servicecidr kubernetes --for=condition=Ready --timeout 10s").await;
 }
@@ -300,7 +300,7 @@ async fn single_pods(lab: &Lab) {
     has(&lab.ok(&format!("taint {} a-", node.replace('/', " "))).await, &["untainted"]);
 }
 
-/// What kubectl asks besides objects.
+/// Tests the commands that query permissions, identity, cluster health and Events.
 async fn questions(lab: &Lab) {
     assert_eq!(lab.ok("auth can-i create services").await, "yes\n");
     has(&lab.ok("auth can-i --list").await, &["Resources", "*.*", "[*]"]);
@@ -310,7 +310,7 @@ async fn questions(lab: &Lab) {
     lab.ok("events").await;
 }
 
-/// The other kinds that kubectl makes in protobuf.
+/// Creates the other kinds that kubectl sends as protobuf.
 async fn create_of_other_kinds(lab: &Lab) {
     assert_eq!(lab.ok("create serviceaccount bot").await, "serviceaccount/bot created\n");
     assert_eq!(
@@ -328,7 +328,7 @@ async fn create_of_other_kinds(lab: &Lab) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kubectl"]
-async fn a_person_with_kubectl() {
+async fn common_kubectl_commands_work() {
     for program in programs().await {
         println!("with {}", program.display());
         let lab = Lab::start(BINARY, program, &CONTROLLERS).await;

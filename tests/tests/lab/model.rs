@@ -1,5 +1,5 @@
-//! Random operations against a simple model, with restarts: no address or port is given twice, none leaks, a refused request
-//! changes nothing.
+//! Checks random operations and restarts against a simple model: no address or port is allocated twice or leaked, and a rejected
+//! request changes nothing.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use service_tests::{launch::Launcher, model};
 const OPERATIONS: usize = 300;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_server_does_what_a_simple_model_says() {
+async fn the_server_matches_a_simple_model() {
     let launcher = Launcher::Binary(PathBuf::from(env!("CARGO_BIN_EXE_control-plane-under-test")));
     for seed in 1..=2 {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! NodePorts, NodePortRanges and ServicePools in the lab: written with the Service, ranges added while it runs.
+//! Tests NodePorts, NodePortRanges and ServicePools in the lab. NodePorts are written with their Service, and ranges can be added
+//! at run time.
 
 use serde_json::{Value, json};
 use service_tests::cluster::Lab;
@@ -32,7 +33,7 @@ async fn range(lab: &Lab, name: &str, first: u16, last: u16, role: &str) -> (u16
 }
 
 #[tokio::test]
-async fn a_node_port_is_an_object_that_comes_and_goes_with_its_service() {
+async fn a_node_port_object_is_created_and_deleted_with_its_service() {
     let lab = lab("30000-30009").await;
     let (code, _) = lab.create("web", &node_port(&json!({"nodePort": 30005}))).await.unwrap();
     assert_eq!(code, 201);
@@ -67,7 +68,7 @@ async fn a_node_port_is_an_object_that_comes_and_goes_with_its_service() {
 }
 
 #[tokio::test]
-async fn a_refused_service_leaves_no_port_behind() {
+async fn a_rejected_service_leaks_no_port() {
     let lab = lab("30000-30009").await;
     let bad =
         json!({"type": "NodePort", "clusterIP": "10.1.1.1", "ports": [{"port": 80, "nodePort": 30003}]});
@@ -80,7 +81,7 @@ async fn a_refused_service_leaves_no_port_behind() {
 }
 
 #[tokio::test]
-async fn what_holds_a_port_by_hand_keeps_it_from_services() {
+async fn a_user_created_node_port_blocks_allocation() {
     let lab = lab("30000-30001").await;
     let gateway = json!({
         "apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePort", "metadata": {"name": "30000"},
@@ -97,7 +98,7 @@ async fn what_holds_a_port_by_hand_keeps_it_from_services() {
     assert_eq!(lab.create("late", &node_port(&json!({}))).await.unwrap().0, 500);
     lab.client.call("DELETE", &format!("{OWN}/nodeports/30000"), &Value::Null).await.unwrap();
     assert_eq!(lab.create("asks", &node_port(&json!({"nodePort": 30000}))).await.unwrap().0, 201);
-    // Deleting the object of a Service that has the port frees nothing.
+    // Deleting the NodePort object does not release a port that its Service still has.
     lab.client.call("DELETE", &format!("{OWN}/nodeports/30001"), &Value::Null).await.unwrap();
     assert_eq!(lab.create("late", &node_port(&json!({"nodePort": 30001}))).await.unwrap().0, 422);
     lab.stop().await.unwrap();
@@ -131,7 +132,7 @@ async fn ranges_are_added_while_the_server_runs() {
 }
 
 #[tokio::test]
-async fn absurd_ranges_are_refused() {
+async fn invalid_ranges_are_rejected() {
     let lab = lab("30000-30009").await;
     for (first, last) in [(0, 10), (31000, 30000)] {
         let (code, refused) = range(&lab, "bad", first, last, "Dynamic").await;
@@ -144,7 +145,7 @@ async fn absurd_ranges_are_refused() {
 }
 
 #[tokio::test]
-async fn a_pool_gives_its_part_to_its_services() {
+async fn a_pool_allocates_its_values_to_matching_services() {
     let lab = lab("30000-30099").await;
     let pool = json!({
         "apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
@@ -186,7 +187,7 @@ async fn a_pool_gives_its_part_to_its_services() {
 }
 
 #[tokio::test]
-async fn ports_and_ranges_outlive_a_restart() {
+async fn ports_and_ranges_survive_a_restart() {
     let lab = Lab::start_on_disk(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
     lab.create("a", &node_port(&json!({"nodePort": 30001}))).await.unwrap();
     range(&lab, "more", 31000, 31000, "Dynamic").await;

@@ -1,4 +1,4 @@
-//! What a pool keeps back outlives the server that gave it out, and pools that contradict each other say so.
+//! A pool's cool-downs survive a restart of the server, and conflicting pools report the conflict in their status.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn pool(name: &str, spec: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn what_cools_down_is_kept_over_a_restart() {
+async fn cool_downs_survive_a_restart() {
     let data = tempfile::tempdir().unwrap();
     let directory = data.path().to_string_lossy().into_owned();
     let more = ["--controllers", "service-pool-controller", "--data-dir", &directory];
@@ -63,7 +63,7 @@ async fn what_cools_down_is_kept_over_a_restart() {
 }
 
 #[tokio::test]
-async fn pools_that_overlap_or_lie_outside_say_so() {
+async fn overlapping_and_out_of_range_pools_report_a_condition() {
     let more = ["--leader-elect=false", "--controllers=service-pool-controller"];
     let beside = Beside::start(BINARY, Account::Ledger, &[], &more).await.unwrap();
     let outside =

@@ -1,5 +1,5 @@
-//! The recorded cases themselves: none was edited, every case can be read, and every expected answer takes an
-//! instance of itself and no other.
+//! Checks the recorded cases themselves: none was edited, every case parses, and every expected response matches an instance of
+//! itself but no modified copy.
 
 use std::{
     collections::BTreeMap,
@@ -67,7 +67,7 @@ fn every_case_is_read_and_named_like_its_file() {
     }
 }
 
-/// Makes values that placeholders take, the same for the same name.
+/// Generates values that match placeholders. Placeholders with the same name get the same value.
 #[derive(Default)]
 struct Instances {
     bindings: Bindings,
@@ -125,7 +125,7 @@ impl Instances {
         }
     }
 
-    /// A value that nothing is bound to, or one that is: a freed address may come again.
+    /// Returns an unbound value if there is one. Otherwise returns a bound one, because a released address may be reused.
     fn first_new(&self, kind: &Kind, values: impl Iterator<Item = Value> + Clone, ports: PortRange) -> Value {
         let known = format!("{:?}", self.bindings);
         let quoted = |value: &Value| match value {
@@ -149,7 +149,7 @@ fn expected_answers(case: &Case) -> Vec<Value> {
 }
 
 #[test]
-fn every_expected_answer_takes_an_instance_of_itself_only() {
+fn every_expected_response_matches_only_an_instance_of_itself() {
     let mut answers = 0;
     for case in all_cases() {
         let ports = PortRange::parse(&case.server.node_port_range).unwrap();
@@ -174,7 +174,7 @@ fn every_expected_answer_takes_an_instance_of_itself_only() {
     assert!(answers > 1500, "{answers}");
 }
 
-/// Copies of an answer that differ in one place each: a leaf, a missing key, an additional key, a list cut short.
+/// Returns copies of a response with one difference each: a changed leaf, a missing key, an extra key or a truncated list.
 fn changes(got: &Value, expected: &Value) -> Vec<Value> {
     let mut changed = Vec::new();
     if expected.as_str().is_some_and(|text| text.starts_with("$any")) {

@@ -1,4 +1,5 @@
-//! Reports P01, P03, P09, P13: what is given, kept and freed. Each test says which lines of its report it holds.
+//! Tests the allocation and release of values for reports P01, P03, P09 and P13 in `tests/reports`. Each test names the steps of
+//! the report that it covers.
 
 use std::collections::BTreeSet;
 
@@ -25,13 +26,13 @@ fn dual(addresses: [&str; 2], families: [&str; 2]) -> Value {
 const V4_FIRST: [&str; 2] = ["IPv4", "IPv6"];
 const V6_FIRST: [&str; 2] = ["IPv6", "IPv4"];
 
-/// P01 and its variants: a refused dual-stack create blames the bad address and keeps nothing.
+/// P01 and its variants: a rejected dual-stack create names the invalid address and allocates nothing.
 #[rstest]
 #[case::out_of_range(["10.97.0.11", "fd00::b"], V4_FIRST, "fd00::b", ["10.97.0.11", "fd00:97::b"])]
 #[case::taken(["10.97.0.11", "fd00:97::77"], V4_FIRST, "fd00:97::77", ["10.97.0.11", "fd00:97::b"])]
 #[case::v6_first(["fd00:97::b", "10.98.0.1"], V6_FIRST, "10.98.0.1", ["fd00:97::b", "10.97.0.11"])]
 #[tokio::test]
-async fn p01_a_refused_create_keeps_no_address(
+async fn p01_a_rejected_create_leaks_no_address(
     #[case] bad: [&str; 2],
     #[case] families: [&str; 2],
     #[case] blamed: &str,
@@ -44,7 +45,7 @@ async fn p01_a_refused_create_keeps_no_address(
         let (code, status) = lab.create("resolver-2", &dual(bad, families)).await.unwrap();
         assert_eq!(code, 422, "{status}");
         assert_eq!(status["details"]["causes"][0]["field"], "spec.clusterIPs");
-        // The value shows the whole list; the reason after it names the one that is at fault.
+        // The error's value is the whole list, and the reason after it names the invalid address.
         let message = ledger::text(&status, "message");
         let reason = message.rsplit_once("]: ").unwrap().1;
         assert!(reason.contains(blamed) && !reason.contains(bad[0]), "{message}");
@@ -58,7 +59,7 @@ async fn p01_a_refused_create_keeps_no_address(
 
 /// P01, variant: an upgrade to dual stack with a bad second address leaves the first as it was.
 #[tokio::test]
-async fn p01_a_refused_upgrade_changes_nothing() {
+async fn p01_a_rejected_upgrade_changes_nothing() {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]).await;
     let single = json!({"clusterIP": "10.97.0.11", "ports": [{"port": 53, "protocol": "UDP"}]});
     let (_, before) = lab.create("a", &single).await.unwrap();
@@ -71,9 +72,9 @@ async fn p01_a_refused_upgrade_changes_nothing() {
     lab.stop().await.unwrap();
 }
 
-/// P03: a create of what exists is 409 at no cost, also when the range is full, and takes no node port.
+/// P03: a duplicate create returns 409, even if the range is full, and allocates no address or node port.
 #[tokio::test]
-async fn p03_a_duplicate_create_costs_nothing() {
+async fn p03_a_duplicate_create_allocates_nothing() {
     let lab = lab(&["10.97.0.0/28"]).await;
     let plain = json!({"ports": [{"port": 80}]});
     assert_eq!(lab.create("a1", &plain).await.unwrap().0, 201);
@@ -82,7 +83,7 @@ async fn p03_a_duplicate_create_costs_nothing() {
         let (code, status) = lab.create("a1", &plain).await.unwrap();
         assert_eq!((code, &status["reason"]), (409, &json!("AlreadyExists")));
     }
-    // No version was used up: no event can have been.
+    // The resource version is unchanged, so there cannot have been a watch event.
     let (_, after) = lab.client.get(IP_ADDRESSES).await.unwrap();
     assert_eq!(after, list);
     let mut created = 0;
@@ -100,13 +101,16 @@ async fn p03_a_duplicate_create_costs_nothing() {
     lab.stop().await.unwrap();
 }
 
-/// P09: what a Service holds leaves with the object, whichever request takes the last finalizer away.
+/// P09: a Service's values are released when it is deleted, whichever request removes its last finalizer.
 #[rstest]
 #[case::status_patch("PATCH", "/status")]
 #[case::main_patch("PATCH", "")]
 #[case::main_put("PUT", "")]
 #[tokio::test]
-async fn p09_values_are_free_when_the_last_finalizer_goes(#[case] method: &str, #[case] subresource: &str) {
+async fn p09_values_are_released_when_the_last_finalizer_is_removed(
+    #[case] method: &str,
+    #[case] subresource: &str,
+) {
     let lab = lab(&["10.96.0.0/16"]).await;
     let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "clusterIP": "10.96.0.99",
         "healthCheckNodePort": 30098, "ports": [{"port": 80, "nodePort": 30099}]});
@@ -137,7 +141,7 @@ async fn p09_values_are_free_when_the_last_finalizer_goes(#[case] method: &str, 
     lab.stop().await.unwrap();
 }
 
-/// P13, step 1: a small range is used whole and then refuses.
+/// P13, step 1: every usable address of a small range is allocated before requests fail.
 #[rstest]
 #[case("10.20.0.0/24", 254)]
 #[case("10.20.0.0/26", 62)]
@@ -149,7 +153,7 @@ async fn p09_values_are_free_when_the_last_finalizer_goes(#[case] method: &str, 
 #[case("fd00:20::/125", 7)]
 #[case("fd00:20::/126", 3)]
 #[tokio::test]
-async fn p13_every_usable_address_is_given_once(#[case] cidr: &str, #[case] usable: usize) {
+async fn p13_every_usable_address_is_allocated_once(#[case] cidr: &str, #[case] usable: usize) {
     let lab = lab(&[cidr]).await;
     let mut number = 0;
     let (code, status) = loop {
@@ -170,9 +174,9 @@ async fn p13_every_usable_address_is_given_once(#[case] cidr: &str, #[case] usab
     lab.stop().await.unwrap();
 }
 
-/// P13, steps 2 and 3: the low band stays free while the high one has room, and is used then.
+/// P13, steps 2 and 3: the lower band is used only after the upper band is full.
 #[tokio::test]
-async fn p13_the_low_band_comes_last() {
+async fn p13_the_lower_band_is_used_last() {
     let lab = Lab::start(BINARY, &["10.96.4.0/24"], "30000-30127").await.unwrap();
     let plain = json!({"ports": [{"port": 80}]});
     let low = |service: &Value| {
@@ -195,7 +199,7 @@ async fn p13_the_low_band_comes_last() {
     }
     let fixed = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]});
     assert_eq!(lab.create("port", &fixed).await.unwrap().0, 201);
-    // 254 usable, 16 low: 1 of kubernetes, 1 static; 212 dynamic ones so far are high.
+    // Of the 254 usable addresses, 16 are in the lower band. `kubernetes` and `static` have two of those, which leaves 14.
     let mut lows = 0;
     let mut number = 0;
     loop {
@@ -236,7 +240,7 @@ async fn p13_a_full_range_grows() {
         let message = ledger::text(&status, "message");
         assert!(message.contains("10.97.8.1 ") && message.contains("10.97.8.62"), "{message}");
     }
-    // The dynamic one may have it already.
+    // The dynamic allocation used the upper band, so the first address of the range is still free.
     let wanted = json!({"clusterIP": "10.97.8.1", "ports": [{"port": 80}]});
     assert_eq!(lab.create("first", &wanted).await.unwrap().0, 201);
     lab.stop().await.unwrap();
@@ -271,10 +275,10 @@ async fn p03_a_watch_sees_nothing_of_a_duplicate_create() {
     lab.stop().await.unwrap();
 }
 
-/// Somebody deletes the IPAddress of a Service: it is there again before the answer, nobody else gets the address, and
-/// there is nothing to tell. (Upstream's repair makes it again later.)
+/// If a client deletes the IPAddress of a Service, it is recreated before the response. No other Service can get the address, and
+/// no Event is emitted. Upstream recreates it later, in its repair loop.
 #[tokio::test]
-async fn an_address_that_is_deleted_by_hand_comes_back() {
+async fn a_manually_deleted_ip_address_is_recreated() {
     let lab = lab(&["10.96.0.0/16"]).await;
     let spec = json!({"clusterIP": "10.96.0.60", "ports": [{"port": 80}]});
     assert_eq!(lab.create("a", &spec).await.unwrap().0, 201);

@@ -1,4 +1,4 @@
-//! Report P04: the fill gauges are right from the first scrape on.
+//! Report P04 in `tests/reports`: the usage gauges are correct from the first scrape.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const EXTRA: &str = "10.99.0.0/28";
 const DEFAULT: &str = "10.96.0.0/16";
 
-/// What the gauges say: allocated and available, by range and for the node ports.
+/// The allocated and available counts of each address range and of the node ports.
 #[derive(Debug, PartialEq, Eq)]
 struct Gauges {
     ranges: BTreeMap<String, [u64; 2]>,
@@ -46,7 +46,7 @@ impl Gauges {
 }
 
 #[tokio::test]
-async fn p04_gauges_are_right_at_every_scrape() {
+async fn p04_gauges_are_correct_at_every_scrape() {
     let lab =
         Lab::start_on_disk(BINARY, &[DEFAULT], "30000-32767").await.unwrap_or_else(|error| panic!("{error}"));
     let none = Gauges::expect(None, [1, 65533], [0, 2768]);

@@ -1,4 +1,5 @@
-//! Reports P05, P06, P11, P14: node ports and the list they stand in. Each test says which lines of its report it holds.
+//! Tests node ports and `spec.ports` for reports P05, P06, P11 and P14 in `tests/reports`. Each test names the steps of the
+//! report that it covers.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const JSON_PATCH: &str = "application/json-patch+json";
 const APPLY: &str = "application/apply-patch+yaml";
 
-/// P05: one number serves both protocols of a Service, and no other Service, whose owner the refusal names.
+/// P05: both protocols of a Service can share a node port. Another Service cannot use it, and the error names its holder.
 #[tokio::test]
 async fn p05_one_number_for_two_protocols() {
     let lab = lab().await;
@@ -89,7 +90,7 @@ async fn p05_services_may_share_a_number_by_protocol() {
     lab.stop().await.unwrap();
 }
 
-/// P06, steps 1 to 3: the patch of a client-side apply that adds the second protocol is not lost in silence.
+/// P06, steps 1 to 3: a client-side apply that adds a second protocol must not be silently dropped.
 #[tokio::test]
 async fn p06_a_second_protocol_is_not_lost() {
     let lab = lab().await;
@@ -135,7 +136,7 @@ async fn p06_server_side_apply_keeps_both_protocols() {
     lab.stop().await.unwrap();
 }
 
-/// P06, step 6: with one protocol a number, the number alone is the key, as old clients have it.
+/// P06, step 6: if each port number has one protocol, the number alone works as the merge key, as old clients expect.
 #[tokio::test]
 async fn p06_a_number_alone_is_still_a_key() {
     let lab = lab().await;
@@ -153,9 +154,9 @@ async fn p06_a_number_alone_is_still_a_key() {
     lab.stop().await.unwrap();
 }
 
-/// P11, steps 1 to 5: node ports of a load balancer can be given up.
+/// P11, steps 1 to 5: the node ports of a LoadBalancer Service can be released.
 #[tokio::test]
-async fn p11_node_ports_can_be_given_up() {
+async fn p11_node_ports_can_be_released() {
     let lab = lab().await;
     let (_, lb) = lab.create("lb", &json!({"type": "LoadBalancer", "ports": [{"port": 80}]})).await.unwrap();
     let number = node_port(&lb, 0);
@@ -175,9 +176,9 @@ async fn p11_node_ports_can_be_given_up() {
     lab.stop().await.unwrap();
 }
 
-/// P11, step 6: a load balancer that becomes a plain Service gives everything back.
+/// P11, step 6: a LoadBalancer Service that becomes a ClusterIP Service releases all its node ports.
 #[tokio::test]
-async fn p11_a_type_change_gives_everything_back() {
+async fn p11_a_type_change_releases_all_node_ports() {
     let lab = lab().await;
     let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
     let (_, lb3) = lab.create("lb3", &spec).await.unwrap();
@@ -195,9 +196,9 @@ async fn p11_a_type_change_gives_everything_back() {
     lab.stop().await.unwrap();
 }
 
-/// P14: an update that does not speak of the node port keeps it, by name or by number.
+/// P14: an update that omits a node port keeps it. Ports are matched by name or by number.
 #[tokio::test]
-async fn p14_a_node_port_stays() {
+async fn p14_an_omitted_node_port_is_kept() {
     let lab = lab().await;
     let (_, mut np) =
         lab.create("np", &json!({"type": "NodePort", "ports": [{"name": "web", "port": 80}]})).await.unwrap();
@@ -230,11 +231,11 @@ async fn p14_a_node_port_stays() {
     lab.stop().await.unwrap();
 }
 
-/// P14, last step, for the health check port: it stays when an update leaves it out.
+/// P14, last step: an update that omits the health check node port keeps it.
 #[rstest]
 #[case(json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]}))]
 #[tokio::test]
-async fn p14_a_health_check_port_stays(#[case] spec: Value) {
+async fn p14_an_omitted_health_check_port_is_kept(#[case] spec: Value) {
     let lab = lab().await;
     let (_, before) = lab.create("lb", &spec).await.unwrap();
     let (code, after) =

@@ -1,4 +1,4 @@
-//! Report P10: servers over one store agree on what is free.
+//! Report P10 in `tests/reports`: servers that share a store agree on which values are free.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -59,8 +59,8 @@ fn target(bound: &Bound) -> Target {
     Target::new(&bound.url(), trust, Some(TOKEN.to_owned())).unwrap()
 }
 
-/// The report's three steps between two addresses: what is given back on one is free on the other, nothing is given twice,
-/// and of two who want the same number one gets it and the other leaves nothing behind.
+/// Runs the report's three steps against two servers: a value released through one is free on the other, no value is allocated
+/// twice, and of two concurrent requests for one port, one succeeds and the other leaks nothing.
 async fn agree(left: &Target, right: &Target) {
     let (a, b) = (Client::new(left.clone()), Client::new(right.clone()));
     given_back_is_free(&a, &b).await;
@@ -117,7 +117,7 @@ async fn delete(client: &Client, name: &str) -> u16 {
     client.call("DELETE", &format!("{SERVICES}/{name}"), &Value::Null).await.unwrap().0
 }
 
-/// What is wrong with all Services and IPAddresses together, as one server shows them.
+/// Returns the inconsistencies between the Services and the IPAddresses that one server lists.
 async fn complaints(client: &Client) -> Vec<String> {
     let mut lists = Vec::new();
     for path in ["/api/v1/services", IP_ADDRESSES] {

@@ -1,5 +1,5 @@
-//! Simulated nodes, pods and what belongs to every cluster, as a person with kubectl sees them: the families of the cluster,
-//! readiness, lost nodes, relabelled pods, the Service `kubernetes`, namespaces.
+//! Tests the simulated nodes and pods and the system objects with kubectl: IP families, readiness, failed nodes, relabelled pods,
+//! the `kubernetes` Service and namespaces.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use service_tests::kubectl::programs;
 use service_tests::person::{Person as Lab, has};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// How long what follows from a command may take.
+/// How long the effect of a command may take to appear.
 const PATIENCE: Duration = Duration::from_mins(2);
 
-/// Runs a line until it shows what it should.
+/// Repeats a kubectl command until its output satisfies `done`.
 async fn until(lab: &Lab, line: &str, done: impl Fn(&str) -> bool) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -35,7 +35,7 @@ async fn ready(lab: &Lab, service: &str, count: usize) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_lab_of_any_families_has_endpoints() {
+async fn endpoints_work_with_every_ip_family_configuration() {
     let program = programs().await.remove(0);
     let (v4, v6) = ("10.96.0.0/12", "fd00:10:96::/112");
     for (ranges, kind, begin) in [
@@ -205,7 +205,7 @@ async fn namespaces(lab: &Lab) {
     until(lab, "get namespace shop --ignore-not-found", str::is_empty).await;
 }
 
-/// Last: it takes a node away.
+/// This must run last, because it deletes nodes.
 async fn a_lost_node(lab: &Lab) {
     lab.ok("create deployment web --image=x --replicas=3 --port=80").await;
     lab.ok("expose deployment web").await;
@@ -229,7 +229,7 @@ async fn a_lost_node(lab: &Lab) {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_cluster_to_look_at() {
+async fn the_simulated_cluster_works_with_kubectl() {
     for program in programs().await {
         let more = ["--nodes", "3", "--zones", "a,b"];
         let lab = Lab::start(BINARY, program, &more).await;

@@ -1,4 +1,4 @@
-//! What the session applies.
+//! The manifests that the session applies.
 
 pub(crate) const DEPLOYMENT: &str = "
 apiVersion: v1
@@ -29,7 +29,7 @@ spec:
               containerPort: 8080
 ";
 
-/// The Service of the Deployment with another name and more in its spec.
+/// Returns a Service for the Deployment, with the given name and additional spec fields.
 pub(crate) fn service(name: &str, more: &str) -> String {
     format!(
         "

@@ -1,5 +1,5 @@
-//! The session of a course about Services, typed into the real kubectl against `lab --nodes 3`: every command of it that only
-//! needs the API, and what it shows. Addresses, ages and generated names vary.
+//! Replays the session of a course about Services with the real kubectl against `lab --nodes 3`. It runs every command that needs
+//! only the API, and checks its output. Addresses, ages and generated names may vary.
 
 mod manifests;
 mod session;
@@ -9,7 +9,7 @@ use service_tests::kubectl::programs;
 use manifests::{DEPLOYMENT, EXTERNAL_NAME, LEGACY, LEGACY_SLICE, service, with_node_port};
 use session::Session;
 
-/// The endpoints of a Service by their conditions.
+/// The command that prints the endpoints of the Service `hello` with their conditions.
 const CONDITIONS: &str = "kubectl -n demo get endpointslice -l kubernetes.io/service-name=hello -o \
     jsonpath='{range .items[*].endpoints[*]}{.addresses[0]} ready={.conditions.ready} serving={.conditions.serving} \
     terminating={.conditions.terminating}{\"\\n\"}{end}'";
@@ -261,7 +261,7 @@ async fn a_pod_that_terminates(session: &Session) {
             &format!("pod \"{pod}\" deleted{{from}}"),
         )
         .await;
-    // It serves on until it is told to end, and its replacement is there already.
+    // The pod keeps serving until the annotation lets it terminate, and its replacement is already ready.
     let terminating = format!("{THREE_READY}{{ip}} ready=false serving=true terminating=true");
     session.comes_to_show_unordered(CONDITIONS, &terminating).await;
     session
@@ -397,7 +397,7 @@ pod \"client\" force deleted{from}
 ",
         )
         .await;
-    // What nobody owns does not go with its Service; the slices of the controller do.
+    // A slice without an owner is not deleted with its Service, but the controller's slices are.
     session
         .comes_to_show_unordered(
             "kubectl -n demo get endpointslices",
@@ -428,7 +428,7 @@ NAME        PARENTREF
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kubectl"]
-async fn the_session_shows_what_it_showed() {
+async fn the_session_matches_its_transcript() {
     let session = Session::start(programs().await.pop().unwrap()).await;
     a_service_and_its_address(&session).await;
     endpoints_behind_it(&session).await;

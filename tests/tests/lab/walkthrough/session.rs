@@ -1,4 +1,4 @@
-//! A person who compares what they see with a transcript.
+//! Runs kubectl commands and compares their output with a transcript.
 
 use std::{
     path::PathBuf,
@@ -13,10 +13,10 @@ use service_tests::{
 use service_tests::person::Person;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// How long pods and controllers may take to do what follows from a command.
+/// How long pods and controllers may take to react to a command.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// A person who compares what they see with a transcript.
+/// A lab and a kubectl whose output is compared with a transcript.
 pub(crate) struct Session {
     pub(crate) person: Person,
 }
@@ -30,12 +30,12 @@ impl Session {
         self.person.run(line.strip_prefix("kubectl ").expect("a line of kubectl"), input).await
     }
 
-    /// Runs a command that must go well and show this, warnings first.
+    /// Runs a command that must succeed and print `transcript`, with any warnings first.
     pub(crate) async fn shows(&self, line: &str, transcript: &str) {
         self.shows_with(line, "", transcript).await;
     }
 
-    /// The same with a text as standard input.
+    /// Like `shows`, with `input` as standard input.
     pub(crate) async fn shows_with(&self, line: &str, input: &str, transcript: &str) {
         let output = self.run(line, input).await;
         let text = output.err + &output.out;
@@ -43,7 +43,7 @@ impl Session {
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
     }
 
-    /// Runs a command that must be refused with these words.
+    /// Runs a command that must fail with this error output.
     pub(crate) async fn refuses(&self, line: &str, input: &str, transcript: &str) {
         let output = self.run(line, input).await;
         assert!(!output.success, "$ {line} went well\n{}", output.out);
@@ -51,12 +51,12 @@ impl Session {
             .unwrap_or_else(|error| panic!("{error} in\n$ {line}\n{}", output.err));
     }
 
-    /// Runs a command until it shows this.
+    /// Repeats a command until it prints `transcript`.
     pub(crate) async fn comes_to_show(&self, line: &str, transcript: &str) {
         self.repeat(line, |text| compare(transcript, text)).await;
     }
 
-    /// Runs a command until it shows these lines in whatever order.
+    /// Repeats a command until it prints the lines of `transcript` in any order.
     pub(crate) async fn comes_to_show_unordered(&self, line: &str, transcript: &str) {
         self.repeat(line, |text| compare_unordered(transcript, text)).await;
     }
