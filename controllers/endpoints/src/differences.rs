@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use crate::keys;
 
-/// The rows that can be recognised from a cluster's state, each as its stable ID and title.
+/// Rows that can be recognised from a cluster's state, each as its stable ID and title. The length is part of this constant's released
+/// type, so [`name`] can also return rows that were added later.
 pub const ROWS: [&str; 11] = [
     NO_NODE,
     UNKNOWN_NODE,
@@ -35,6 +36,7 @@ const HELD_SLICE: &str = "C7: Finalizer holds a deleted slice";
 const OTHER_MANAGER: &str = "C14: Slice's managed-by label is changed";
 const EDITED: &str = "C12: Managed Endpoints are edited or replaced";
 const HELD_RANGE: &str = "C24: Deleted ServiceCIDR is still in use";
+const HEADLESS_LABEL: &str = "C31: Headless label of a slice or of Endpoints is wrong";
 
 /// The field managers of upstream's Endpoints controller and of ours.
 const KEEPERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];
@@ -131,6 +133,12 @@ impl<'a> Evidence<'a> {
                 let slices = items(self.read(path.to_owned())?);
                 Ok(slices.filter(|slice| label(slice) == Some(service)).find_map(out_of_reach))
             }
+            (_, Some(live))
+                if only_headless_label_differs(live, body)
+                    && (ports_of(live), endpoints_of(live)) == (ports_of(body), endpoints_of(body)) =>
+            {
+                Ok(Some(HEADLESS_LABEL))
+            }
             // A slice that loses its last endpoint also loses its ports.
             (_, Some(live)) if ports_of(live) == ports_of(body) || endpoints_of(body).is_empty() => {
                 self.explain(&endpoints_of(live), &endpoints_of(body))
@@ -144,6 +152,9 @@ impl<'a> Evidence<'a> {
         let Some(live) = live else { return self.never_made() };
         if method == "DELETE" {
             return Ok(self.of_service(name)?.filter(|row| *row == EXTERNAL_NAME));
+        }
+        if only_headless_label_differs(live, body) && live["subsets"] == body["subsets"] {
+            return Ok(Some(HEADLESS_LABEL));
         }
         if let Some(row) = self.explain(&addresses_of(live), &addresses_of(body))? {
             return Ok(Some(row));
@@ -208,6 +219,15 @@ impl<'a> Evidence<'a> {
         };
         Ok(self.read(format!("/api/v1/nodes/{node}"))?.is_none().then_some(UNKNOWN_NODE))
     }
+}
+
+/// Whether exactly one of two objects has the headless label, and their other labels are equal.
+fn only_headless_label_differs(live: &Value, planned: &Value) -> bool {
+    let [(was_headless, others_before), (is_headless, others_after)] = [live, planned].map(|object| {
+        let mut labels = object["metadata"]["labels"].as_object().cloned().unwrap_or_default();
+        (labels.remove(keys::HEADLESS).is_some(), labels)
+    });
+    was_headless != is_headless && others_before == others_after
 }
 
 fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
@@ -291,7 +311,7 @@ mod tests {
     fn every_row_is_in_the_documentation() {
         let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/differences.md"))
             .unwrap();
-        for row in ROWS {
+        for row in ROWS.into_iter().chain([HEADLESS_LABEL]) {
             assert!(page.contains(&format!("| {row}")), "{row}");
         }
     }

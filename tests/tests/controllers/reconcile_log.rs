@@ -317,7 +317,7 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
     assert!(shown.contains("because: service added; service-allocation-controller; "), "{shown}");
     let (shown, _) = logs(&output, &["--object", &port]);
     assert!(shown.contains(&format!("released {port}")), "{shown}");
-    // Where nothing has to be written nothing is said.
+    // A reconcile that writes nothing logs nothing.
     let plain = json!({"ports": [{"port": 80}]});
     for name in ["quiet", "later"] {
         beside.send("POST", SERVICES, &service(name, &plain)).await.unwrap();
