@@ -4,7 +4,7 @@ use crate::files::{objects, read, sh};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Add a version when it is released. Nodes do not pull a tag again, and `install-crds` compares versions.
-const RELEASED: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const RELEASED: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 #[test]
 fn the_version_is_newer_than_every_release() {
