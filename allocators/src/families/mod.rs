@@ -109,6 +109,11 @@ pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> b
         && families(old) == families(new)
 }
 
+/// Whether a stored Service is `PreferDualStack` and has its families, which only an update may change.
+pub(crate) fn is_resolved_preference(stored: &ServiceSpec) -> bool {
+    policy(stored) == PREFER_DUAL_STACK && !families(stored).is_empty()
+}
+
 /// The default policy. An update keeps the old one, so that a Service never changes between single-stack and dual-stack
 /// unless that is requested.
 fn default_policy(new: &ServiceSpec, old: Option<&ServiceSpec>) -> String {

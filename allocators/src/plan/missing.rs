@@ -16,7 +16,7 @@ use super::ports::{add_health_check, health_check_port, node_port, protocol_of};
 use super::{Allocations, Mode, Source};
 use crate::error::{AddressError, PlanError};
 use crate::ip::AddressLedger;
-use crate::port::{PortError, PortLedger};
+use crate::port::{PortError, PortLedger, Protocols};
 use crate::prefix::Family;
 use crate::{families, spec};
 
@@ -63,7 +63,8 @@ impl Allocations {
     /// Fills in the missing values of a stored Service: an address for each of its families, its node ports and its health
     /// check node port. Values from `before` are used first, if the ranges and pools still allow them.
     ///
-    /// The values that the Service already has are not checked; that is the job of [`crate::audit()`].
+    /// The values that the Service already has are not checked; that is the job of [`crate::audit()`]. A
+    /// `PreferDualStack` Service keeps its `ipFamilies`, even if the cluster has gained or lost a family since it was stored.
     ///
     /// # Errors
     /// If no value is free, or the cluster lacks one of its families. The Service is then left unchanged.
@@ -75,7 +76,9 @@ impl Allocations {
     ) -> Result<(), PlanError> {
         let mut spec = service.spec.clone().unwrap_or_default();
         fill_cluster_ips(&mut spec);
-        families::fill_in(&mut spec, None, self.families).map_err(PlanError::Invalid)?;
+        if !families::is_resolved_preference(&spec) {
+            families::fill_in(&mut spec, None, self.families).map_err(PlanError::Invalid)?;
+        }
 
         let source = &mut Reusing { before, fallback: source };
         let key = spec::key(service);
@@ -103,12 +106,12 @@ fn add_missing_node_ports(
     let mut by_port_number: BTreeMap<i32, i32> = BTreeMap::new();
     for port in service::ports(spec) {
         if let Some(number) = node_port(port) {
-            claims.claim(number, protocol_of(port));
+            claims.keep(number, protocol_of(port));
             by_port_number.entry(port.port).or_insert(number);
         }
     }
     if let Some(number) = health_check_port(spec) {
-        claims.keep_health_check(number);
+        claims.keep(number, Protocols::TCP);
     }
     for port in spec.ports.iter_mut().flatten().filter(|port| node_port(port).is_none()) {
         let protocols = protocol_of(port);

@@ -28,9 +28,9 @@ pub(super) struct PortClaims<'a, S> {
     /// The node ports in the spec and those chosen so far, in ascending order. A choice skips them, so that it cannot take
     /// a node port that a later port requests.
     in_use: Vec<u16>,
-    /// The health check node port that an update keeps.
-    kept_health_check: Option<i32>,
-    /// The other node ports that the Service had before the update.
+    /// The claimed node ports that the Service already has.
+    kept: BTreeSet<i32>,
+    /// The node ports that the Service had before the update, except for a health check node port that it keeps.
     previous: BTreeSet<u16>,
 }
 
@@ -54,7 +54,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
             owner,
             claimed: BTreeMap::new(),
             in_use,
-            kept_health_check: None,
+            kept: BTreeSet::new(),
             previous: BTreeSet::new(),
         }
     }
@@ -77,10 +77,10 @@ impl<'a, S: Source> PortClaims<'a, S> {
         *claimed = claimed.and(protocols);
     }
 
-    /// Claims the health check node port that the Service already has, so that none of its ports can request it.
-    pub(super) fn keep_health_check(&mut self, number: i32) {
-        self.kept_health_check = Some(number);
-        self.claim(number, Protocols::TCP);
+    /// Claims a node port that the Service already has, so that its ports and its health check cannot take each other's.
+    pub(super) fn keep(&mut self, number: i32, protocols: Protocols) {
+        self.kept.insert(number);
+        self.claim(number, protocols);
     }
 
     /// Checks and claims a node port that the Service requests in `field`.
@@ -150,19 +150,24 @@ impl<'a, S: Source> PortClaims<'a, S> {
         Ok(port)
     }
 
-    /// A node port that this update would release, and that no other Service shares.
+    /// A node port that this update would release, that no other Service shares, and that the ranges and the source still allow.
+    ///
+    /// It may move between `spec.ports` and the health check. kube-apiserver rejects such an update, but it also rejects every
+    /// other update that needs a node port from a full range.
     fn released_port(&self) -> Option<u16> {
         let is_unshared =
             |port: u16| self.ledger.holders(port).iter().all(|holder| Some(&holder.owner) == self.owner);
+        let is_allowed =
+            |port: u16| self.ledger.check_range(port.into()).is_ok() && self.source.admit_port(port).is_ok();
         self.previous
             .iter()
             .copied()
-            .find(|port| self.in_use.binary_search(port).is_err() && is_unshared(*port))
+            .find(|port| self.in_use.binary_search(port).is_err() && is_unshared(*port) && is_allowed(*port))
     }
 
     /// Upstream's placeholder: the port after the highest one that the request has added so far.
     fn next_placeholder(&self) -> i32 {
-        let highest = self.claimed.keys().rev().find(|number| Some(**number) != self.kept_health_check);
+        let highest = self.claimed.keys().rev().find(|number| !self.kept.contains(number));
         highest.copied().unwrap_or(BEFORE_PLACEHOLDERS) + 1
     }
 

@@ -48,7 +48,7 @@ pub(super) fn update(
     let kept_health_check =
         health_check_port(old).filter(|_| needs_health_check(old) && needs_health_check(new));
     if let Some(number) = kept_health_check {
-        claims.keep_health_check(number);
+        claims.keep(number, Protocols::TCP);
         claims.set_previous(old_node_ports);
     } else {
         claims.set_previous(old_node_ports.chain(health_check_port(old)));
@@ -144,7 +144,9 @@ fn update_node_ports(
     for (index, port) in new.ports.iter_mut().flatten().enumerate() {
         if let Some(number) = node_port(port) {
             let is_claimed = !is_per_protocol && seen_numbers.contains(&number);
-            if !stored.contains(&unit(port, number)) && !is_claimed {
+            if stored.contains(&unit(port, number)) {
+                claims.keep(number, protocol_of(port));
+            } else if !is_claimed {
                 claims.request(&node_port_field(index), number, protocol_of(port))?;
             }
         } else if is_automatic {

@@ -24,7 +24,7 @@ fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
     };
     let local = json!({
         "type": "LoadBalancer", "externalTrafficPolicy": "Local", "ipFamilyPolicy": "PreferDualStack",
-        "clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"], "ipFamilies": ["IPv4"],
+        "clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"], "ipFamilies": ["IPv4", "IPv6"],
         "ports": [{"name": "a", "port": 53, "protocol": "TCP"}, {"name": "b", "port": 53, "protocol": "UDP"},
             {"name": "c", "port": 80, "nodePort": 30010}],
     });
@@ -33,6 +33,32 @@ fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
     let ports: Vec<&Value> = filled["ports"].as_array().unwrap().iter().map(|p| &p["nodePort"]).collect();
     assert_eq!(ports, [&json!(30003), &json!(30003), &json!(30010)]);
     assert_eq!(filled["healthCheckNodePort"], 30004);
+}
+
+#[rstest]
+#[case::gained(dual(), &["IPv4"], &["10.96.0.9"])]
+#[case::gained_while_pending(dual(), &["IPv4"], &[])]
+#[case::lost(single(), &["IPv4", "IPv6"], &["10.96.0.9", "fd00::9"])]
+fn plan_missing_does_not_convert_prefer_dual_stack_when_the_cluster_changes_families(
+    #[case] cluster: Cluster,
+    #[case] families: &[&str],
+    #[case] ips: &[&str],
+) {
+    let spec = json!({
+        "type": "NodePort", "ports": [{"port": 80}], "ipFamilyPolicy": "PreferDualStack",
+        "ipFamilies": families, "clusterIP": ips.first(), "clusterIPs": ips,
+    });
+    let filled = fill(&cluster, spec, &TakenBefore::default()).unwrap();
+    assert_eq!(filled["ipFamilies"], json!(families));
+    assert_eq!(filled["clusterIPs"].as_array().unwrap().len(), families.len());
+    assert!(filled["ports"][0]["nodePort"].is_number(), "{filled}");
+}
+
+#[test]
+fn plan_missing_gives_both_families_to_prefer_dual_stack_without_families() {
+    let filled =
+        fill(&dual(), json!({"ipFamilyPolicy": "PreferDualStack"}), &TakenBefore::default()).unwrap();
+    assert_eq!(filled["ipFamilies"], json!(["IPv4", "IPv6"]));
 }
 
 #[test]

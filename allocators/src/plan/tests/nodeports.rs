@@ -184,6 +184,15 @@ fn update_in_a_full_range_reuses_the_node_ports_that_it_releases() {
 }
 
 #[test]
+fn update_in_a_full_range_does_not_reuse_an_excluded_node_port() {
+    let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
+    cluster.create("s", node_port(json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]))).unwrap();
+    cluster.ledger.ports.set_range("excluded", "30000-30000".parse().unwrap(), Role::Excluded, None);
+    cluster.change("s", json!({"ports": [{"name": "c", "port": 3}]})).unwrap();
+    assert_eq!(cluster.node_ports("s"), [30001]);
+}
+
+#[test]
 fn update_adds_swaps_and_removes_node_ports() {
     let mut cluster = single();
     let a = |n: i32| json!({"name": "a", "port": 80, "nodePort": n});
@@ -270,6 +279,26 @@ fn update_of_the_traffic_policy_releases_and_allocates_the_health_check_port() {
     assert_eq!(error, "spec.ports[0].nodePort: Invalid value: 30011: provided port is already allocated");
     assert_eq!(cluster.delete("a").release_ports.len(), 2);
     assert_eq!(cluster.allocated(), (0, 0));
+}
+
+#[rstest]
+#[case(PortSharing::WithinService, "TCP", false)]
+#[case(PortSharing::WithinService, "UDP", false)]
+#[case(PortSharing::PerProtocol, "TCP", false)]
+#[case(PortSharing::PerProtocol, "UDP", true)]
+fn update_gives_the_health_check_a_kept_node_port_only_if_its_tcp_side_is_free(
+    #[case] sharing: PortSharing,
+    #[case] protocol: &str,
+    #[case] is_accepted: bool,
+) {
+    let ports = PortLedger::new("30000-32767".parse().unwrap(), sharing);
+    let mut cluster = Cluster::with(&["10.96.0.0/24"], ports);
+    let ports = json!([{"port": 80, "protocol": protocol, "nodePort": 30080}]);
+    cluster.create("a", json!({"type": "LoadBalancer", "ports": ports})).unwrap();
+    let error = cluster.change("a", local(ports, 30080)).err().map(|error| error.to_string());
+    let rejection = "spec.healthCheckNodePort: Invalid value: 30080: provided port is already allocated";
+    assert_eq!(error.is_none(), is_accepted);
+    assert!(error.as_ref().is_none_or(|error| error.starts_with(rejection)), "{error:?}");
 }
 
 /// Upstream responds with 500, although this is the user's mistake.

@@ -218,10 +218,11 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self.pools.check(&self.service, Some(self.membership), value, self.now).is_ok()
     }
 
-    /// Whether no pool, hold or hint applies, so that the ranges can choose on their own.
+    /// Whether no share, pool, hold or hint applies, so that the ranges can choose on their own.
     fn is_unrestricted(&self) -> bool {
         let Hints { preferred, avoided, leaked, .. } = self.hints;
-        self.pools.is_empty()
+        self.share == Share::WHOLE
+            && self.pools.is_empty()
             && self.pools.holds.is_empty()
             && preferred.is_empty()
             && avoided.is_empty()

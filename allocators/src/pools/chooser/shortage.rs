@@ -30,10 +30,10 @@ struct WithheldCounts {
 impl<R: Rng> Chooser<'_, R> {
     /// Records a shortage. If the Service has had one for another value, the two are merged and the later message is kept.
     pub(super) fn record_shortage(&mut self, mut shortage: Shortage) {
-        if let Some(earlier) = self.shortage.take() {
+        if let Some(mut earlier) = self.shortage.take() {
             shortage.pending |= earlier.pending;
+            earlier.pools.retain(|pool| !shortage.pools.contains(pool));
             shortage.pools.extend(earlier.pools);
-            shortage.pools.dedup();
         }
         self.shortage = Some(shortage);
     }
@@ -115,5 +115,26 @@ impl<R: Rng> Chooser<'_, R> {
             pending: keys_of_kind(&self.pools.holds, kind).next().is_some(),
             pools: Vec::new(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use k8s_openapi::api::core::v1::Service;
+
+    use super::*;
+    use crate::pools::Pools;
+
+    #[test]
+    fn record_shortage_names_each_pool_once_with_the_latest_first() {
+        let (pools, mut rng) = (Pools::default(), rand::rng());
+        let mut chooser = Chooser::new(&pools, &Service::default(), &BTreeMap::new(), 0, &mut rng);
+        for pool in ["a", "b", "a"] {
+            let pools = vec![pool.to_owned()];
+            chooser.record_shortage(Shortage { message: String::new(), pending: false, pools });
+        }
+        assert_eq!(chooser.shortage().unwrap().pools, ["a", "b"]);
     }
 }

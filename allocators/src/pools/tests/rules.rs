@@ -170,6 +170,41 @@ fn replicas_with_different_shares_never_choose_the_same_value(#[case] replicas: 
 }
 
 #[test]
+fn replicas_keep_to_their_shares_in_a_cluster_without_pools() {
+    let mut chosen = std::collections::BTreeSet::new();
+    for index in 0..2 {
+        let mut cluster = Cluster::new(&[]);
+        cluster.share = Share::new(index, 2).unwrap();
+        while let Ok(service) = cluster.create(&format!("s{}", chosen.len()), json!({})) {
+            assert!(chosen.insert(port(&service)), "{} was chosen by both", port(&service));
+        }
+    }
+    assert_eq!(chosen.len(), 64, "the shares together are the whole range");
+}
+
+#[test]
+fn update_in_a_full_range_does_not_reuse_a_node_port_of_a_foreign_exclusive_pool() {
+    let mut cluster = Cluster::new(&[]);
+    let old = cluster.create("old", json!({"ports": [{"port": 80, "nodePort": 30032}]})).unwrap();
+    for i in 1..64 {
+        cluster.create(&format!("s{i}"), json!({})).unwrap();
+    }
+    let mut update_with = |objects: &[ServicePool]| {
+        let mut new = old.clone();
+        new.spec.as_mut().unwrap().ports.as_mut().unwrap()[0].node_port = None;
+        let mut pools = Pools::new(objects);
+        pools.adopt(&cluster.pools, &cluster.ledger);
+        let mut source = Chooser::new(&pools, &new, &BTreeMap::new(), cluster.now, &mut cluster.rng);
+        let plan = cluster.ledger.plan_update_from(&old, &mut new, &mut source, PlanOptions::default());
+        plan.map(|_| port(&new))
+    };
+    assert_eq!(update_with(&[]), Ok(30032));
+    let foreign = gold(json!({"exclusive": true, "serviceSelector": {"matchLabels": {"tier": "other"}}}));
+    let error = update_with(&[foreign]).unwrap_err().to_string();
+    assert!(error.contains("range is full"), "{error}");
+}
+
+#[test]
 fn find_returns_the_selecting_pool_with_the_highest_priority() {
     let general = pool("a-general", json!({"addresses": ["10.96.0.64/28"]}));
     let pools = Pools::new(&[general.clone(), gold(json!({"priority": 1}))]);
