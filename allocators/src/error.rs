@@ -26,7 +26,7 @@ pub enum AddressError {
         /// Its last usable address.
         last: IpAddr,
     },
-    /// It is not in any range. Only a dry run returns this.
+    /// It is not a usable address of a ready range. Only a dry run returns this.
     #[error("provided IP is not in the valid range. The range of valid IPs is {0}")]
     NotInRange(ServicePrefix),
     /// It is already allocated.

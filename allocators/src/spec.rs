@@ -37,7 +37,8 @@ pub(crate) fn holds_addresses(spec: &ServiceSpec) -> bool {
     needs_cluster_ip(spec) && stored_cluster_ips(spec) != [CLUSTER_IP_NONE]
 }
 
-/// Parses a cluster IP as kube-apiserver allocates it: an IPv4-mapped address is the IPv4 address.
+/// Parses a cluster IP as kube-apiserver allocates it: an IPv4-mapped address is the IPv4 address. Validation rejects that
+/// spelling in a request, but an older API server may have stored it.
 pub(crate) fn address(text: &str) -> Option<IpAddr> {
     parse_lenient(text).map(|address| address.to_canonical())
 }

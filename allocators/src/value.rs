@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::prefix::{self, Family, number};
 
-/// A time, in whole seconds since 1970.
+/// Whole seconds: a time since 1970, or a duration.
 pub type Seconds = i64;
 
 /// The kind of a value.

@@ -110,7 +110,7 @@ impl Finding {
         }
     }
 
-    /// The released name of [`Self::repair_message`].
+    /// An earlier name of [`Self::repair_message`], kept for compatibility.
     pub fn told_repairing(&self) -> String {
         self.repair_message()
     }

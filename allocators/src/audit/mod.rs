@@ -58,7 +58,7 @@ impl Claim {
     }
 }
 
-/// The released name of [`AddressRecord`].
+/// An earlier name of [`AddressRecord`], kept for compatibility.
 pub use self::AddressRecord as Holding;
 
 /// The content of one IPAddress object.

@@ -188,8 +188,8 @@ impl AddressLedger {
         self.v4.usage().chain(self.v6.usage())
     }
 
-    /// The numbers of allocated and free addresses in the lower and upper band of a range, or `None` if no ServiceCIDR has that
-    /// range.
+    /// How full a range is: the `(allocated, free)` addresses of its lower band, and then of its upper band. Returns `None` if no
+    /// ServiceCIDR has that range.
     pub fn fill(&self, prefix: ServicePrefix) -> Option<[(u64, u64); 2]> {
         self.space(prefix.family()).count_by_band(prefix)
     }

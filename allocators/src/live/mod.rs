@@ -20,7 +20,7 @@ use crate::port::references::PortReferences;
 use crate::prefix::PrefixError;
 use crate::service_key::ServiceKey;
 
-/// The released name of [`AllocationTracker`].
+/// An earlier name of [`AllocationTracker`], kept for compatibility.
 pub use self::AllocationTracker as LiveLedger;
 
 /// Keeps [`Allocations`] and [`Pools`] in step with a cluster's objects.
@@ -94,8 +94,8 @@ impl AllocationTracker {
 
     /// Records that the IPAddress of this name was deleted. The address cools down if `owner` returns a Service.
     ///
-    /// Callers of [`Self::move_addresses`] should return `None`, because kube-apiserver also deletes the IPAddresses of rejected
-    /// creates.
+    /// Pass `|| None` if you also call [`Self::move_addresses`], which starts the cool-down itself. That is more accurate,
+    /// because kube-apiserver also deletes the IPAddresses of rejected creates.
     pub fn remove_address(&mut self, name: &str, owner: impl FnOnce() -> Option<ServiceKey>, now: Seconds) {
         if let Ok(address) = name.parse() {
             self.address_references.set_object(address, false);

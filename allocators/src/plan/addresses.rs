@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::ServiceSpec;
-use service_api::address::parse_lenient;
 use service_api::errors::invalid;
 use service_api::service::{cluster_ips, families, is_headless, needs_cluster_ip, stored_cluster_ips};
 
-use super::{Allocations, Mode, Source};
+use super::{Allocations, PlanMode, Source};
 use crate::error::{AddressError, PlanError};
 use crate::families::is_unchanged_preference;
 use crate::prefix::Family;
@@ -30,7 +29,7 @@ impl AddressChanges {
 pub(super) struct AddressPlanner<'a, S> {
     pub(super) allocations: &'a Allocations,
     pub(super) source: &'a mut S,
-    pub(super) mode: Mode,
+    pub(super) mode: PlanMode,
     /// The name of the Service, for error messages.
     pub(super) service: &'a str,
 }
@@ -96,7 +95,7 @@ impl<S: Source> AddressPlanner<'_, S> {
         let mut changes = AddressChanges::default();
         for (ip, family) in ips.iter_mut().zip(families).skip(kept) {
             if !ip.is_empty() {
-                changes.allocated.extend(parse_lenient(ip));
+                changes.allocated.extend(spec::address(ip));
             } else if let Some(chosen) = self.choose(family)? {
                 *ip = chosen.to_string();
                 changes.allocated.push(chosen);
@@ -110,11 +109,11 @@ impl<S: Source> AddressPlanner<'_, S> {
 
     /// Checks that a requested address is in a ready ServiceCIDR, is free, and is not withheld by a pool.
     fn check_request(&self, requested: &str) -> Result<(), AddressError> {
-        let address = parse_lenient(requested).ok_or(AddressError::MismatchedNetwork)?;
+        let address = spec::address(requested).ok_or(AddressError::MismatchedNetwork)?;
         if !self.source.checks_requests() {
             return Ok(());
         }
-        if self.mode == Mode::DryRun {
+        if self.mode == PlanMode::DryRun {
             self.allocations.addresses.check_dry_run(address)?;
         } else {
             self.allocations.addresses.check(address)?;
@@ -126,16 +125,16 @@ impl<S: Source> AddressPlanner<'_, S> {
     fn choose(&mut self, family: Family) -> Result<Option<IpAddr>, PlanError> {
         let ledger = &self.allocations.addresses;
         let chosen = match self.mode {
-            Mode::Allocate => self.source.choose_address(ledger, family),
-            Mode::DryRun => ledger.placeholder(family),
-            Mode::RequestsOnly => return Ok(None),
+            PlanMode::Allocate => self.source.choose_address(ledger, family),
+            PlanMode::DryRun => ledger.placeholder(family),
+            PlanMode::RequestsOnly => return Ok(None),
         };
         chosen.map(Some).map_err(|error| self.exhaustion(family, &error))
     }
 
     /// The validation error for a requested address, which is one of `ips`.
     fn rejection(&self, requested: &str, ips: &[String], error: &AddressError) -> PlanError {
-        let ranges = match (error, parse_lenient(requested)) {
+        let ranges = match (error, spec::address(requested)) {
             (AddressError::MismatchedNetwork, Some(address)) => {
                 self.allocations.addresses.describe_mismatch(address)
             }

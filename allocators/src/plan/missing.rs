@@ -13,7 +13,7 @@ use service_api::service::{self, cluster_ips, fill_cluster_ips, needs_health_che
 use super::addresses::AddressPlanner;
 use super::port_claims::PortClaims;
 use super::ports::{add_health_check, health_check_port, node_port, protocol_of};
-use super::{Allocations, Mode, Source};
+use super::{Allocations, PlanMode, Source};
 use crate::error::{AddressError, PlanError};
 use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger, Protocols};
@@ -26,7 +26,7 @@ use crate::{families, spec};
 pub struct TakenBefore {
     /// Cluster IPs.
     pub addresses: Vec<IpAddr>,
-    /// Node ports.
+    /// Node ports. The ports of the Service that lack one take them in this order, whichever port each was allocated for.
     pub ports: Vec<u16>,
     /// Health check node ports.
     pub health_checks: Vec<u16>,
@@ -45,7 +45,7 @@ impl Allocations {
         new: &mut Service,
         source: &mut impl Source,
     ) -> Result<(), PlanError> {
-        self.plan(old, new, source, Mode::RequestsOnly).map(drop)
+        self.plan(old, new, source, PlanMode::RequestsOnly).map(drop)
     }
 
     /// Fills in only the IP families of a Service. `old` is the Service that it replaces.
@@ -61,7 +61,7 @@ impl Allocations {
     }
 
     /// Fills in the missing values of a stored Service: an address for each of its families, its node ports and its health
-    /// check node port. Values from `before` are used first, if the ranges and pools still allow them.
+    /// check node port. Values from `reusable` are used first, if the ranges and pools still allow them.
     ///
     /// The values that the Service already has are not checked; that is the job of [`crate::audit()`]. A
     /// `PreferDualStack` Service keeps its `ipFamilies`, even if the cluster has gained or lost a family since it was stored.
@@ -71,7 +71,7 @@ impl Allocations {
     pub fn plan_missing(
         &self,
         service: &mut Service,
-        before: &TakenBefore,
+        reusable: &TakenBefore,
         source: &mut impl Source,
     ) -> Result<(), PlanError> {
         let mut spec = service.spec.clone().unwrap_or_default();
@@ -80,13 +80,13 @@ impl Allocations {
             families::fill_in(&mut spec, None, self.families).map_err(PlanError::Invalid)?;
         }
 
-        let source = &mut Reusing { before, fallback: source };
+        let source = &mut Reusing { reusable, fallback: source };
         let key = spec::key(service);
         let kept = cluster_ips(&spec).len();
-        AddressPlanner { allocations: self, source, mode: Mode::Allocate, service: key.name() }
+        AddressPlanner { allocations: self, source, mode: PlanMode::Allocate, service: key.name() }
             .add_addresses(&mut spec, kept)?;
 
-        let claims = &mut PortClaims::new(&self.ports, Some(&key), &spec, source, Mode::Allocate);
+        let claims = &mut PortClaims::new(&self.ports, Some(&key), &spec, source, PlanMode::Allocate);
         if needs_node_port(&spec) && spec::allocates_node_ports(&spec) {
             add_missing_node_ports(&mut spec, claims)?;
         }
@@ -134,16 +134,16 @@ fn add_missing_node_ports(
 /// It skips one that could not be chosen now, such as an address of a ServiceCIDR that has since been deleted. The API
 /// server would reject that value on every retry.
 struct Reusing<'a, S> {
-    before: &'a TakenBefore,
+    reusable: &'a TakenBefore,
     fallback: &'a mut S,
 }
 
 impl<S: Source> Source for Reusing<'_, S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
-        let reusable = self.before.addresses.iter().copied().find(|&address| {
+        let reused = self.reusable.addresses.iter().copied().find(|&address| {
             Family::of(address) == family && ledger.is_usable(address) && self.admit_address(address).is_ok()
         });
-        reusable.map_or_else(|| self.fallback.choose_address(ledger, family), Ok)
+        reused.map_or_else(|| self.fallback.choose_address(ledger, family), Ok)
     }
 
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
@@ -156,11 +156,11 @@ impl<S: Source> Source for Reusing<'_, S> {
         ledger: &PortLedger,
         except: &[u16],
     ) -> Result<u16, PortError> {
-        let candidates = if target.is_some() { &self.before.ports } else { &self.before.health_checks };
-        let reusable = candidates.iter().copied().find(|&port| {
+        let candidates = if target.is_some() { &self.reusable.ports } else { &self.reusable.health_checks };
+        let reused = candidates.iter().copied().find(|&port| {
             except.binary_search(&port).is_err() && ledger.is_dynamic(port) && self.admit_port(port).is_ok()
         });
-        reusable.map_or_else(|| self.fallback.choose_port_for(target, ledger, except), Ok)
+        reused.map_or_else(|| self.fallback.choose_port_for(target, ledger, except), Ok)
     }
 
     fn failure(&self) -> Option<String> {

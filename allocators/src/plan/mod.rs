@@ -35,7 +35,7 @@ use crate::service_key::ServiceKey;
 use crate::spec;
 use crate::value::Value;
 
-/// The released name of [`Allocations`].
+/// An earlier name of [`Allocations`], kept for compatibility.
 pub use self::Allocations as Ledger;
 pub use missing::TakenBefore;
 pub use source::{Source, WholeRanges};
@@ -50,7 +50,7 @@ pub struct PlanOptions {
 
 /// How a plan fills in the values that the Service does not request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mode {
+enum PlanMode {
     /// With free values from the source.
     Allocate,
     /// With upstream's placeholders.
@@ -60,8 +60,8 @@ enum Mode {
 }
 
 impl PlanOptions {
-    fn mode(self) -> Mode {
-        if self.dry_run { Mode::DryRun } else { Mode::Allocate }
+    fn mode(self) -> PlanMode {
+        if self.dry_run { PlanMode::DryRun } else { PlanMode::Allocate }
     }
 }
 
@@ -119,6 +119,8 @@ impl Plan {
 }
 
 /// The cluster's ranges, and the cluster IPs and node ports that are allocated in them.
+///
+/// It has one *ledger* for addresses and one for ports. Both are only in memory, and are rebuilt from the stored objects.
 #[derive(Debug, Clone)]
 pub struct Allocations {
     /// Cluster IPs.
@@ -130,7 +132,7 @@ pub struct Allocations {
 }
 
 impl Allocations {
-    /// Allocations without address ranges, in which every port is free.
+    /// Allocations with these node ports, and without address ranges.
     pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
         Self { addresses: AddressLedger::new(), ports, families }
     }
@@ -226,14 +228,14 @@ impl Allocations {
         old: Option<&Service>,
         new: &mut Service,
         source: &mut impl Source,
-        mode: Mode,
+        mode: PlanMode,
     ) -> Result<Plan, PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
         let mut plan = Plan::empty(spec::key(old.unwrap_or(new)));
         self.plan_addresses_in(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
         self.plan_ports_in(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
         new.spec = Some(spec);
-        Ok(if mode == Mode::DryRun { Plan::empty(plan.service) } else { plan })
+        Ok(if mode == PlanMode::DryRun { Plan::empty(plan.service) } else { plan })
     }
 
     /// Adds only the cluster IPs of a create or update to `plan`. After an error, `new` may be partly filled in.
@@ -262,7 +264,7 @@ impl Allocations {
 
     fn plan_addresses_in(
         &self,
-        mode: Mode,
+        mode: PlanMode,
         plan: &mut Plan,
         old: Option<&ServiceSpec>,
         new: &mut ServiceSpec,
@@ -281,7 +283,7 @@ impl Allocations {
 
     fn plan_ports_in(
         &self,
-        mode: Mode,
+        mode: PlanMode,
         plan: &mut Plan,
         old: Option<&ServiceSpec>,
         new: &mut ServiceSpec,

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use service_api::errors::invalid;
 use service_api::service::ports;
 
-use super::{Mode, Source};
+use super::{PlanMode, Source};
 use crate::error::PlanError;
 use crate::port::{PortError, PortLedger, PortSharing, Protocols};
 use crate::service_key::ServiceKey;
@@ -20,7 +20,7 @@ const BEFORE_PLACEHOLDERS: i32 = 32768;
 pub(super) struct PortClaims<'a, S> {
     ledger: &'a PortLedger,
     source: &'a mut S,
-    mode: Mode,
+    mode: PlanMode,
     /// The Service, if it is already stored.
     owner: Option<&'a ServiceKey>,
     /// Each claimed node port, with the protocols that use it.
@@ -41,7 +41,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         owner: Option<&'a ServiceKey>,
         spec: &ServiceSpec,
         source: &'a mut S,
-        mode: Mode,
+        mode: PlanMode,
     ) -> Self {
         let numbers = ports(spec).iter().filter_map(|port| port.node_port).chain(spec.health_check_node_port);
         let mut in_use: Vec<u16> = numbers.filter_map(|number| u16::try_from(number).ok()).collect();
@@ -107,7 +107,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
     fn check_request(&self, number: i32, protocols: Protocols) -> Result<(), PortError> {
         if self.source.checks_requests() {
             // As in upstream, a dry run does not check the range.
-            if self.mode != Mode::DryRun {
+            if self.mode != PlanMode::DryRun {
                 self.ledger.check_range(number)?;
             }
             if let Ok(port) = u16::try_from(number) {
@@ -131,9 +131,11 @@ impl<'a, S: Source> PortClaims<'a, S> {
         protocols: Protocols,
     ) -> Result<Option<i32>, PlanError> {
         let number = match self.mode {
-            Mode::Allocate => self.free_port(target).map_err(|error| self.exhaustion(target, &error))?.into(),
-            Mode::DryRun => self.next_placeholder(),
-            Mode::RequestsOnly => return Ok(None),
+            PlanMode::Allocate => {
+                self.free_port(target).map_err(|error| self.exhaustion(target, &error))?.into()
+            }
+            PlanMode::DryRun => self.next_placeholder(),
+            PlanMode::RequestsOnly => return Ok(None),
         };
         self.claim(number, protocols);
         Ok(Some(number))

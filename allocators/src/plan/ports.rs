@@ -85,7 +85,10 @@ fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source
             continue;
         }
         let group = groups.entry(port.port).or_default();
-        if let Some(number) = requested.filter(|_| requested != group.node_port) {
+        if let Some(number) = requested
+            && requested != group.node_port
+        {
+            // The port requests a node port other than its group's.
             claims.request(&node_port_field(index), number, protocol_of(port))?;
             continue;
         }
@@ -136,26 +139,29 @@ fn update_node_ports(
     let is_automatic = spec::allocates_node_ports(new);
     // A node port is allocated as a whole, or for one protocol at a time.
     let is_per_protocol = claims.is_per_protocol();
-    let unit = |port: &ServicePort, number: i32| (number, is_per_protocol.then(|| protocol_of(port)));
-    let old_ports = ports(old).iter().filter(|_| needs_node_port(old));
-    let stored: HashSet<_> = old_ports.filter_map(|port| Some(unit(port, node_port(port)?))).collect();
-    let mut seen_numbers = HashSet::new();
-    let mut seen_with_protocol = HashSet::new();
+    let allocation_key =
+        |port: &ServicePort, number: i32| (number, is_per_protocol.then(|| protocol_of(port)));
+    let old_ports = if needs_node_port(old) { ports(old) } else { &[] };
+    let already_held: HashSet<_> =
+        old_ports.iter().filter_map(|port| Some(allocation_key(port, node_port(port)?))).collect();
+    // The node ports of the earlier entries of `spec.ports`, without and with their protocols.
+    let mut earlier_numbers = HashSet::new();
+    let mut earlier_with_protocol = HashSet::new();
     for (index, port) in new.ports.iter_mut().flatten().enumerate() {
         if let Some(number) = node_port(port) {
-            let is_claimed = !is_per_protocol && seen_numbers.contains(&number);
-            if stored.contains(&unit(port, number)) {
+            let shares_earlier_claim = !is_per_protocol && earlier_numbers.contains(&number);
+            if already_held.contains(&allocation_key(port, number)) {
                 claims.keep(number, protocol_of(port));
-            } else if !is_claimed {
+            } else if !shares_earlier_claim {
                 claims.request(&node_port_field(index), number, protocol_of(port))?;
             }
         } else if is_automatic {
             port.node_port = claims.choose(Some(port), protocol_of(port))?;
         }
         let Some(number) = node_port(port) else { continue };
-        seen_numbers.insert(number);
+        earlier_numbers.insert(number);
         let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".to_owned());
-        if !seen_with_protocol.insert((number, protocol)) {
+        if !earlier_with_protocol.insert((number, protocol)) {
             return Err(PlanError::Invalid(vec![duplicate(node_port_field(index), number)].into()));
         }
     }

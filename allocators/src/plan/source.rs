@@ -20,7 +20,8 @@ pub trait Source {
     /// If none is left for this Service.
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError>;
 
-    /// Chooses a free port. It skips those in `except`, which must be in ascending order.
+    /// Chooses a free port. It skips those in `except`, which must be in ascending order. A source that tells the ports of a
+    /// Service apart chooses as if for the health check.
     ///
     /// # Errors
     /// If none is left for this Service.

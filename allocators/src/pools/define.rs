@@ -49,7 +49,8 @@ impl PoolRange {
     /// The size of the lower band defaults to that of a ServiceCIDR of this size.
     fn from_cidr(cidr: IpNet, lower_band: Option<i64>) -> Self {
         let network = number(cidr.network());
-        // The key of an address is its number minus one. The zero address is in no range.
+        // The key of an address is its number minus one. So the first key is `network - 1`, and the key after the last is the
+        // number of the broadcast address. The zero address is in no range.
         let (first, end) = (network.saturating_sub(1), number(cidr.broadcast()));
         let upper_start = match (lower_band, address_band(end.saturating_sub(first))) {
             (Some(size), _) => first.saturating_add(Key::try_from(size).unwrap_or_default()),

@@ -61,7 +61,7 @@ pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
 pub use reservations::{UnusedCause, UnusedReservation};
 pub use share::{Share, ShareError};
 pub use single_pool::SinglePoolChooser;
-/// The released name of [`SinglePoolChooser`].
+/// An earlier name of [`SinglePoolChooser`], kept for compatibility.
 pub use single_pool::SinglePoolChooser as Steered;
 pub use usage::{Level, PoolUsage};
 pub use users::PoolUsers;
@@ -161,7 +161,7 @@ impl Pools {
             || keys_of_kind(&self.reserved, kind).next().is_some()
     }
 
-    /// The released name of [`Self::restricts`].
+    /// An earlier name of [`Self::restricts`], kept for compatibility.
     pub fn steers(&self, pool: Option<PoolId>, _service: &ServiceKey, kind: Kind) -> bool {
         self.restricts(pool, kind)
     }

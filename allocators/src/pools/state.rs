@@ -17,7 +17,7 @@ impl Pools {
         self.update_availability(kind, key, true);
     }
 
-    /// The released name of [`Self::mark_allocated`].
+    /// An earlier name of [`Self::mark_allocated`], kept for compatibility.
     pub fn take(&mut self, value: Value) {
         self.mark_allocated(value);
     }
@@ -27,7 +27,7 @@ impl Pools {
         self.cool(value, Freed::new(owner.cloned(), now));
     }
 
-    /// The released name of [`Self::mark_released`].
+    /// An earlier name of [`Self::mark_released`], kept for compatibility.
     pub fn give_back(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
         self.mark_released(value, owner, now);
     }
@@ -68,6 +68,8 @@ impl Pools {
     }
 
     /// Keeps a chosen value from being chosen again before `until`. Allocating it ends the hold.
+    ///
+    /// Such a *hold* has no owner. It is unrelated to the [holder](crate::port::Holder) of an allocated port.
     pub fn hold(&mut self, value: Value, until: Seconds) {
         let (kind, key) = value.locate();
         self.hold_key(kind, key, until);
@@ -86,6 +88,8 @@ impl Pools {
     }
 
     /// Replaces all holds (see [`Self::hold`]) with those of `values` that are not allocated. The new holds do not expire.
+    ///
+    /// The values are those of requests in flight, not of pending Services.
     pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, allocations: &Allocations) {
         self.holds_by_expiry.clear();
         for (kind, key) in std::mem::take(&mut self.holds).into_keys() {

@@ -35,8 +35,8 @@ impl Level {
         }
     }
 
-    /// The level that follows `self`. It rises immediately, but falls only when the usage is 5 per cent below the threshold, so
-    /// that a Service that is repeatedly created and deleted does not cause an Event each time.
+    /// The level that follows `self`. It rises immediately, but falls only when the usage is 5 percentage points below the
+    /// threshold, so that a Service that is repeatedly created and deleted does not cause an Event each time.
     #[must_use]
     pub fn next(self, used: u64, free: u64) -> Self {
         let measured = Self::of(used, free);

@@ -43,7 +43,7 @@ impl Protocols {
         Self(Self::NAMES.iter().find(|(n, _)| *n == name).map_or(Self::UNKNOWN, |(_, bit)| *bit))
     }
 
-    /// The union of the two sets.
+    /// The union of the two sets, as in "TCP and UDP".
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -183,7 +183,7 @@ impl PortLedger {
         self.space.ranges()
     }
 
-    /// The numbers of allocated and free ports in the lower and upper band of the range `name`.
+    /// How full the range `name` is: the `(allocated, free)` ports of its lower band, and then of its upper band.
     pub fn fill(&self, name: &str) -> Option<[(u64, u64); 2]> {
         self.space.count_by_band(name)
     }

@@ -26,7 +26,7 @@ pub use output::{
     Report, TruncatedList,
 };
 
-// The released names.
+// Earlier names, kept for compatibility.
 pub use self::{
     BandUsage as Band, DEFAULT_LIST_LIMIT as SHOWN, ListDisplay as Shown, OutOfRangeValue as Stray,
     RangePreview as Outlook, ReportOptions as Questions, TruncatedList as Many, report as survey,

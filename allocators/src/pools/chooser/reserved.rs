@@ -5,6 +5,7 @@
 
 use rand::Rng;
 
+use super::wanted::Reuse;
 use super::{Chooser, Shortage, Wanted};
 use crate::pools::ports::Fit;
 use crate::pools::{Kind, PoolId, PoolRefusal, Value, is_system_service};
@@ -49,7 +50,11 @@ impl<R: Rng> Chooser<'_, R> {
             return None;
         }
         let pool = self.pools.reserving_pool(&self.service, value, self.now)?;
-        let is_available = wanted.is_available(value, &self.service)?;
+        let is_available = match wanted.reuse_of(value, &self.service) {
+            Reuse::NotApplicable => return None,
+            Reuse::Taken => false,
+            Reuse::Available => true,
+        };
         let stored_fit = match value {
             Value::Port(port) if self.ports.changes_purpose(wanted.target(), port) => return None,
             Value::Port(port) => self.ports.fit_of_stored(wanted.target(), port),
@@ -88,6 +93,7 @@ impl<R: Rng> Chooser<'_, R> {
             };
             candidate.fit == Fit::OtherPort && available.len() <= remaining_ports
         };
+        // Prefer a value that belongs to no other port, then one that the stored Service has, and then the best fit.
         available
             .iter()
             .filter(|candidate| !is_left_for_another_port(candidate))

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use rand::Rng;
 use rand::seq::IteratorRandom as _;
 
+use super::wanted::Reuse;
 use super::{Chooser, Wanted};
 use crate::pools::ports::Fit;
 use crate::pools::{PoolId, Value};
@@ -20,7 +21,7 @@ impl<R: Rng> Chooser<'_, R> {
             let is_held_for_another = cooling.end_of(freed) <= self.now && self.pools.is_held(value);
             let is_usable = !is_held_for_another
                 && !self.hints.leaked.contains(&value)
-                && wanted.is_available(value, &self.service)?
+                && wanted.reuse_of(value, &self.service) == Reuse::Available
                 && self.is_permitted(value);
             is_usable.then(|| {
                 let fit = self.ports.fit_of_released(wanted.target(), &freed.port_use);
@@ -34,7 +35,7 @@ impl<R: Rng> Chooser<'_, R> {
     pub(super) fn vacated_node_port(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
         let is_vacated = |node_port: &u16| {
             let value = Value::Port(*node_port);
-            wanted.is_available(value, &self.service) == Some(true)
+            wanted.reuse_of(value, &self.service) == Reuse::Available
                 && self.pools.pool_containing(value) == Some(pool)
                 && !self.ports.changes_purpose(wanted.target(), *node_port)
                 && self.pools.reserving_pool(&self.service, value, self.now).is_none()

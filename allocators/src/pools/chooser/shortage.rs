@@ -13,9 +13,10 @@ use crate::pools::{Key, PoolId, Value, keys_of_kind};
 pub struct Shortage {
     /// The cause, with counts, for the user.
     pub message: String,
-    /// Whether values are held for requests in flight, and so may become free shortly.
+    /// Whether values are held for requests in flight, so that a retry may succeed shortly. This is unrelated to
+    /// a pending Service.
     pub pending: bool,
-    /// The names of the pools that had no available value.
+    /// The names of the pools that had no available value, with the latest first.
     pub pools: Vec<String>,
 }
 

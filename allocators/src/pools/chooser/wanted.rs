@@ -63,17 +63,27 @@ impl<'a> Wanted<'a> {
     }
 
     /// Whether `service` can get a value that is reserved for it or that it had before. Unlike a free value, that may be a
-    /// `StaticOnly` port, or a port that the Service itself holds. Returns `None` if it is out of range or already in the plan.
-    pub(super) fn is_available(self, value: Value, service: &ServiceKey) -> Option<bool> {
-        match (self, value) {
-            (Self::Address(ledger, _), Value::Address(ip)) => {
-                ledger.is_usable(ip).then(|| !ledger.contains(ip))
+    /// `StaticOnly` port, or a port that the Service itself holds.
+    pub(super) fn reuse_of(self, value: Value, service: &ServiceKey) -> Reuse {
+        let is_taken = match (self, value) {
+            (Self::Address(ledger, _), Value::Address(ip)) if ledger.is_usable(ip) => ledger.contains(ip),
+            (Self::Port { ledger, except, .. }, Value::Port(port))
+                if ledger.check_range(port.into()).is_ok() && except.binary_search(&port).is_err() =>
+            {
+                ledger.holders(port).iter().any(|holder| holder.owner != *service)
             }
-            (Self::Port { ledger, except, .. }, Value::Port(port)) => {
-                let applies = ledger.check_range(port.into()).is_ok() && except.binary_search(&port).is_err();
-                applies.then(|| ledger.holders(port).iter().all(|holder| holder.owner == *service))
-            }
-            _ => None,
-        }
+            _ => return Reuse::NotApplicable,
+        };
+        if is_taken { Reuse::Taken } else { Reuse::Available }
     }
+}
+
+/// Whether a Service can get a particular value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    /// The value is out of range, or is already in the plan.
+    NotApplicable,
+    /// Something else holds it.
+    Taken,
+    Available,
 }
