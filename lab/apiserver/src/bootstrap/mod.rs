@@ -24,9 +24,10 @@ use tokio_util::sync::CancellationToken;
 use crate::follow::follow;
 use crate::managed_fields::{UpdateContext, track_update};
 use crate::registry::error::ApiError;
+use crate::registry::kinds::service_takeover;
 use crate::registry::strategy::{Context, Strategy, Subresource};
 use crate::registry::verbs::Api;
-use crate::registry::{LabIndex, Registry, Tx, kinds};
+use crate::registry::{Allocation, LabIndex, Registry, Tx, kinds};
 use crate::store::{Event, EventType, ResourceId, Store, StoreError, WriteError};
 
 /// The system namespaces, which always exist.
@@ -195,8 +196,9 @@ fn bring_up(
         notices.extend(ports::publish(tx, &ctx, settings)?);
         Ok(())
     })?;
-    if occasion == Occasion::Start {
-        commit(store, "the NodePorts of stored Services", |tx| ports::adopt(tx, &ctx))?;
+    let allocation = store.read(|view| view.index().services.allocation);
+    if occasion == Occasion::Start && allocation == Allocation::Transaction {
+        take_over_services(store, &ctx)?;
     }
     let created =
         commit(store, "Service default/kubernetes", |tx| default_service(tx, &ctx, settings, occasion));
@@ -211,6 +213,23 @@ fn bring_up(
         endpoint::publish(tx, &ctx, settings.advertise, occasion)
     })?;
     Ok(notices)
+}
+
+/// Completes the Services that an earlier release, or a server with `--allocation=reconcile`, has stored.
+fn take_over_services(store: &Store<LabIndex>, ctx: &Context<'_>) -> Result<(), BootstrapError> {
+    commit(store, "the NodePorts of stored Services", |tx| {
+        service_takeover::release_unused_records(tx, ctx)?;
+        ports::adopt(tx, ctx)
+    })?;
+    let Some(id) = ctx.registry.id("", "services") else { return Ok(()) };
+    let services: Vec<_> = store.read(|view| view.list(id, None, None).cloned().collect());
+    // Each has its own transaction, because the ledger sees a value only after it is committed.
+    for service in services {
+        commit(store, "the values of a pending Service", |tx| {
+            service_takeover::allocate_missing(&service, tx, ctx)
+        })?;
+    }
+    Ok(())
 }
 
 fn commit<T>(

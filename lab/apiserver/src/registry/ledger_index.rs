@@ -135,13 +135,18 @@ impl ServiceIndex {
         }
     }
 
+    /// Whether the allocation controller is in charge of an IPAddress or NodePort object, and so will delete it.
+    pub(crate) fn is_left_to_controller(&self, object: &Value) -> bool {
+        self.allocation == Allocation::Reconcile && is_of_controller(object)
+    }
+
     /// Whether an IPAddress or NodePort object makes its value unavailable to requests.
     ///
     /// Those of the allocation controller do not; only the Services count. The controller creates such an object before it
     /// writes the value to the Service, and that write must pass. It deletes the object after the Service has released the
     /// value, and another Service may request the value in between.
     fn blocks_requests(&self, object: &Value) -> bool {
-        self.allocation == Allocation::Transaction || object["metadata"]["annotations"][SERVICE_UID].is_null()
+        !self.is_left_to_controller(object)
     }
 
     fn follow_address(&mut self, change: &ObjectChange<'_>) {
@@ -237,6 +242,11 @@ impl ServiceIndex {
         }
         self.live.pools.restore_ports(change.new.map(crds::cooling::ports_of).unwrap_or_default());
     }
+}
+
+/// Whether the allocation controller has created or reclaimed an IPAddress or NodePort object.
+pub(crate) fn is_of_controller(object: &Value) -> bool {
+    !object["metadata"]["annotations"][SERVICE_UID].is_null()
 }
 
 /// Deserializes the new version of an object. Returns `None` for a deletion, and after logging a decoding error.

@@ -3,6 +3,7 @@
 mod comparison;
 mod pending;
 mod requests;
+mod switch;
 mod warning;
 
 use http::header::CONTENT_TYPE;

@@ -5,7 +5,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use service_api::errors::{ErrorKind, FieldError, FieldErrors};
-use service_api::service::{self, cluster_ips, families, is_headless, needs_cluster_ip, spec_of};
+use service_api::service::{self, families, is_headless, needs_cluster_ip, spec_of, stored_cluster_ips};
 
 /// The fields that allocation fills in.
 const ALLOCATED_FIELDS: [&str; 3] = ["spec.clusterIP", "spec.clusterIPs", "spec.healthCheckNodePort"];
@@ -32,14 +32,14 @@ pub(super) fn ignore_missing_values(errors: FieldErrors) -> FieldErrors {
 }
 
 /// Adjusts `old`, which may be pending, so that the rules for immutable fields treat `new` as they would after allocation.
-fn as_if_allocated(old: &Service, new: &Service) -> Service {
+pub(super) fn as_if_allocated(old: &Service, new: &Service) -> Service {
     let mut adjusted = old.clone();
     let (old, new) = (adjusted.spec.get_or_insert_default(), spec_of(new));
     // The health check node port is immutable, but it must be set once.
     if old.health_check_node_port.is_none_or(|port| port == 0) {
         old.health_check_node_port = new.health_check_node_port;
     }
-    if needs_cluster_ip(old) && cluster_ips(old).is_empty() {
+    if needs_cluster_ip(old) && stored_cluster_ips(old).is_empty() {
         if is_headless(new) {
             // A pending Service is not headless. Any value other than `None` makes this a change of its cluster IP.
             old.cluster_ips = Some(vec![String::new()]);

@@ -36,6 +36,7 @@ pub mod service;
 mod service_histories;
 mod service_log;
 mod service_size;
+pub(crate) mod service_takeover;
 #[cfg(test)]
 mod service_tests;
 pub mod serviceaccount;

@@ -133,7 +133,8 @@ impl Strategy for Service {
                 let faults = if is_deferred {
                     deferred::validate_update(new, old)
                 } else {
-                    service::validate_update(new, old)
+                    // A Service that was stored in the other mode may still be pending.
+                    service::validate_update(new, &deferred::as_if_allocated(old, new))
                 };
                 Findings::new(faults, || service::warnings(new, Some(old)))
             },
@@ -164,14 +165,9 @@ impl Strategy for Service {
     }
 
     fn after_delete(&self, old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
-        if tx.index().services.allocation == Allocation::Transaction {
-            let before: ServiceObject = read(old)?;
-            let plan = tx.index().services.live.ledger.plan_delete(&before);
-            let mut released = stage_addresses(&plan, tx, ctx)?;
-            released.extend(stage_ports(Some(&before), None, tx, ctx)?);
-            if !ctx.dry_run {
-                service_log::log_releases(old, &released);
-            }
+        let released = release(&read(old)?, None, tx, ctx)?;
+        if !ctx.dry_run {
+            service_log::log_releases(old, &released);
         }
         delete_endpoints(old, tx, ctx)
     }
@@ -233,7 +229,7 @@ fn reallocate(
         check_requests(Some(old), new, tx, ctx)
             .map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
         drop_internal_policy(new);
-        return Ok(Released::new());
+        return release(old, Some(new), tx, ctx);
     }
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
@@ -246,6 +242,24 @@ fn reallocate(
     let mut released = stage_addresses(&plan, tx, ctx)?;
     released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
     drop_internal_policy(new);
+    Ok(released)
+}
+
+/// Releases the values that `old` has and `new` does not.
+///
+/// This is needed with `--allocation=reconcile` too. The controller deletes only its own IPAddress and NodePort objects, and
+/// a data directory may have others from a run in the default mode.
+fn release(
+    old: &ServiceObject,
+    new: Option<&ServiceObject>,
+    tx: &mut Tx<'_>,
+    ctx: &Context<'_>,
+) -> Result<Released, ApiError> {
+    let kept = new.map(values_of).unwrap_or_default();
+    let mut plan = tx.index().services.live.ledger.plan_delete(old);
+    plan.release_addresses.retain(|address| !kept.contains(&pools::Value::Address(*address)));
+    let mut released = stage_addresses(&plan, tx, ctx)?;
+    released.extend(stage_ports(Some(old), new, tx, ctx)?);
     Ok(released)
 }
 
@@ -293,7 +307,7 @@ fn name(service: &ServiceObject) -> &str {
     service.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn read(obj: &Value) -> Result<ServiceObject, ApiError> {
+pub(super) fn read(obj: &Value) -> Result<ServiceObject, ApiError> {
     typed::read(obj)
         .map_err(|faults| status::invalid("", "Service", text(obj, "/metadata/name"), faults).into())
 }
@@ -313,7 +327,11 @@ fn drop_internal_policy(service: &mut ServiceObject) {
 }
 
 /// The labels of a Service's namespace, if there are pools that could select by them.
-fn namespace_labels(service: &ServiceObject, tx: &Tx<'_>, ctx: &Context<'_>) -> BTreeMap<String, String> {
+pub(super) fn namespace_labels(
+    service: &ServiceObject,
+    tx: &Tx<'_>,
+    ctx: &Context<'_>,
+) -> BTreeMap<String, String> {
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
     let id = ctx.registry.id("", "namespaces").filter(|_| !tx.index().services.live.pools.is_empty());
     let stored = id.and_then(|id| tx.get(id, "", namespace));
@@ -356,17 +374,14 @@ fn check_requests(
 }
 
 /// Stages the creates, updates and deletes of NodePort objects for a Service that changes from `old` to `new`. An object
-/// with another parent is left alone.
-fn stage_ports(
+/// with another parent is left alone. With `--allocation=reconcile`, only deletes are staged.
+pub(super) fn stage_ports(
     old: Option<&ServiceObject>,
     new: Option<&ServiceObject>,
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
 ) -> Result<Released, ApiError> {
     let Some(id) = ctx.registry.id(crds::GROUP, nodeport::RESOURCE) else { return Ok(Released::new()) };
-    if tx.index().services.allocation == Allocation::Reconcile {
-        return Ok(Released::new());
-    }
     let per_protocol = tx.index().services.live.ledger.ports.sharing() == PortSharing::PerProtocol;
     let of = |service: Option<&ServiceObject>| {
         service.map(|service| crds::nodeport::of_service(service, per_protocol)).unwrap_or_default()
@@ -376,7 +391,9 @@ fn stage_ports(
     for (name, spec) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
         let Some(held) = tx.get(id, "", name) else { continue };
         let object: Value = serde_json::from_slice(&held.body).unwrap_or_default();
-        if nodeport::belongs_to(&object, &spec.parent_ref) {
+        if nodeport::belongs_to(&object, &spec.parent_ref)
+            && !tx.index().services.is_left_to_controller(&object)
+        {
             tx.delete(id, "", name, object).map_err(ApiError::from)?;
             released.extend(crds::nodeport::port_of(name).map(pools::Value::Port));
         }
@@ -384,6 +401,9 @@ fn stage_ports(
     // A port that is shared by protocol has one object for each.
     for kept in new.into_iter().flat_map(values_of) {
         released.remove(&kept);
+    }
+    if tx.index().services.allocation == Allocation::Reconcile {
+        return Ok(released);
     }
     for (name, spec) in &after {
         let held = tx.get(id, "", name).map(|held| serde_json::from_slice(&held.body).unwrap_or_default());
@@ -407,7 +427,7 @@ pub(crate) fn adopt_ports(service: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -
 }
 
 /// Stages the creates and deletes of a plan's IPAddress objects.
-fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<Released, ApiError> {
+pub(super) fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<Released, ApiError> {
     let Some(id) = ctx.registry.id(ipaddress::GROUP, ipaddress::RESOURCE) else { return Ok(Released::new()) };
     let (namespace, name) = (plan.service.namespace(), plan.service.name());
     let mut released = Released::new();
@@ -415,7 +435,9 @@ fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<Re
         let key = address.to_string();
         let Some(held) = tx.get(id, "", &key) else { continue };
         let object: Value = serde_json::from_slice(&held.body).unwrap_or_default();
-        if ipaddress::belongs_to(&object, namespace, name) {
+        if ipaddress::belongs_to(&object, namespace, name)
+            && !tx.index().services.is_left_to_controller(&object)
+        {
             tx.delete(id, "", &key, object).map_err(ApiError::from)?;
             released.insert(pools::Value::Address(*address));
             ipaddress::hand_on(*address, Some(&plan.service), tx, ctx)?;
