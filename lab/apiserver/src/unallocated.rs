@@ -4,12 +4,13 @@
 //! another process, so the only evidence of it is the IPAddress and NodePort objects that it creates.
 
 use std::collections::{BTreeMap, HashMap};
-use std::mem::take;
+use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Service;
+use service_allocators::PlanError;
 use service_allocators::plan::TakenBefore;
 use service_allocators::pools::{Chooser, values_of};
 use service_api::crds;
@@ -46,6 +47,8 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
 
     // The Services that changed in this period, and those that changed earlier and have not been examined yet.
     let (mut recent, mut older) = (Services::new(), Services::new());
+    // The Services that were examined, and are waiting for a free value.
+    let mut blocked = Services::new();
     let mut has_warned = false;
     loop {
         tokio::select! {
@@ -53,11 +56,13 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
             update = services.next() => match update {
                 Update::Listed(all) => {
                     older.clear();
+                    blocked.clear();
                     recent = all.into_iter().map(|service| (key(&service), service)).collect();
                 }
                 Update::Events(events) => {
                     for event in events {
                         older.remove(&key(&event.object));
+                        blocked.remove(&key(&event.object));
                         if event.ty == EventType::Deleted {
                             recent.remove(&key(&event.object));
                         } else {
@@ -74,16 +79,18 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
                 }
             }
             _ = periods.tick() => {
-                if !has_warned && let Some(service) = older.values().find(|service| could_get_a_value(&api, service)) {
-                    has_warned = true;
-                    tracing::warn!(
-                        namespace = &*service.namespace,
-                        service = &*service.name,
-                        "nothing allocates cluster IPs and node ports, so the Service is pending; start `run` with \
-                         --controllers '*,service-allocation-controller'"
-                    );
+                for (key, service) in replace(&mut older, take(&mut recent)) {
+                    match state_of(&api, &service) {
+                        State::Blocked => _ = blocked.insert(key, service),
+                        State::Allocatable if !has_warned => {
+                            has_warned = true;
+                            warn(&service);
+                        }
+                        State::Allocatable | State::Settled => {}
+                    }
                 }
-                older = take(&mut recent);
+                // When a value becomes free, an allocator gets the same time as for a new Service.
+                recent.extend(blocked.extract_if(|_, service| state_of(&api, service) != State::Blocked));
             }
         }
     }
@@ -93,9 +100,29 @@ fn key(service: &Stored) -> (Arc<str>, Arc<str>) {
     (Arc::clone(&service.namespace), Arc::clone(&service.name))
 }
 
-/// Whether an allocator would give the Service another value. If a range is full it would not, and reports that itself.
-fn could_get_a_value(api: &Api, stored: &Stored) -> bool {
-    let Ok(service) = serde_json::from_slice::<Service>(&stored.body) else { return false };
+/// Suggests a restart too, because a second `run` only stands by while the first holds the Lease.
+fn warn(service: &Stored) {
+    tracing::warn!(
+        namespace = &*service.namespace,
+        service = &*service.name,
+        "the Service is pending, probably because nothing allocates cluster IPs and node ports; unless its Events show \
+         another cause, start or restart `run` with --controllers '*,service-allocation-controller'"
+    );
+}
+
+/// What an allocator would do for a Service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// Nothing, unless the Service changes.
+    Settled,
+    /// It would find no free value, and report that itself.
+    Blocked,
+    /// It would give the Service another value.
+    Allocatable,
+}
+
+fn state_of(api: &Api, stored: &Stored) -> State {
+    let Ok(service) = serde_json::from_slice::<Service>(&stored.body) else { return State::Settled };
     let mut planned = service.clone();
     let result = api.store.read(|view| {
         let namespace = api.registry.id("", "namespaces").and_then(|id| view.get(id, "", &stored.namespace));
@@ -106,7 +133,10 @@ fn could_get_a_value(api: &Api, stored: &Stored) -> bool {
         let mut chooser = Chooser::new(&live.pools, &service, &labels, now(), &mut rng);
         live.ledger.plan_missing(&mut planned, &TakenBefore::default(), &mut chooser)
     });
-    result.is_ok()
-        && service.metadata.deletion_timestamp.is_none()
-        && values_of(&planned) != values_of(&service)
+    match result {
+        _ if service.metadata.deletion_timestamp.is_some() => State::Settled,
+        Ok(()) if values_of(&planned) != values_of(&service) => State::Allocatable,
+        Err(PlanError::Internal(_)) => State::Blocked,
+        Ok(()) | Err(PlanError::Invalid(_)) => State::Settled,
+    }
 }

@@ -23,6 +23,7 @@ pub(crate) enum Fix {
     AddNodePorts,
     EnlargePool,
     RepairSlices,
+    AbandonedSlices,
     UnlabelEndpoints,
     UnlabelSlice,
 }
@@ -72,6 +73,9 @@ impl Fix {
             }
             Self::RepairSlices => {
                 "Run a current endpointslice-controller of this project, which removes the label, or delete the slices so that their controller recreates them."
+            }
+            Self::AbandonedSlices => {
+                "No controller updates these slices, because the Service has no selector. Delete them, or remove the label if their endpoints are still correct."
             }
             Self::UnlabelEndpoints => {
                 "Remove the label from the Endpoints object, whose labels the mirrored EndpointSlices inherit."

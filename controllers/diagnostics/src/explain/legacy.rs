@@ -16,6 +16,7 @@ use super::snapshot::Snapshot;
 use crate::cache::{Pod, Service, SliceManager};
 use crate::endpoints::plan::{self as endpoints_plan, CAPACITY, Desired};
 use crate::index::endpoints::EndpointsObject;
+use crate::keys::HEADLESS;
 use crate::mirroring::plan as mirroring_plan;
 use crate::subsets::Subset;
 use crate::text::Text;
@@ -88,14 +89,13 @@ fn of_pods(
     // Before Kubernetes 1.33 the object has no managed-by label, which makes no difference to its readers.
     let after = endpoints_plan::after(known, desired, None);
     let right = after.is_none_or(|after| known.is_some_and(|known| known.digest == after.digest));
-    let differences = if right { Vec::new() } else { differences(published, &desired.subsets) };
+    let is_truncated = desired.truncated && facts.ready + facts.not_ready == CAPACITY;
+    let mut differences =
+        if right || is_truncated { Vec::new() } else { differences(published, &desired.subsets) };
+    differences.extend(known.and_then(|known| headless_label_difference(service, known)));
     (facts.state, facts.message) = match known {
         None => ("ToCreate", format!("missing; expected with {total}")),
-        Some(_)
-            if differences.is_empty() || (desired.truncated && facts.ready + facts.not_ready == CAPACITY) =>
-        {
-            ("Right", format!("up to date, with {total}"))
-        }
+        Some(_) if differences.is_empty() => ("Right", format!("up to date, with {total}")),
         Some(_) => ("ToUpdate", format!("out of date; {}", differences.join("; "))),
     };
     if desired.truncated {
@@ -108,6 +108,16 @@ fn of_pods(
     if service.families.len() > 1 {
         let family = verdict::endpoints_family(service).name();
         let _ = write!(facts.message, "; {family} only");
+    }
+}
+
+/// The change that the controller would make to the headless label. Excerpts often omit all labels, so it counts as missing
+/// only if the object has the controller's `managed-by` label.
+fn headless_label_difference(service: &Service, known: &EndpointsObject) -> Option<String> {
+    match (service.headless, known.labels.get(HEADLESS).is_some()) {
+        (false, true) => Some(format!("should not have the label {HEADLESS}")),
+        (true, false) if known.is_made_here() => Some(format!("lacks the label {HEADLESS}")),
+        _ => None,
     }
 }
 

@@ -34,7 +34,7 @@ const SERVICES: GroupResource = ("", "services");
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 /// The label that names the manager of a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// How long the demo waits for pods or endpoints before it continues without them.
+/// How long the demo waits for values, pods or endpoints before it continues without them.
 const PATIENCE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(200);
 /// How many endpoints are listed besides the terminating ones.
@@ -109,6 +109,7 @@ pub async fn tour_with(
         demo.create(SERVICES, "Service", NAMESPACE, &service)?;
     }
     demo.create(SLICES, "EndpointSlice", NAMESPACE, &legacy_slice(demo.is_ipv6("legacy-api")))?;
+    demo.wait(SERVICES, Some(NAMESPACE), |services| !services.iter().any(is_pending)).await;
     if load_balancers != LoadBalancers::Pending {
         demo.wait_for_address().await;
     }
@@ -357,6 +358,12 @@ fn write_table<const N: usize>(
         writeln!(out, "{}", cells.join("   ").trim_end())?;
     }
     Ok(())
+}
+
+/// Whether a Service still waits for the allocation controller, which writes its node ports together with its cluster IP.
+fn is_pending(service: &Value) -> bool {
+    let spec = &service["spec"];
+    spec["type"] != "ExternalName" && spec["clusterIP"].as_str().is_none_or(str::is_empty)
 }
 
 fn is_ready(pod: &Value) -> bool {

@@ -74,6 +74,20 @@ impl Range {
             .collect()
     }
 
+    /// Drops the values at either end that the API server cannot allocate, such as the network address of a ServiceCIDR.
+    fn within(self, server: &[Self]) -> Self {
+        let overlapping = server.iter().filter(|other| {
+            other.kind == self.kind
+                && other.lower.start < self.upper.end
+                && self.lower.start < other.upper.end
+        });
+        let start = overlapping.clone().map(|other| other.lower.start).min();
+        let end = overlapping.map(|other| other.upper.end).max();
+        let Some((start, end)) = start.zip(end) else { return self };
+        let clamp = |band: &ops::Range<u128>| band.start.clamp(start, end)..band.end.clamp(start, end);
+        Self { lower: clamp(&self.lower), upper: clamp(&self.upper), ..self }
+    }
+
     fn band(&self, band: Band) -> &ops::Range<u128> {
         match band {
             Band::Lower => &self.lower,
@@ -182,7 +196,7 @@ impl Bands {
     /// The ranges from which the run's Services should get values of this kind.
     pub(super) fn ranges(&self, kind: Kind) -> Vec<Range> {
         let mut ranges: Vec<Range> = if let Some(pool) = self.own_pool(kind) {
-            Range::of_pool(pool)
+            Range::of_pool(pool).into_iter().map(|range| range.within(&self.server)).collect()
         } else {
             let dynamic =
                 self.port_ranges.iter().map(|range| &range.spec).filter(|spec| spec.role == Role::Dynamic);

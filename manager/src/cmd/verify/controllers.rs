@@ -70,7 +70,7 @@ impl<'a> Controllers<'a> {
     fn advice(&self, controller: Controller) -> String {
         let name = controller.name();
         if self.is_lab {
-            format!("if {name} is not running, start `run` with --controllers '*,{name}'")
+            format!("if {name} is not running, start or restart `run` with --controllers '*,{name}'")
         } else {
             format!("check that {name} is running")
         }

@@ -212,7 +212,9 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
         let verdict = match outcome {
             Ok(detail) => Verdict::Pass { detail },
             Err(Stop::Skip(reason)) => Verdict::Skip { reason },
-            Err(Stop::Fail { expected, seen }) => Verdict::Fail { expected, seen, next: step.next },
+            Err(Stop::Fail { expected, seen }) => {
+                Verdict::Fail { expected, seen, next: step.next(context.installed.is_lab) }
+            }
             Err(Stop::Blocked(reason)) => {
                 context.note_obstacle(&reason);
                 Verdict::Skip { reason }

@@ -173,6 +173,7 @@ const CUSTOM: &str = ", endpointslice.kubernetes.io/managed-by: endpointslice-co
 
 #[rstest]
 #[case::controller(&[], "Problem SliceLabeledHeadless", "delete the slices")]
+#[case::no_selector(&["selector: {app: web},  => "], "Problem SliceLabeledHeadless", "No controller updates")]
 #[case::mirrored(&[MIRRORED, "selector: {app: web},  => "], "Problem SliceLabeledHeadless", "from the Endpoints")]
 #[case::custom(&[CUSTOM, "selector: {app: web},  => "], "Problem SliceLabeledHeadless", "from the EndpointSlice")]
 #[case::unready(&["0.1], => 0.1], conditions: {ready: false},"], "Warning SliceLabeledHeadless", "delete the slices")]
@@ -192,6 +193,17 @@ fn a_headless_label_on_a_slice_is_reported(
     for findings in [&service.findings, &slice.findings] {
         assert!(findings.iter().any(|own| own.message == found.message), "{findings:#?}");
     }
+}
+
+#[rstest]
+#[case::superfluous(&[], "Warning EndpointsDiffer: should not have the label")]
+#[case::missing(&[UNLABELED, NO_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None"], "Warning EndpointsDiffer: lacks the label")]
+#[case::correct(&[UNLABELED], "")]
+fn the_headless_label_of_generated_endpoints_is_compared(#[case] edits: &[&str], #[case] expected: &str) {
+    let metadata = "name: web, resourceVersion: '1', \
+        labels: {service.kubernetes.io/headless: '', endpoints.kubernetes.io/managed-by: endpoint-controller}";
+    let endpoints = ENDPOINTS.replace("192.0.2.1", "10.1.0.1").replace("name: web", metadata);
+    assert_first(&edited(&[STORED, POD, &endpoints], edits), "", expected);
 }
 
 #[test]

@@ -35,8 +35,11 @@ fn findings(snapshot: &Snapshot, service: &Key, is_wanted: &dyn Fn(&str) -> bool
     if address.is_empty() || address == CLUSTER_IP_NONE {
         return Vec::new();
     }
+    let has_selector =
+        snapshot.index.service(&service.0, &service.1).is_some_and(|cached| cached.selector.is_some());
+    let controller_fix = if has_selector { Fix::RepairSlices } else { Fix::AbandonedSlices };
     let sources = [
-        ("EndpointSlice", managed(snapshot, service, SliceManager::Slices), Fix::RepairSlices),
+        ("EndpointSlice", managed(snapshot, service, SliceManager::Slices), controller_fix),
         ("EndpointSlice", managed(snapshot, service, SliceManager::Mirrors), Fix::UnlabelEndpoints),
         ("Endpoints", unmirrored(snapshot, service).into_iter().collect(), Fix::UnlabelEndpoints),
         ("EndpointSlice", custom(snapshot, service), Fix::UnlabelSlice),

@@ -27,9 +27,10 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let shortage = if is_count_complete { counted } else { counted.or_else(|| reported_shortage(case)) };
     Some(match shortage {
         Some(Shortage { message, fix }) => code.problem(format!("{waiting} {message}")).with_fix(fix),
-        None if is_count_complete => {
-            code.problem(format!("{waiting} Enough values are free, so probably no allocator is running."))
-        }
+        None if is_count_complete => code.problem(format!(
+            "{waiting} Enough values are free, so probably no allocator is running, unless the Service's Events show \
+             another cause."
+        )),
         None => code.problem(waiting),
     })
 }

@@ -43,7 +43,8 @@ pub(super) const STEPS: &[Step] = &[
     )
     .needs(&[(&["create", "get"], "endpointslices.discovery.k8s.io")]),
     Step::new("ranges", |run| Box::pin(setup::ranges(run)), SHOW_RANGES),
-    Step::new("node-port-range", |run| Box::pin(setup::node_port_range(run)), SHOW_ALLOCATORS),
+    Step::new("node-port-range", |run| Box::pin(setup::node_port_range(run)), SHOW_ALLOCATORS)
+        .in_a_lab(SHOW_RANGES),
     Step::new(
         "ip-families",
         |run| Box::pin(setup::ip_families(run)),
@@ -63,6 +64,7 @@ pub(super) const STEPS: &[Step] = &[
         |run| Box::pin(allocation::port_records(run)),
         "kubectl describe pods -A -l app=service-ledger",
     )
+    .in_a_lab("kubectl get nodeports")
     .needs(&[(&["get"], "nodeports.service-control-plane.io")]),
     Step::new("slice-writer", |run| Box::pin(slices::slice_writer(run)), SHOW_SLICES).needs(&[SLICES]),
     Step::new("endpoints-writer", |run| Box::pin(slices::endpoints_writer(run)), SHOW_SLICES)
@@ -92,6 +94,7 @@ pub(super) const STEPS: &[Step] = &[
     }),
     // This step is last, because its pool applies to the namespace until the webhook has seen the deletion.
     Step::new("pool", |run| Box::pin(cluster_scoped::pool(run)), SHOW_ALLOCATORS)
+        .in_a_lab(SHOW_RANGES)
         .needs(&[(&["create", "get", "delete"], "servicepools.service-control-plane.io")])
         .opt_in(|args| (!args.pools).then_some("needs --pools, because it creates a ServicePool")),
 ];
@@ -103,7 +106,9 @@ pub(super) struct Step {
     pub(super) name: &'static str,
     pub(super) run: Run,
     /// The command to run after a failure. The scratch namespace is gone by then.
-    pub(super) next: &'static str,
+    next: &'static str,
+    /// The same for a lab, whose components are not pods.
+    next_in_a_lab: &'static str,
     /// What it needs beyond the permissions of every run.
     pub(super) permissions: &'static [Permission],
     /// Returns the reason to skip the step, if the user has to opt in and has not.
@@ -112,7 +117,16 @@ pub(super) struct Step {
 
 impl Step {
     const fn new(name: &'static str, run: Run, next: &'static str) -> Self {
-        Self { name, run, next, permissions: &[], missing_flag: |_| None }
+        Self { name, run, next, next_in_a_lab: next, permissions: &[], missing_flag: |_| None }
+    }
+
+    /// The command to run after a failure.
+    pub(super) fn next(&self, is_lab: bool) -> &'static str {
+        if is_lab { self.next_in_a_lab } else { self.next }
+    }
+
+    const fn in_a_lab(self, next_in_a_lab: &'static str) -> Self {
+        Self { next_in_a_lab, ..self }
     }
 
     const fn needs(self, permissions: &'static [Permission]) -> Self {
