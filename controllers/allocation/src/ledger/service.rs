@@ -155,10 +155,13 @@ fn needs_values(spec: &ServiceSpec) -> bool {
     let ips = stored_cluster_ips(spec);
     let needs_address = needs_cluster_ip(spec) && ips != [CLUSTER_IP_NONE] && {
         let family_count = families(spec).len().max(1);
-        // A second IP family may be available.
-        let allows_dual_stack =
-            spec.ip_family_policy.as_deref().is_some_and(|policy| policy != "SingleStack");
-        ips.len() < family_count || ips.iter().any(String::is_empty) || (allows_dual_stack && ips.len() < 2)
+        let may_need_second = match spec.ip_family_policy.as_deref() {
+            Some("RequireDualStack") => true,
+            // Once `ipFamilies` is filled in, it shows whether the cluster had a second family for this Service.
+            Some("PreferDualStack") => families(spec).is_empty(),
+            _ => false,
+        };
+        ips.len() < family_count || ips.iter().any(String::is_empty) || (may_need_second && ips.len() < 2)
     };
     let allocates_node_ports = match type_of(spec) {
         "NodePort" => true,
@@ -201,4 +204,28 @@ fn reduce_to_node_ports(service: &Service) -> Option<Service> {
         }),
         status: None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+    use serde_json::json;
+
+    use super::*;
+
+    #[rstest]
+    #[case::single_stack("SingleStack", &[], false)]
+    #[case::prefers_in_a_single_stack_cluster("PreferDualStack", &["IPv4"], false)]
+    #[case::prefers_in_a_dual_stack_cluster("PreferDualStack", &["IPv4", "IPv6"], true)]
+    #[case::prefers_without_families("PreferDualStack", &[], true)]
+    #[case::requires("RequireDualStack", &["IPv4"], true)]
+    fn needs_values_decides_whether_one_address_is_enough(
+        #[case] policy: &str,
+        #[case] ip_families: &[&str],
+        #[case] is_pending: bool,
+    ) {
+        let spec = json!({"type": "ClusterIP", "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"],
+            "ipFamilyPolicy": policy, "ipFamilies": ip_families});
+        assert_eq!(needs_values(&serde_json::from_value(spec).unwrap()), is_pending);
+    }
 }
