@@ -1,5 +1,8 @@
 //! Compares the node ports of one Service with the NodePort objects and the ranges, and plans the repairs. Pure.
 
+use std::collections::BTreeSet;
+
+use service_allocators::pools::Value;
 use service_allocators::{Claim, Finding, ServiceKey, audit};
 use service_api::crds::nodeport::port_of;
 
@@ -37,7 +40,9 @@ pub(super) fn audit_node_ports(cache: &LedgerCache, key: &ServiceKey) -> AuditPl
 
 /// Finds the ports of a Service that are outside the ranges, or that belong to another object.
 fn find_conflicts(cache: &LedgerCache, key: &ServiceKey, service: &CachedService) -> Vec<Finding> {
-    let mut findings = audit(&claims_by_precedence(cache, key, service.claim()), &[], &limits(cache));
+    let limits = limits(cache);
+    let audit_port = |(port, _): &(u16, _)| audit(&claims_by_precedence(cache, key, *port), &[], &limits);
+    let mut findings: Vec<Finding> = service.ports().iter().flat_map(audit_port).collect();
     findings.retain(|finding| finding.service() == Some(key));
     // A user's NodePort may name a holder that is not a stored Service with this port.
     for (port, _) in service.ports().iter().filter(|(port, _)| cache.manual_port(*port, key).is_some()) {
@@ -71,30 +76,35 @@ fn ensure_record(cache: &LedgerCache, desired: &DesiredRecord, plan: &mut AuditP
     }
 }
 
-/// The ports of a Service and of those that share one with it, in order of precedence: the holder of the record, then the older
-/// Service.
-fn claims_by_precedence(cache: &LedgerCache, key: &ServiceKey, own: Claim) -> Vec<Claim> {
-    let mut others: Vec<ServiceKey> = Vec::new();
-    for (port, _) in &own.ports {
-        let holders = cache.allocations().ports.holders(*port).iter().map(|holder| holder.owner.clone());
-        others.extend(holders.filter(|other| other != key));
-    }
-    others.sort_unstable();
-    others.dedup();
-    let ports_only = |claim: Claim| Claim { addresses: Vec::new(), invalid: Vec::new(), ..claim };
-    let mut claims: Vec<Claim> = others
-        .iter()
-        .filter_map(|other| cache.service(other))
-        .map(|other| ports_only(other.claim()))
-        .collect();
-    claims.push(ports_only(own));
-    claims.sort_by_key(|claim| {
-        let has_record = claim.ports.iter().any(|(port, _)| {
-            let record = cache.record(RecordKind::Port, &port.to_string());
-            record.is_some_and(|record| record.parent.as_ref() == Some(&claim.service))
-        });
-        let created = cache.service(&claim.service).map(|service| service.created);
-        (!has_record, created, claim.service.clone())
+/// The claims to one port by this Service and the others that have it, in order of precedence: the holder of the port's record,
+/// then the older Service.
+fn claims_by_precedence(cache: &LedgerCache, key: &ServiceKey, port: u16) -> Vec<Claim> {
+    let holders = cache.allocations().ports.holders(port).iter().map(|holder| &holder.owner);
+    let keys: BTreeSet<&ServiceKey> = holders.chain([key]).collect();
+    let mut services: Vec<(&ServiceKey, &CachedService)> =
+        keys.into_iter().filter_map(|key| Some((key, cache.service(key)?))).collect();
+    services.sort_by_cached_key(|&(key, service)| {
+        (is_recorded_for_another(cache, key, service, port), service.created, key)
     });
-    claims
+    let claim = |(key, service): (&ServiceKey, &CachedService)| Claim {
+        service: key.clone(),
+        addresses: Vec::new(),
+        invalid: Vec::new(),
+        ports: service.ports().iter().copied().filter(|(number, _)| *number == port).collect(),
+    };
+    services.into_iter().map(claim).collect()
+}
+
+/// Whether a NodePort that the Service needs for this port belongs to another object. With `PerProtocol`, it can need several.
+fn is_recorded_for_another(
+    cache: &LedgerCache,
+    key: &ServiceKey,
+    service: &CachedService,
+    port: u16,
+) -> bool {
+    desired_node_ports(cache, key, service)
+        .iter()
+        .filter(|desired| desired.value() == Some(Value::Port(port)))
+        .filter_map(|desired| cache.record(RecordKind::Port, &desired.name))
+        .any(|record| record.parent.as_ref() != Some(key))
 }

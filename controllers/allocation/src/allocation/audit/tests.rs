@@ -9,7 +9,8 @@ use super::addresses::{LEAK_GRACE, audit_addresses};
 use super::messages::{message, reason};
 use super::plan::AuditPlan;
 use super::ports::audit_node_ports;
-use crate::ledger::{Changes, Ledger, LedgerCache, RecordKind};
+use crate::allocation::desired::desired_node_ports;
+use crate::ledger::{Changes, Ledger, LedgerCache, Record, RecordKind};
 
 const NOW: Seconds = 1_000_000;
 
@@ -217,5 +218,30 @@ fn audit_node_ports_prefers_the_older_of_two_services() {
         let plan = audit_node_ports(cache, &key("c"));
         assert_eq!(reasons(cache, &plan), ["PortOutOfRange"]);
         assert_eq!(plan.creates.len(), 1, "a port outside the range is still recorded");
+    });
+}
+
+#[rstest]
+#[case::within_service(PortSharing::WithinService)]
+#[case::per_protocol(PortSharing::PerProtocol)]
+fn audit_node_ports_prefers_the_holder_of_the_record_to_an_older_service(#[case] sharing: PortSharing) {
+    Ledger::new("30000-30019".parse().unwrap(), sharing, |_: Changes| {}).with(|cache| {
+        let contested = json!({"name": "http", "port": 80, "protocol": "TCP", "nodePort": 30005});
+        let own = json!({"name": "https", "port": 443, "protocol": "TCP", "nodePort": 30006});
+        for (name, created, ports) in [
+            ("holder", "2026-01-02T00:00:00Z", json!([contested])),
+            ("older", "2026-01-01T00:00:00Z", json!([contested, own])),
+        ] {
+            let spec = json!({"type": "NodePort", "ports": ports});
+            service(cache, name, &json!({"creationTimestamp": created}), &spec);
+            let records = desired_node_ports(cache, &key(name), cache.service(&key(name)).unwrap());
+            for desired in records {
+                if cache.record(RecordKind::Port, &desired.name).is_none() {
+                    cache.set_record(Record { version: 3, ..desired.assumed(NOW) }, NOW);
+                }
+            }
+        }
+        let found = |name| reasons(cache, &audit_node_ports(cache, &key(name)));
+        assert_eq!((found("holder"), found("older")), (vec![], vec!["PortAlreadyAllocated"]));
     });
 }
