@@ -98,8 +98,8 @@ pub fn holders(count: usize, parents: &[Parent]) -> String {
     format!("{count} {addresses} of {services} {}{more}", named.join(", "))
 }
 
-/// Decides whether `range`, which is being deleted, must keep its finalizer. `ranges` are all ServiceCIDRs, and `now` is in
-/// seconds since 1970. Allocators have `grace` to notice the deletion.
+/// Decides whether `range`, which is being deleted, must keep its finalizer. `ranges` are the ServiceCIDRs that are live or still
+/// keep their finalizer, and `now` is in seconds since 1970. Allocators have `grace` to notice the deletion.
 #[must_use]
 pub fn hold(
     range: &Range,
@@ -121,8 +121,9 @@ pub fn hold(
     if left > 0.0 { Hold::Notice(Duration::from_secs_f64(left.min(grace.as_secs_f64()))) } else { Hold::Free }
 }
 
+/// The other ranges that could cover the addresses of `range`. One that is not [`usable`] covers nothing.
 fn others<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = &'a Range> {
-    ranges.iter().filter(|other| other.name != range.name)
+    ranges.iter().filter(|other| other.name != range.name && usable(&other.prefixes).usable)
 }
 
 /// Whether each prefix is inside a ServiceCIDR that is not being deleted.
@@ -267,6 +268,13 @@ mod tests {
         let both = [small.clone(), range("large", "10.1.0.0/16", true)];
         assert_eq!(hold_of_first(&both, &["10.1.5.9"], 1000.0), blocked_by(&["10.1.5.9"]));
         assert_eq!(hold_of_first(&[small], &["10.1.6.1"], 2000.0), Hold::Free);
+    }
+
+    #[test]
+    fn hold_does_not_rely_on_an_unusable_range() {
+        let ranges = [range("small", "fd00::/112", true), range("too-large", "fd00::/48", false)];
+        assert_eq!(hold_of_first(&ranges, &["fd00::5"], 2000.0), blocked_by(&["fd00::5"]));
+        assert_eq!(hold_of_first(&ranges, &[], 2000.0), Hold::Free);
     }
 
     #[test]
