@@ -179,7 +179,8 @@ impl ServiceCidr {
             && ready["message"].as_str().unwrap_or_default() == wanted.message
     }
 
-    /// The status patch that sets the Ready condition. Other conditions, and other fields of this one, are kept.
+    /// The status patch that sets the Ready condition. Other conditions, and other fields of this one, are kept. So is its
+    /// transition time, unless its status changes.
     #[must_use]
     pub fn condition_patch(&self, wanted: &Ready, now: jiff::Timestamp) -> Value {
         let mut conditions = self.conditions();
@@ -188,10 +189,13 @@ impl ServiceCidr {
             conditions.len() - 1
         });
         let ready = &mut conditions[index];
-        ready["status"] = if wanted.usable { "True" } else { "False" }.into();
+        let status = if wanted.usable { "True" } else { "False" };
+        if ready["status"] != status || !ready["lastTransitionTime"].is_string() {
+            ready["lastTransitionTime"] = rfc3339(now.as_second()).into();
+        }
+        ready["status"] = status.into();
         ready["reason"] = wanted.reason.into();
         ready["message"] = wanted.message.as_str().into();
-        ready["lastTransitionTime"] = rfc3339(now.as_second()).into();
         json!({
             "metadata": {"uid": self.metadata.uid, "resourceVersion": self.metadata.resource_version},
             "status": {"conditions": conditions},
@@ -226,6 +230,18 @@ mod tests {
         cidr.status["conditions"].as_array_mut().unwrap().remove(0);
         let appended = cidr.condition_patch(&plan::usable(&[]), now)["status"]["conditions"].clone();
         assert_eq!((&appended[0], &appended[1]["type"]), (&seen, &json!("Ready")));
+    }
+
+    #[test]
+    fn condition_patch_changes_the_transition_time_only_with_the_status() {
+        let (earlier, now) = ("1969-12-31T00:00:00Z", "1970-01-01T00:00:00Z");
+        for (status, expected) in [("True", earlier), ("False", now)] {
+            let ready =
+                json!({"type": "Ready", "status": status, "message": "old", "lastTransitionTime": earlier});
+            let cidr = ServiceCidr { status: json!({"conditions": [ready]}), ..ServiceCidr::default() };
+            let patch = cidr.condition_patch(&plan::usable(&[]), jiff::Timestamp::UNIX_EPOCH);
+            assert_eq!(patch["status"]["conditions"][0]["lastTransitionTime"], expected, "{status}");
+        }
     }
 
     #[test]
