@@ -91,7 +91,7 @@ impl Gauges {
     }
 }
 
-#[allow(clippy::cast_possible_wrap)] // These count allocated values, which are far fewer than 2^63.
+#[allow(clippy::cast_possible_wrap)] // The count is clamped to `i64::MAX` first.
 fn set(gauge: &Gauge, count: u64) {
     gauge.set(count.min(i64::MAX as u64) as i64);
 }

@@ -1,4 +1,4 @@
-//! The requests of the ledger's controllers. Each write has the version on which it was planned as a precondition.
+//! The requests of the ledger's controllers. Each patch and delete has the planned version as a precondition.
 
 use std::net::IpAddr;
 
@@ -22,7 +22,8 @@ use crate::ledger::{IN_USE, LAST_CLAIM, Ledger, MANAGED_BY, MANAGER, Record, Rec
 use crate::objects::Stored;
 use crate::text::Uid;
 
-/// The field manager of these writes. The lab recognizes it, and records no owner for the allocated fields of a Service.
+/// The field manager of these writes. The lab, which is our embedded API server, recognizes this name and records no owner for
+/// the allocated fields of a Service.
 const FIELD_MANAGER: &str = "service-allocation-controller";
 
 /// The API server, with the requests that the ledger's controllers send.
@@ -37,6 +38,15 @@ impl std::fmt::Debug for Server {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Server").finish_non_exhaustive()
     }
+}
+
+/// The result of reading a record into the cache.
+#[derive(Debug)]
+pub(crate) struct Refreshed {
+    /// The record, or `None` if it does not exist.
+    pub(crate) record: Option<Record>,
+    /// Whether the cache was updated. Otherwise the watch will update it.
+    pub(crate) is_cache_current: bool,
 }
 
 #[allow(clippy::needless_pass_by_value)] // `map_err` passes it by value
@@ -78,20 +88,20 @@ impl Server {
         Ok(found.map(|Stored(service)| service))
     }
 
-    /// Reads a record into the cache. Also returns whether the cache was updated; otherwise the watch will update it.
+    /// Reads a record into the cache.
     pub(crate) async fn refresh_record(
         &self,
         ledger: &Ledger,
         kind: RecordKind,
         name: &str,
-    ) -> Answer<(Option<Record>, bool)> {
+    ) -> Answer<Refreshed> {
         let before = ledger.with(|cache| cache.record_version(kind, name));
         let found = self.record(kind, name).await?;
-        let is_current = ledger.with(|cache| match &found {
+        let is_cache_current = ledger.with(|cache| match &found {
             Some(record) => cache.apply_record_response(record.clone(), now()),
             None => cache.record_not_found(kind, name, &before, now()),
         });
-        Ok((found, is_current))
+        Ok(Refreshed { record: found, is_cache_current })
     }
 
     /// Reads a Service into the cache. Returns whether the cache was updated; otherwise the watch will update it.
@@ -130,7 +140,8 @@ impl Server {
         .await
     }
 
-    /// Updates an existing record to match `desired`. The time in its annotation always gives it a new version.
+    /// Patches an existing record so that it stays with the Service of `desired`, and matches it.
+    /// The time in its annotation always gives it a new version.
     pub(crate) async fn reclaim(
         &self,
         attempt: &Attempt,

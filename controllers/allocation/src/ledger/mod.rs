@@ -6,7 +6,10 @@
 //!                   +--> Changes, passed to the listener, which enqueues the affected keys
 //! ```
 //!
-//! A *value* is a cluster IP or a node port, and its *record* is the IPAddress or NodePort object of that name.
+//! [`Ledger`] is a shared handle to the [`LedgerCache`]. In the cache, an `AllocationTracker` keeps the `Allocations` current,
+//! which consist of an `AddressLedger` and a `PortLedger`. All of these are in memory; only the API objects are durable.
+//!
+//! A *value* is a cluster IP or a node port, and its *record* is the IPAddress or NodePort object that is named after it.
 //!
 //! The ledger decides nothing and writes nothing. A controller applies the response to each of its writes, so that the next
 //! decision in this process sees the write even before the watch delivers it.
@@ -28,7 +31,9 @@ use service_allocators::{NodePortRange, PortSharing};
 
 pub use aliases::{Entry, EntryKind, Facts, Fed, Happened, Known, Lean, Mark, Wanted, feed};
 pub use cache::{CachedVersion, ChangeCause, Changes, LedgerCache};
-pub(crate) use cache::{Cursor, LONGEST_REQUEST, Mode, RELEASE_DELAY, SLOW_RELEASE, UNSETTLED};
+pub(crate) use cache::{
+    LONGEST_REQUEST, MAX_LEAK_DURATION, Mode, RELEASE_DELAY, ResourceVersions, SLOW_RELEASE,
+};
 pub(crate) use log::object_name;
 pub(crate) use record::version_of;
 pub use record::{IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, Record, RecordKind, SERVICE_UID};

@@ -13,7 +13,7 @@ use crate::keys;
 use crate::report::trigger::Event;
 use crate::text::Uid;
 
-/// The annotation with the UID of the Service for which a record was created. Unlike a name, a UID is never reused, so an
+/// The annotation with the UID of the Service for which a record was created. Unlike a name, a UID is never reused, so a
 /// record can safely be released at any time after its Service is deleted.
 pub const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 /// The annotation with the time at which an existing record was reclaimed. Setting it gives the record a new version.
@@ -69,7 +69,7 @@ impl RecordKind {
 pub struct Record {
     /// Its kind.
     pub kind: RecordKind,
-    /// Its name, which is the value.
+    /// Its name, which is the value. That of a NodePort may end in a protocol, as in `30005-tcp`.
     pub name: Box<str>,
     /// Its UID, which is absent while it is [assumed](Self::is_assumed).
     pub uid: Uid,

@@ -44,7 +44,7 @@ struct Handlers<K> {
     set: fn(&mut LedgerCache, K),
     /// Removes an object that did not exist at this resource version.
     remove: fn(&mut LedgerCache, &Name, Option<u64>),
-    /// Marks the cached objects as stale, so that any version replaces them.
+    /// Marks the cached objects as awaiting the list, so that any version replaces them.
     begin_list: fn(&mut LedgerCache),
 }
 
@@ -214,7 +214,7 @@ struct SharedState {
 impl SharedState {
     /// Declares the watch of one kind. The ledger is incomplete until that kind is listed.
     fn follow<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> Start {
-        self.ledger.with(|cache| cache.awaits(K::KIND.resource()));
+        self.ledger.with(|cache| cache.expect_list(K::KIND.resource()));
         let shared = Arc::clone(self);
         Box::new(move |watches| {
             let report = WatchReport::new(K::KIND.resource(), &shared.metrics, &shared.failures);

@@ -57,7 +57,7 @@ impl LoadBalancerMetrics {
     /// Adds 1 or -1 to the Services in the state of this one.
     pub(super) fn count_service(&self, service: &Service, change: i64) {
         if let Some(condition) = condition(service, ASSIGNED_CONDITION) {
-            // Others can write the condition, and label values are not escaped.
+            // Other clients can write the condition, and label values are not escaped.
             let reason = condition.reason.chars().filter(char::is_ascii_alphanumeric).take(64).collect();
             let labels = vec![("assigned", (condition.status == "True").to_string()), ("reason", reason)];
             self.services.get_or_create(&labels).inc_by(change);

@@ -156,7 +156,7 @@ impl State {
         }
     }
 
-    /// Tells the allocator what a Service holds now, and enqueues the Services and pools that depend on that.
+    /// Updates the allocator with the current addresses of a Service, and enqueues the Services and pools that this affects.
     pub(super) fn update_claim(&mut self, name: &ObjectName) {
         let Caches { services, ownership, allocator, waiting, .. } = &mut self.caches;
         let (key, now) = (ServiceKey::new(&*name.namespace, &*name.name), Timestamp::now().as_second());

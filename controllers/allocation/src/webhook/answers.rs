@@ -9,7 +9,7 @@ use service_allocators::pools::Seconds;
 use super::review::Verdict;
 
 /// The most responses that are kept. Beyond that, the oldest is dropped early.
-const MOST: usize = 16_384;
+const MAX_RESPONSES: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Answers {
@@ -24,7 +24,7 @@ impl Answers {
     }
 
     pub(super) fn remember(&mut self, uid: String, about: u64, verdict: Verdict, until: Seconds) {
-        if self.of.len() >= MOST
+        if self.of.len() >= MAX_RESPONSES
             && let Some((_, uid, about)) = self.until.pop_first()
         {
             self.of.remove(&(uid, about));
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_kept_for_its_time_and_no_longer() {
+    fn forget_drops_a_response_when_it_expires() {
         let mut answers = Answers::default();
         answers.remember("a".into(), 1, Verdict::Refuse("no".into()), 10);
         assert_eq!(answers.find("a", 2), None);
@@ -61,12 +61,12 @@ mod tests {
     }
 
     #[test]
-    fn there_are_never_too_many() {
+    fn remember_drops_the_oldest_response_at_the_limit() {
         let mut answers = Answers::default();
-        for i in 0..=MOST {
+        for i in 0..=MAX_RESPONSES {
             answers.remember(i.to_string(), 0, Verdict::LeaveAlone, i64::try_from(i).unwrap());
         }
-        assert_eq!((answers.of.len(), answers.until.len()), (MOST, MOST));
+        assert_eq!((answers.of.len(), answers.until.len()), (MAX_RESPONSES, MAX_RESPONSES));
         assert_eq!(answers.find("0", 0), None);
     }
 }

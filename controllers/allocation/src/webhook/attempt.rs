@@ -215,7 +215,7 @@ impl Attempt {
         let waits = decision.doubt.is_some_and(|doubt| job.waits_for(doubt));
         let claim = (!waits && !decision.claim.is_empty()).then(|| Claim {
             at,
-            cursor: cache.releases.cursor,
+            seen: cache.releases.seen,
             service: change.key.clone(),
             values: decision.claim.clone(),
             base: change.base(),

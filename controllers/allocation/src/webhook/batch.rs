@@ -205,7 +205,7 @@ impl Batcher {
 }
 
 /// Reads labels from the API server: a namespace is often created or labelled just before its first Service. For a namespace
-/// that cannot be read, the cache has to do.
+/// that cannot be read, the cached labels are used.
 async fn read_labels(
     api: &Api<Stored<Namespace>>,
     names: BTreeSet<String>,

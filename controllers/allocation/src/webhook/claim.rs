@@ -20,7 +20,7 @@ use std::time::Duration;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
-use crate::ledger::{Cursor, LONGEST_REQUEST, LedgerCache, RELEASE_DELAY, UNSETTLED};
+use crate::ledger::{LONGEST_REQUEST, LedgerCache, MAX_LEAK_DURATION, RELEASE_DELAY, ResourceVersions};
 
 /// Milliseconds since 1970.
 pub(super) type Millis = i64;
@@ -60,7 +60,7 @@ pub(super) enum Outcome {
 pub(super) struct Claim {
     pub(super) at: Millis,
     /// What the replica had seen. A newer object with one of the values is the outcome of this request.
-    pub(super) cursor: Cursor,
+    pub(super) seen: ResourceVersions,
     pub(super) service: ServiceKey,
     pub(super) values: Vec<Value>,
     /// For an update, the resource version of the Service that it changes.
@@ -73,7 +73,7 @@ impl fmt::Display for Claim {
         // The API server has not validated the name yet.
         let name: String =
             self.service.to_string().chars().filter(char::is_ascii_graphic).take(127).collect();
-        write!(f, "{} {} {} {name}", self.at, self.cursor.services, self.cursor.addresses)?;
+        write!(f, "{} {} {} {name}", self.at, self.seen.services, self.seen.addresses)?;
         self.values.iter().try_for_each(|value| write!(f, " {value}"))?;
         if let Some(base) = self.base {
             write!(f, " {BASE_FIELD}{base}")?;
@@ -89,13 +89,15 @@ impl Claim {
     pub(super) fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split(' ');
         let at = fields.next()?.parse().ok()?;
-        let cursor =
-            Cursor { services: fields.next()?.parse().ok()?, addresses: fields.next()?.parse().ok()? };
+        let seen = ResourceVersions {
+            services: fields.next()?.parse().ok()?,
+            addresses: fields.next()?.parse().ok()?,
+        };
         let (namespace, name) = fields.next()?.split_once('/')?;
         let outcome = OUTCOME_FIELDS.iter().find(|(_, name)| fields.clone().any(|field| field == *name));
         Some(Self {
             at,
-            cursor,
+            seen,
             service: ServiceKey::new(namespace, name),
             values: fields.clone().filter_map(Value::parse).collect(),
             base: fields.find_map(|field| field.strip_prefix(BASE_FIELD)?.parse().ok()),
@@ -220,7 +222,7 @@ impl Claim {
 
     fn may_have_conflicted(&self, cache: &LedgerCache, now: Millis) -> bool {
         let age = self.age(now);
-        if !self.is_valid_update() || age >= UNSETTLED || !self.is_superseded(cache) {
+        if !self.is_valid_update() || age >= MAX_LEAK_DURATION || !self.is_superseded(cache) {
             return false;
         }
         let superseded = self.base.and_then(|base| cache.releases.superseded_ago(base));
@@ -232,7 +234,7 @@ impl Claim {
     fn is_superseded(&self, cache: &LedgerCache) -> bool {
         match cache.service(&self.service) {
             Some(cached) => cached.version > self.base.unwrap_or(0),
-            None => self.base.is_some_and(|base| base <= cache.releases.cursor.services),
+            None => self.base.is_some_and(|base| base <= cache.releases.seen.services),
         }
     }
 
@@ -246,11 +248,11 @@ impl Claim {
     }
 
     fn was_stored_and_released(&self, value: Value, cache: &LedgerCache) -> bool {
-        cache.releases.recent.get(&value).is_some_and(|(by, _)| by.services > self.cursor.services)
+        cache.releases.recent.get(&value).is_some_and(|(by, _)| by.services > self.seen.services)
     }
 
     fn is_rolled_back(&self, value: Value, cache: &LedgerCache) -> bool {
         self.base.is_none()
-            && cache.releases.recent.get(&value).is_some_and(|(by, _)| by.addresses > self.cursor.addresses)
+            && cache.releases.recent.get(&value).is_some_and(|(by, _)| by.addresses > self.seen.addresses)
     }
 }

@@ -280,7 +280,7 @@ mod tests {
     use service_allocators::{NodePortRange, PortSharing};
 
     use super::*;
-    use crate::ledger::{Changes, Cursor, Ledger, Mode};
+    use crate::ledger::{Changes, Ledger, Mode, ResourceVersions};
 
     const NOW: Millis = 1_000_000;
     const EXPIRED: Millis = NOW + 5001;
@@ -293,8 +293,9 @@ mod tests {
     }
 
     fn create(values: &[Value]) -> Claim {
-        let (cursor, service) = (Cursor { services: 7, addresses: 9 }, ServiceKey::new("shop", "web"));
-        Claim { at: NOW, cursor, service, values: values.to_vec(), base: None, outcome: Outcome::Unknown }
+        let (seen, service) =
+            (ResourceVersions { services: 7, addresses: 9 }, ServiceKey::new("shop", "web"));
+        Claim { at: NOW, seen, service, values: values.to_vec(), base: None, outcome: Outcome::Unknown }
     }
 
     fn update(values: &[Value]) -> Claim {
@@ -326,9 +327,9 @@ mod tests {
         let second = reading(Claim { service, ..create(&[address, PORT]) }, NOW);
         ledger.with(|cache| {
             assert!(second.is_contested(PORT, &ServiceKey::new("shop", "api"), cache, NOW));
-            cache.releases.record(address).addresses = 9;
+            cache.releases.note_deleted_ip_address(address, 9);
             assert_eq!(second.pending(cache, NOW), [address, PORT], "a late event about the previous holder");
-            cache.releases.record(address).addresses = 10;
+            cache.releases.note_deleted_ip_address(address, 10);
             assert_eq!(second.pending(cache, NOW), [PORT]);
         });
         tokio::time::advance(RELEASE_DELAY).await;
@@ -344,7 +345,7 @@ mod tests {
                 (vec![], vec![PORT])
             );
             assert_eq!(second.overdue(cache, NOW + 60_000), []);
-            cache.releases.record(PORT).services = 8;
+            cache.releases.note_release_by_service(PORT, 8);
             assert_eq!(second.overdue(cache, EXPIRED), [], "its Service was stored and deleted");
         });
     }
@@ -355,7 +356,7 @@ mod tests {
         let second = reading(update(&[address, PORT]), NOW);
         ledger().with(|cache| {
             store(cache, 7, 30000);
-            cache.releases.record(address).addresses = 10;
+            cache.releases.note_deleted_ip_address(address, 10);
             assert_eq!(second.pending(cache, NOW), [address, PORT]);
             assert_eq!(second.pending(cache, NOW + 34_000), [address]);
             assert_eq!(second.pending(cache, NOW + 35_000), []);
@@ -436,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_replica_does_not_take_a_finished_update_for_a_leak() {
+    fn a_new_replica_does_not_mistake_a_finished_update_for_a_leak() {
         ledger().with(|cache| {
             store(cache, 9, 30000);
             assert_eq!(reading(update(&[PORT]), EXPIRED).leaked(cache, EXPIRED), []);

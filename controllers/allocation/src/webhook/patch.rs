@@ -1,6 +1,6 @@
 //! The JSON patch of a response, and how the webhook recognises its own values when it is reinvoked.
 //!
-//! A reinvocation has a new UID and may reach another replica, so the object itself has to say which values we chose. A status
+//! A reinvocation has a new UID and may reach another replica, so the object itself has to record which values we chose. A status
 //! condition does: it passes through the other mutating webhooks, and the API server discards the status of a create or update
 //! before it validates and stores the Service.
 

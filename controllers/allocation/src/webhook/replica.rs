@@ -163,7 +163,7 @@ impl Replica {
         if decision.rejects() && !decision.exhausted.is_empty() {
             let confirmation = self.confirmer.confirm(&decision.exhausted, job.arrived);
             let is_confirmed = timeout_at(call_deadline(deadline), confirmation).await == Ok(true);
-            // Without a confirmation, the cache has to do.
+            // Without a confirmation, the decision relies on the cache.
             decision = self.decide_job(&mut job).await?;
             decision.is_unconfirmed = !is_confirmed;
         }

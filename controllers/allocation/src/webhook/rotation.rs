@@ -222,11 +222,11 @@ mod tests {
 
     const NAME: &str = "service-control-plane";
 
-    /// An API server with one webhook configuration, which rejects writes while it is `deaf`.
+    /// An API server with one webhook configuration, which rejects writes while `is_read_only` is set.
     #[derive(Default)]
     struct Server {
         stored: Mutex<Value>,
-        deaf: AtomicBool,
+        is_read_only: AtomicBool,
     }
 
     impl Server {
@@ -234,14 +234,14 @@ mod tests {
             let hook = json!({"name": "a.example.com", "admissionReviewVersions": ["v1"], "sideEffects": "None",
                 "clientConfig": {"url": "https://localhost"}});
             let stored = json!({"metadata": {"name": NAME, "resourceVersion": "1"}, "webhooks": [hook]});
-            Arc::new(Self { stored: Mutex::new(stored), deaf: AtomicBool::new(false) })
+            Arc::new(Self { stored: Mutex::new(stored), is_read_only: AtomicBool::new(false) })
         }
 
         fn answer(&self, write: Option<Value>, mutating: bool) -> (u16, Value) {
             if !mutating {
                 return (404, json!({"kind": "Status", "code": 404, "reason": "NotFound"}));
             }
-            if write.is_some() && self.deaf.load(Ordering::Relaxed) {
+            if write.is_some() && self.is_read_only.load(Ordering::Relaxed) {
                 return (503, json!({"kind": "Status", "code": 503, "reason": "ServiceUnavailable"}));
             }
             let mut stored = self.stored.lock();
@@ -289,16 +289,16 @@ mod tests {
         assert!(readiness.pending().is_empty() && server.trusted() == 1);
         sleep(REPLACED_AFTER.saturating_sub(3 * CHECK)).await;
         assert!(!serving.has_changed().unwrap() && server.trusted() == 1, "it is not old yet");
-        server.deaf.store(true, Ordering::Relaxed);
+        server.is_read_only.store(true, Ordering::Relaxed);
         sleep(10 * CHECK).await;
         assert!(!serving.has_changed().unwrap(), "the API server would reject the new one");
-        server.deaf.store(false, Ordering::Relaxed);
+        server.is_read_only.store(false, Ordering::Relaxed);
         sleep(CHECK).await;
         assert_eq!(server.trusted(), 2, "both are known while the new one comes into use");
         let second = Arc::clone(&serving.borrow_and_update());
         assert_ne!(second.authority, first.authority);
         sleep(REPLACED_AFTER.saturating_sub(3 * CHECK)).await;
-        assert!(!serving.has_changed().unwrap(), "its time begins when it is served");
+        assert!(!serving.has_changed().unwrap(), "its age counts from when it is first served");
         sleep(5 * CHECK).await;
         assert!(serving.has_changed().unwrap() && server.trusted() == 3);
         shutdown.cancel();

@@ -16,9 +16,9 @@ use super::*;
 use crate::ledger::{WatchOptions, watch_cluster};
 use crate::report::metrics::WatchMetrics;
 
-/// A webhook that knows a cluster of one range and one pool: 10.96.0.128/28 and the ports 31000 to 31009 for the
+/// A webhook whose cache has one range and one pool: 10.96.0.128/28 and the ports 31000 to 31009 for the
 /// namespaces of the team "gold".
-#[allow(clippy::needless_pass_by_value)] // as `json!` gives it
+#[allow(clippy::needless_pass_by_value)] // `json!` returns an owned value
 fn webhook(share: Share, pool: Value) -> Webhook {
     let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
@@ -82,7 +82,7 @@ fn patched(object: &Value, response: &Value) -> Value {
 }
 
 #[test]
-fn a_service_under_a_pool_gets_values_of_the_pool() {
+fn mutate_chooses_from_the_pool_that_selects_the_service() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let new = service(
         "shop",
@@ -126,9 +126,9 @@ async fn a_recently_released_port_is_avoided_unless_it_is_the_last() {
     let new = service("shop", &json!({"type": "NodePort"}));
     for last in [31009; 100].into_iter().chain([31000]) {
         let webhook = webhook(Share::WHOLE, json!({"nodePorts": [{"firstPort": 31000, "lastPort": last}]}));
-        webhook
-            .ledger
-            .with(|cache| cache.releases.record(service_allocators::pools::Value::Port(31000)).services = 1);
+        webhook.ledger.with(|cache| {
+            cache.releases.note_release_by_service(service_allocators::pools::Value::Port(31000), 1)
+        });
         // A leaked port is still allocated.
         tokio::time::advance(Duration::from_mins(9)).await;
         let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
@@ -177,8 +177,8 @@ fn an_address_in_no_range_gets_a_warning_that_lists_the_ranges() {
 #[case::another_namespace("other", json!({}))]
 #[case::headless("shop", json!({"clusterIP": "None", "clusterIPs": ["None"]}))]
 #[case::external("shop", json!({"type": "ExternalName", "externalName": "example.com"}))]
-#[case::asked_for("shop", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))]
-#[case::nonsense("shop", json!({"clusterIP": "x", "clusterIPs": ["x"]}))]
+#[case::requested("shop", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))]
+#[case::invalid_address("shop", json!({"clusterIP": "x", "clusterIPs": ["x"]}))]
 fn everything_else_is_left_alone(#[case] namespace: &str, #[case] spec: Value) {
     let webhook = webhook(Share::WHOLE, json!({}));
     let new = service(namespace, &spec);
@@ -201,7 +201,7 @@ fn an_undecodable_service_is_admitted_only_if_there_are_no_rules() {
 }
 
 #[test]
-fn other_questions_are_left_alone() {
+fn mutate_admits_other_resources_and_operations() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
     let new = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     let mut status = question("1", &new, Some(&new));
@@ -217,7 +217,7 @@ fn other_questions_are_left_alone() {
 }
 
 #[test]
-fn what_a_pool_forbids_is_refused() {
+fn a_value_that_a_pool_forbids_is_rejected() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "exclusive": true}));
     let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     let inside = service("other", &json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}));
@@ -229,7 +229,7 @@ fn what_a_pool_forbids_is_refused() {
             assert!(response["status"]["message"].as_str().unwrap().contains(text), "{response}");
         }
         let kept = ask(&webhook, Stage::Validate, &question("2", &service, Some(&service)));
-        assert_eq!(kept["allowed"], json!(true), "what it has already it keeps");
+        assert_eq!(kept["allowed"], json!(true), "it keeps the values that it already has");
     }
     let other = service("other", &json!({}));
     let response = ask(&webhook, Stage::Mutate, &question("3", &other, None));
@@ -238,7 +238,7 @@ fn what_a_pool_forbids_is_refused() {
 }
 
 #[test]
-fn a_service_that_was_made_while_the_webhook_was_away_keeps_what_it_got() {
+fn a_service_created_during_an_outage_keeps_its_values() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
     let ports =
         |node_port: i32| json!([{"port": 80, "protocol": "TCP", "targetPort": 80, "nodePort": node_port}]);
@@ -252,11 +252,11 @@ fn a_service_that_was_made_while_the_webhook_was_away_keeps_what_it_got() {
     }
     new["spec"]["ports"] = ports(30081);
     let response = ask(&webhook, Stage::Validate, &question("2", &new, Some(&old)));
-    assert_eq!(response["allowed"], json!(false), "what it asks for anew is another matter");
+    assert_eq!(response["allowed"], json!(false), "a newly requested value is checked");
 }
 
 #[test]
-fn a_full_pool_says_so() {
+fn a_full_pool_is_reported() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "nodePorts": []}));
     for i in 0..16 {
         let new = service("shop", &json!({}));
@@ -273,7 +273,7 @@ fn a_full_pool_says_so() {
 }
 
 #[test]
-fn the_same_question_has_the_same_answer_and_another_has_another() {
+fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let new = service("shop", &json!({}));
     let first = ask(&webhook, Stage::Mutate, &question("1", &new, None));
@@ -282,7 +282,7 @@ fn the_same_question_has_the_same_answer_and_another_has_another() {
     for i in 0..16 {
         let response = ask(&webhook, Stage::Mutate, &question(&format!("q{i}"), &new, None));
         let ip = patched(&new, &response)["spec"]["clusterIP"].as_str().unwrap().to_owned();
-        assert!(seen.insert(ip), "a value in flight was given again");
+        assert!(seen.insert(ip), "a value in flight was chosen again");
     }
     // A reinvocation changes nothing, although the pool is now full.
     let after = patched(&new, &first);
@@ -291,7 +291,7 @@ fn the_same_question_has_the_same_answer_and_another_has_another() {
 
 /// Another webhook changes the Service after this one did, and the API server calls it again with both changes.
 #[test]
-fn what_another_webhook_adds_is_completed_and_what_was_chosen_stays() {
+fn a_reinvocation_fills_in_new_fields_and_keeps_the_chosen_values() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
     let new = service("shop", &json!({}));
     let mut both = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
@@ -325,7 +325,7 @@ fn another_replica_withdraws_only_the_values_that_the_webhook_chose() {
 }
 
 #[test]
-fn a_dry_run_keeps_nothing() {
+fn a_dry_run_claims_no_values() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "nodePorts": []}));
     for i in 0..100 {
         let mut question = question(&format!("d{i}"), &service("shop", &json!({})), None);
@@ -336,7 +336,7 @@ fn a_dry_run_keeps_nothing() {
 }
 
 #[test]
-fn two_replicas_never_choose_alike() {
+fn two_replicas_never_choose_the_same_value() {
     let mut seen = std::collections::BTreeSet::new();
     for index in 0..2 {
         let webhook =
@@ -352,7 +352,7 @@ fn two_replicas_never_choose_alike() {
 }
 
 #[test]
-fn an_update_gets_what_it_comes_to_need() {
+fn an_update_gets_the_values_that_it_newly_needs() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let old = service("shop", &json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}));
     let mut new = old.clone();
@@ -376,7 +376,7 @@ fn a_member_that_was_stored_before_dual_stack_gets_a_port_of_its_pool() {
 }
 
 #[test]
-fn what_is_stored_meanwhile_is_not_chosen() {
+fn a_value_that_is_stored_meanwhile_is_not_chosen() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "addresses": ["10.96.0.128/30"]}));
     webhook.ledger.with(|cache| {
         for ip in ["10.96.0.128", "10.96.0.130"] {
@@ -439,7 +439,7 @@ fn server_without_our_kinds() -> kube::Client {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kinds_that_the_server_does_not_have_are_not_waited_for() {
+async fn the_cache_syncs_without_the_crds() {
     let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share: Share::WHOLE };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let shutdown = tokio_util::sync::CancellationToken::new();
@@ -460,9 +460,9 @@ async fn kinds_that_the_server_does_not_have_are_not_waited_for() {
 }
 
 #[test]
-fn before_it_knows_the_cluster_it_leaves_everything_alone() {
+fn requests_are_admitted_unchanged_until_the_cache_is_synced() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
-    webhook.ledger.with(|cache| cache.awaits("services"));
+    webhook.ledger.with(|cache| cache.expect_list("services"));
     let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     assert_eq!(ask(&webhook, Stage::Mutate, &question("1", &outside, None))["allowed"], json!(true));
 }
@@ -482,8 +482,8 @@ async fn a_new_replica_claims_at_the_version_of_its_lists() {
     let (lists, watches) =
         watch_cluster(&client, &webhook.ledger, WatchOptions { pools: false }, metrics, failures, shutdown);
     lists.complete.run_until_cancelled(watches).await;
-    let cursor = webhook.ledger.with(|cache| cache.releases.cursor);
-    assert_eq!((cursor.services, cursor.addresses), (50, 50));
+    let seen = webhook.ledger.with(|cache| cache.releases.seen);
+    assert_eq!((seen.services, seen.addresses), (50, 50));
 }
 
 /// A request to the mutating stage that has time to wait.
@@ -538,7 +538,7 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
     let leak = Claim::parse(&format!("{} 1 1 shop/deleted 31000 base=1 conflicted", now - 300_000)).unwrap();
 
     webhook.ledger.with(|cache| {
-        cache.releases.cursor.services = 2;
+        cache.releases.seen.services = 2;
         let mut claims = Claims::new(1);
         claims.add(leak.clone());
         let attempt = attempt::attempt(cache, &mut claims, Share::WHOLE, [&job]).remove(0);
@@ -551,7 +551,10 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
 
         claims.add(Claim { outcome: Outcome::Rejected, ..leak });
         assert!(attempt.is_contested(&job, cache, &claims, now));
-        assert!(!attempt.is_contested(&late, cache, &claims, now), "a request at its deadline is answered");
+        assert!(
+            !attempt.is_contested(&late, cache, &claims, now),
+            "a request at its deadline gets a response"
+        );
     });
 }
 

@@ -1,7 +1,7 @@
-//! The certificate that the webhook shows, and the authorities that the API server trusts for it.
+//! The certificate that the webhook presents, and the CAs that the API server trusts for it.
 //!
-//! Owns how a certificate is made, when it is made anew, and how the `caBundle` of the webhook configurations is kept.
-//! Each replica has an authority of its own that never leaves its memory; the bundle has those of all replicas.
+//! This module generates and loads certificates, and maintains the `caBundle` of the webhook configurations. Each replica has its
+//! own CA, whose private key never leaves its memory. The bundle has the CAs of all replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,25 +27,26 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore, ServerConfig};
 use service_client::watch::object::until;
 
-/// How many days after that on which it is made a certificate is good for.
-const DAYS: i64 = 2;
-/// How old it gets: the rest is for clocks that differ and API servers that are slow to look.
+/// A generated certificate expires this many days after the start of the day on which it was generated.
+const VALID_DAYS: i64 = 2;
+/// The age at which a generated certificate is rotated. The rest of its validity allows for clock skew, and for API servers that
+/// are slow to load a new bundle.
 pub const REPLACED_AFTER: Duration = Duration::from_hours(12);
-/// The most authorities in a bundle: those of replicas that are gone are pushed out by new ones.
-const MOST: usize = 16;
+/// The most CAs in a bundle. New ones displace the oldest, such as those of replicas that no longer exist.
+const MAX_CAS: usize = 16;
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A certificate cannot be made.
+    /// A certificate cannot be generated.
     #[error("failed to generate a certificate: {0}")]
     Make(#[from] rcgen::Error),
-    /// The TLS library refuses it.
+    /// The TLS library rejects it.
     #[error("failed to load the certificate: {0}")]
     Rustls(#[from] rustls::Error),
-    /// A file has none.
+    /// A file does not contain valid PEM data.
     #[error("{what}: {source}")]
     Pem {
         /// Which file.
@@ -58,24 +59,24 @@ pub enum TlsError {
 /// A certificate in use.
 #[derive(Debug, Clone)]
 pub struct Certificate {
-    /// What a server needs to show it.
+    /// The server configuration that presents it.
     pub config: Arc<ServerConfig>,
-    /// The authority that signed it, in PEM; `None` when it is somebody else's.
+    /// The CA that signed it, in PEM, or `None` if the certificate was loaded from files.
     pub authority: Option<String>,
-    /// Why an API server will not take it, as far as that can be told without its authority: its time and its name.
+    /// Why an API server will reject it. Without its CA, only the validity period and the name can be checked.
     pub fault: Option<String>,
 }
 
-/// A new authority and a certificate that it signs for `names`, good from the day before `now` until two days after it.
+/// Generates a CA and a certificate that it signs for `names`, valid from the day before `now` until two days after it.
 ///
 /// # Errors
-/// When the cryptography library makes none.
+/// If the cryptography library fails.
 pub fn generate(names: &[String], now: Timestamp) -> Result<Certificate, TlsError> {
     let day = |days: i64| {
         let date = (now + SignedDuration::from_hours(24 * days)).to_zoned(TimeZone::UTC).date();
         date_time_ymd(date.year().into(), date.month().unsigned_abs(), date.day().unsigned_abs())
     };
-    let (from, until) = (day(-1), day(DAYS));
+    let (from, until) = (day(-1), day(VALID_DAYS));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.distinguished_name.push(DnType::CommonName, format!("service-webhook-ca {now}"));
@@ -96,11 +97,11 @@ pub fn generate(names: &[String], now: Timestamp) -> Result<Certificate, TlsErro
     Ok(Certificate { config: server(vec![certificate], key)?, authority: Some(authority), fault: None })
 }
 
-/// A certificate from the texts of two PEM files, as cert-manager writes them, looked at at `now`. `name` is what the API
-/// server calls the webhook.
+/// Loads a certificate from the contents of two PEM files, as cert-manager writes them. It is checked against `now`, and against
+/// `name`, the DNS name that the API server verifies.
 ///
 /// # Errors
-/// When one of them has none, or they do not belong together.
+/// If a file has no certificate or key, or the key does not match the certificate.
 pub fn from_pem(
     certificates: &[u8],
     key: &[u8],
@@ -114,21 +115,21 @@ pub fn from_pem(
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificates).collect();
     let chain = chain.map_err(pem("the certificate"))?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(pem("the private key"))?;
-    let fault = chain.first().and_then(|leaf| out_of_time(leaf, now).or_else(|| of_another(leaf, name)));
+    let fault = chain.first().and_then(|leaf| validity_fault(leaf, now).or_else(|| name_fault(leaf, name)));
     Ok(Certificate { config: server(chain, key)?, authority: None, fault })
 }
 
-/// Whether a certificate is for other names.
-fn of_another(leaf: &CertificateDer<'_>, name: &str) -> Option<String> {
+/// The fault of a certificate that is not valid for `name`.
+fn name_fault(leaf: &CertificateDer<'_>, name: &str) -> Option<String> {
     let parsed = ParsedCertificate::try_from(leaf).ok()?;
-    let asked = ServerName::try_from(name).ok()?;
-    verify_server_name(&parsed, &asked)
+    let expected = ServerName::try_from(name).ok()?;
+    verify_server_name(&parsed, &expected)
         .is_err()
         .then(|| format!("the certificate is not valid for {name} (--webhook-service)"))
 }
 
-/// Whether a certificate's time is over or has not come.
-fn out_of_time(leaf: &CertificateDer<'_>, now: Timestamp) -> Option<String> {
+/// The fault of a certificate that has expired or is not valid yet.
+fn validity_fault(leaf: &CertificateDer<'_>, now: Timestamp) -> Option<String> {
     let mut roots = RootCertStore::empty();
     roots.add(leaf.clone().into_owned()).ok()?;
     let provider = Arc::new(ring::default_provider());
@@ -161,7 +162,7 @@ fn server(
     Ok(Arc::new(config))
 }
 
-/// A bundle with `authority` in it; `None` when it is there already. The oldest are pushed out.
+/// The bundle with the CA `authority` added, or `None` if it already has it. A full bundle drops its oldest CAs.
 fn with_authority(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
     let text = String::from_utf8_lossy(bundle);
     let mut all: Vec<&str> = Vec::new();
@@ -175,16 +176,16 @@ fn with_authority(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
     if all.contains(&own) {
         return None;
     }
-    let surplus = (all.len() + 1).saturating_sub(MOST);
+    let surplus = (all.len() + 1).saturating_sub(MAX_CAS);
     all.drain(..surplus);
     all.push(own);
     Some((all.join("\n") + "\n").into_bytes())
 }
 
-/// Puts `authority` into the `caBundle` of both webhook configurations called `name`. Returns how many there are.
+/// Adds the CA `authority` to the `caBundle` of both webhook configurations called `name`. Returns how many of them exist.
 ///
 /// # Errors
-/// When the API server does not take it; asking again is right.
+/// If a request fails. The call can safely be retried.
 pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usize, kube::Error> {
     let mut found = 0;
     let api = Api::<MutatingWebhookConfiguration>::all(client.clone());
@@ -221,7 +222,7 @@ pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
     }
 }
 
-/// Adds the authority to each bundle; says whether any changed.
+/// Adds the CA to each bundle. Returns whether any changed.
 fn add<'a>(bundles: impl Iterator<Item = &'a mut Option<ByteString>>, authority: &str) -> bool {
     let mut changed = false;
     for bundle in bundles {
@@ -239,25 +240,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bundle_has_the_newest_authorities() {
+    fn a_bundle_keeps_the_newest_cas() {
         let pem = |i: usize| format!("{BEGIN}\n{i}\n{END}\n");
         let mut bundle = Vec::new();
-        for i in 0..MOST + 3 {
+        for i in 0..MAX_CAS + 3 {
             bundle = with_authority(&bundle, &pem(i)).unwrap();
         }
         let text = String::from_utf8(bundle.clone()).unwrap();
-        assert_eq!(text.matches(BEGIN).count(), MOST);
-        assert!(text.contains(&pem(MOST + 2)) && !text.contains("\n2\n"));
-        assert_eq!(with_authority(&bundle, &pem(MOST + 2)), None);
+        assert_eq!(text.matches(BEGIN).count(), MAX_CAS);
+        assert!(text.contains(&pem(MAX_CAS + 2)) && !text.contains("\n2\n"));
+        assert_eq!(with_authority(&bundle, &pem(MAX_CAS + 2)), None);
         assert_eq!(with_authority(b"garbage", &pem(1)).unwrap(), pem(1).into_bytes());
     }
 
     #[test]
-    fn a_certificate_of_our_own_is_one_that_a_client_takes() {
+    fn generate_returns_a_certificate_that_a_client_accepts() {
         let names = ["service-webhook.kube-system.svc".to_owned()];
-        let made = generate(&names, Timestamp::now()).unwrap();
+        let generated = generate(&names, Timestamp::now()).unwrap();
         let mut roots = rustls::RootCertStore::empty();
-        let authority = made.authority.unwrap();
+        let authority = generated.authority.unwrap();
         roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
         let client = rustls::ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
@@ -266,7 +267,7 @@ mod tests {
             .with_no_client_auth();
         let name = "service-webhook.kube-system.svc".try_into().unwrap();
         let mut client = rustls::ClientConnection::new(Arc::new(client), name).unwrap();
-        let mut server = rustls::ServerConnection::new(made.config).unwrap();
+        let mut server = rustls::ServerConnection::new(generated.config).unwrap();
         while client.is_handshaking() || server.is_handshaking() {
             let mut wire = Vec::new();
             client.write_tls(&mut wire).unwrap();
@@ -330,7 +331,7 @@ mod tests {
             self.writes.load(std::sync::atomic::Ordering::Relaxed)
         }
 
-        /// How many authorities each webhook trusts.
+        /// How many CAs each webhook trusts.
         fn trusted(&self) -> Vec<usize> {
             let stored = self.stored.lock();
             let hooks = stored.values().flat_map(|object| object["webhooks"].as_array().unwrap().clone());
@@ -347,17 +348,17 @@ mod tests {
     const BOTH: [&str; 2] = ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"];
 
     #[tokio::test]
-    async fn both_configurations_trust_the_authorities_of_all_replicas() {
+    async fn publish_keeps_the_cas_of_all_replicas_in_both_configurations() {
         let (server, name) = (Configurations::with(&BOTH), "service-control-plane");
         let client = server.client();
         let pem = |i: usize| format!("{BEGIN}\n{i}\n{END}\n");
         assert_eq!(publish(&client, name, &pem(1)).await.unwrap(), 2);
         assert_eq!((server.writes(), server.trusted()), (2, vec![1; 4]));
         assert_eq!(publish(&client, name, &pem(1)).await.unwrap(), 2);
-        assert_eq!(server.writes(), 2, "what is there already is not written again");
+        assert_eq!(server.writes(), 2, "an unchanged bundle is not written again");
         publish(&client, name, &pem(2)).await.unwrap();
-        assert_eq!((server.writes(), server.trusted()), (4, vec![2; 4]), "the other replica's stays");
-        // Somebody applied the manifest anew, without any authority.
+        assert_eq!((server.writes(), server.trusted()), (4, vec![2; 4]), "the other CA stays");
+        // An administrator applied the manifest again, without any CA.
         let applied = Configurations::with(&BOTH);
         *server.stored.lock() = applied.stored.lock().clone();
         publish(&client, name, &pem(1)).await.unwrap();
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_there_are_no_configurations_nothing_is_written() {
+    async fn publish_skips_a_missing_configuration() {
         let server = Configurations::with(&[]);
         assert_eq!(publish(&server.client(), "service-control-plane", "x").await.unwrap(), 0);
         let server = Configurations::with(&BOTH[..1]);
@@ -374,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_none_are_named() {
+    fn from_pem_rejects_empty_or_mismatched_files() {
         let now = Timestamp::now();
         let error = from_pem(b"", b"", "a", now).unwrap_err().to_string();
         assert!(error.starts_with("the private key"), "{error}");
@@ -383,12 +384,12 @@ mod tests {
             from_pem(one.cert.pem().as_bytes(), other.signing_key.serialize_pem().as_bytes(), "a", now);
         assert!(
             error.unwrap_err().to_string().starts_with("failed to load the certificate"),
-            "they do not belong together"
+            "the key does not match the certificate"
         );
     }
 
     #[test]
-    fn a_certificate_out_of_its_time_or_for_another_name_says_so() {
+    fn from_pem_reports_a_wrong_validity_period_or_name() {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["a".to_owned()]).unwrap();
         (params.not_before, params.not_after) = (date_time_ymd(2026, 1, 1), date_time_ymd(2026, 2, 1));
@@ -400,7 +401,7 @@ mod tests {
         assert_eq!(fault("a", "2026-01-15T00:00:00Z"), None);
         assert_eq!(fault("a", "2026-02-02T00:00:00Z").as_deref(), Some("the certificate has expired"));
         assert_eq!(fault("a", "2025-12-31T00:00:00Z").as_deref(), Some("the certificate is not valid yet"));
-        let of_another = fault("service-webhook.kube-system.svc", "2026-01-15T00:00:00Z").unwrap();
-        assert!(of_another.starts_with("the certificate is not valid for service-webhook.kube-system.svc"));
+        let name_fault = fault("service-webhook.kube-system.svc", "2026-01-15T00:00:00Z").unwrap();
+        assert!(name_fault.starts_with("the certificate is not valid for service-webhook.kube-system.svc"));
     }
 }

@@ -62,7 +62,9 @@ fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, pla
         }
         let grace_left = LEAK_GRACE - (now - record.created);
         if is_unused && record.managed && grace_left > 0 {
-            // No request in flight depends on a record that we created. One is left over if we repaired the release of a slow update.
+            // The grace period protects kube-apiserver's requests in flight. They never depend on a record that we created, so
+            // ours is released immediately. Such a record is left over if a slow update deletes an IPAddress, we recreate it as
+            // missing, and the update is then stored without the address.
             if record.parent_uid.is_some() && !record.is_assumed() && !record.is_being_deleted() {
                 plan.releases.push(record.clone());
             }

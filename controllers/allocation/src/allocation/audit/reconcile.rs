@@ -1,4 +1,5 @@
 //! The reconciler of an audit: wait until a finding persists, confirm it with fresh reads, report it once, and repair it.
+//! A write without a finding skips the wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -189,7 +190,7 @@ impl Audit {
         let mut is_current = true;
         for (kind, name) in of_findings.chain(of_releases) {
             if kind == RecordKind::Address || self.ledger.with(|cache| cache.serves("nodeports")) {
-                is_current &= self.server.refresh_record(&self.ledger, kind, &name).await?.1;
+                is_current &= self.server.refresh_record(&self.ledger, kind, &name).await?.is_cache_current;
             }
         }
         Ok(self.server.refresh_service(&self.ledger, key).await? && is_current)

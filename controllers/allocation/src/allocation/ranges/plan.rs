@@ -38,26 +38,27 @@ pub(crate) struct Write {
 
 /// Decides for one range.
 pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp) -> RangeDecision {
-    let is_deleted = range.metadata.deletion_timestamp.is_some();
+    let is_being_deleted = range.metadata.deletion_timestamp.is_some();
     // Inside kube-apiserver's range every port stays valid without this object. A finalizer would only block an uninstall.
     let needs_finalizer = cache.allocations().ports.limit().is_none() && !is_within_flag(cache, range);
-    let blockers = if is_deleted && needs_finalizer { blockers(cache, range) } else { Vec::new() };
-    if is_deleted && blockers.is_empty() {
+    let blockers = if is_being_deleted && needs_finalizer { blockers(cache, range) } else { Vec::new() };
+    if is_being_deleted && blockers.is_empty() {
         return RangeDecision {
             finalizers: set_finalizer(&range.metadata, false),
             ..RangeDecision::default()
         };
     }
     let before = range.status.clone().unwrap_or_default();
-    let ready = if is_deleted { terminating_condition(&blockers) } else { ready_condition(cache, range) };
-    let ports = if is_deleted { before.ports } else { band_usage(cache, range) };
+    let ready =
+        if is_being_deleted { terminating_condition(&blockers) } else { ready_condition(cache, range) };
+    let ports = if is_being_deleted { before.ports } else { band_usage(cache, range) };
     let event = event_for(range, &before, &ready, ports);
     let summary = status_summary(&ready, ports);
     let status = NodePortRangeStatus { conditions: conditions(cache, range, &before, ready, now), ports };
     let differs = range.status.as_ref() != Some(&status);
     RangeDecision {
         // The API server accepts no new finalizer on an object that is being deleted.
-        finalizers: set_finalizer(&range.metadata, needs_finalizer).filter(|_| !is_deleted),
+        finalizers: set_finalizer(&range.metadata, needs_finalizer).filter(|_| !is_being_deleted),
         status: differs.then(|| Write { patch: json!({"status": status}), summary }),
         event,
     }
@@ -79,7 +80,7 @@ fn event_for(
         return Some(("NodePortRangeInUse", message));
     }
     let became_full =
-        range.spec.role == Role::Dynamic && ready.holds && is_full(ports) && !is_full(before.ports);
+        range.spec.role == Role::Dynamic && ready.is_true && is_full(ports) && !is_full(before.ports);
     became_full.then(|| ("PortRangeFull", full_message(range, ports)))
 }
 
@@ -118,7 +119,7 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCond
     let Some((_, first)) = violations.first() else {
         return WantedCondition {
             kind: COMPLIANT,
-            holds: true,
+            is_true: true,
             reason: "NoViolations".to_owned(),
             message: "no Service violates the rules".to_owned(),
         };
@@ -133,7 +134,7 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCond
     }
     WantedCondition {
         kind: COMPLIANT,
-        holds: false,
+        is_true: false,
         reason: first.reason().to_owned(),
         message: named.join("; "),
     }
@@ -164,7 +165,7 @@ fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<Write> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WantedCondition {
     pub(crate) kind: &'static str,
-    pub(crate) holds: bool,
+    pub(crate) is_true: bool,
     pub(crate) reason: String,
     pub(crate) message: String,
 }
@@ -172,7 +173,7 @@ pub(crate) struct WantedCondition {
 impl WantedCondition {
     /// The condition for the log, such as `Ready is true (InUse)`.
     pub(crate) fn summary(&self) -> String {
-        format!("{} is {} ({})", self.kind, self.holds, self.reason)
+        format!("{} is {} ({})", self.kind, self.is_true, self.reason)
     }
 }
 
@@ -184,7 +185,7 @@ pub(crate) fn with_condition(
     now: Timestamp,
 ) -> Vec<Condition> {
     let mut conditions = before.to_vec();
-    let status = if wanted.holds { "True" } else { "False" };
+    let status = if wanted.is_true { "True" } else { "False" };
     let at = conditions.iter().position(|condition| condition.type_ == wanted.kind);
     let since = at.map(|at| &conditions[at]).filter(|old| old.status == status);
     let since = since.map_or_else(
@@ -244,7 +245,7 @@ fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedConditio
     }
     if range.spec.first_port > range.spec.last_port {
         let message = "lastPort must not be less than firstPort".to_owned();
-        return WantedCondition { kind: "Ready", holds: false, reason: "NoPorts".to_owned(), message };
+        return WantedCondition { kind: "Ready", is_true: false, reason: "NoPorts".to_owned(), message };
     }
     if let Some(limit) = cache.allocations().ports.limit()
         && range.spec.role != Role::Excluded
@@ -256,12 +257,12 @@ fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedConditio
         );
         return WantedCondition {
             kind: "Ready",
-            holds: false,
+            is_true: false,
             reason: "OutsideServerRange".to_owned(),
             message,
         };
     }
-    WantedCondition { kind: "Ready", holds: true, reason: "InUse".to_owned(), message }
+    WantedCondition { kind: "Ready", is_true: true, reason: "InUse".to_owned(), message }
 }
 
 /// The allocated ports of a range that no other range contains, each with its Service.
@@ -302,7 +303,7 @@ fn terminating_condition(blockers: &[(u16, String)]) -> WantedCondition {
         blockers.len(),
         named.join(", ")
     );
-    WantedCondition { kind: "Ready", holds: false, reason: TERMINATING.to_owned(), message }
+    WantedCondition { kind: "Ready", is_true: false, reason: TERMINATING.to_owned(), message }
 }
 
 fn is_full(ports: Option<BandFill>) -> bool {

@@ -21,7 +21,8 @@ const FILLING: &str = "Filling";
 
 type Usage = BTreeMap<Kind, Availability>;
 
-/// When the status of a pool next changes without any event, because a violation, a reservation or a cool-down ends.
+/// When the status of a pool may next change without any event, because one of its reservations or cool-downs ends, or a
+/// violation of any pool does.
 pub(crate) fn next_change(cache: &LedgerCache, name: &str, now: Seconds) -> Option<Seconds> {
     let usage = cache.pool_state().availability(name, cache.allocations(), now);
     let releases = usage.into_values().filter_map(|values| values.withheld.first_available);
@@ -42,7 +43,7 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
         has_risen.then(|| (filling.level.reason(), fill_message(&filling.text, &users(filling.kind))));
     let filling_condition = WantedCondition {
         kind: FILLING,
-        holds: filling.level != Level::Normal,
+        is_true: filling.level != Level::Normal,
         reason: filling.level.reason().to_owned(),
         message: filling.text,
     };
@@ -90,7 +91,7 @@ fn ready(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCondition {
         Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside(cache, name))),
         None => ("InUse", format!("the pool is in use{}", outside(cache, name))),
     };
-    WantedCondition { kind: "Ready", holds: is_ready, reason: reason.to_owned(), message }
+    WantedCondition { kind: "Ready", is_true: is_ready, reason: reason.to_owned(), message }
 }
 
 /// Whether every stored Service follows the pool's rules.
@@ -113,7 +114,10 @@ fn outside(cache: &LedgerCache, name: &str) -> String {
 fn status_patch(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::Value {
     let mut patch = json!({"status": status});
     for field in ["ipv4", "ipv6", "nodePorts", "largestUsers", "coolingDown"] {
-        patch["status"][field].is_null().then(|| patch["status"][field] = serde_json::Value::Null);
+        // An explicit null deletes the field.
+        if patch["status"].get(field).is_none() {
+            patch["status"][field] = serde_json::Value::Null;
+        }
     }
     patch["status"][cooling::FIELD] = json!((!ports.is_empty()).then_some(ports));
     patch

@@ -15,7 +15,7 @@ use crate::allocation::desired::DesiredRecord;
 use crate::allocation::writes::{Server, now};
 use crate::ledger::{Ledger, Record};
 
-/// Reclaiming changes a record, and that event would repeat a failed reconcile immediately, which would reclaim it again.
+/// Our own reclaim causes a watch event. Without this pause, that event would retry a failed reconcile without any backoff.
 const PAUSE_AFTER_RECLAIM: Duration = Duration::from_secs(1);
 
 /// How far a plan was applied.
@@ -75,7 +75,8 @@ impl Writer<'_> {
         allocated
     }
 
-    /// Stores the records first, and patches the Service only if all of them belong to it.
+    /// Stores the planned records, and patches the Service only if those writes succeed. A requested value whose record belongs
+    /// to another Service has no planned write, so it does not block the patch.
     async fn allocate<'p>(self, plan: &'p Plan, stored: &mut StoredWrites<'p>) -> Answer<Applied> {
         // The records are independent of each other, so they are created concurrently.
         let results = join_all(plan.creates.iter().map(|desired| self.create(desired))).await;
@@ -97,6 +98,9 @@ impl Writer<'_> {
     }
 
     /// Creates a record. If its name is taken or the response is lost, reads the record to learn who holds the value.
+    ///
+    /// A record that already belongs to this Service counts as created, and is not reclaimed. If an overlapping leader is just
+    /// deleting it, that deletion enqueues the Service, and the next reconcile creates the record again.
     async fn create(self, desired: &DesiredRecord) -> Answer<Applied> {
         match self.server.create(self.attempt, desired).await {
             Ok(record) => {
@@ -106,7 +110,8 @@ impl Writer<'_> {
             Err(
                 error @ (RequestError::Exists(_) | RequestError::Unreachable(_) | RequestError::Unknown(_)),
             ) => {
-                let (found, _) = self.server.refresh_record(self.ledger, desired.kind, &desired.name).await?;
+                let found =
+                    self.server.refresh_record(self.ledger, desired.kind, &desired.name).await?.record;
                 match error {
                     _ if found.is_some_and(|record| desired.has_parent_of(&record)) => {
                         Ok(Applied::Completely)
@@ -155,8 +160,8 @@ impl Writer<'_> {
                 | RequestError::Rejected { code: 422, .. }),
             ) => {
                 self.server.refresh_service(self.ledger, self.key).await?;
-                // Otherwise a new plan would fail in the same way: admission rejects the patch, or the server was restored to a
-                // version older than the cache.
+                // If nothing has changed, a new plan would fail too, so the error is returned. That happens if admission rejects
+                // the patch, or if the server was restored to a version older than the cache.
                 if self.is_outdated(plan) { Ok(Applied::UntilConflict) } else { Err(error) }
             }
             Err(error) => Err(error),

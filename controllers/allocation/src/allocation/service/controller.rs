@@ -73,8 +73,8 @@ impl AllocationController {
         Err(Error::Postponed)
     }
 
-    /// Plans a Service, and assumes its new records in the cache. Both happen under one lock, so concurrent reconciles of this
-    /// process never choose the same value.
+    /// Plans a Service, and assumes its new records in the cache. Both happen under the cache's mutex, so concurrent reconciles
+    /// of this process never choose the same record.
     fn plan(&self, key: &ServiceKey) -> Plan {
         let now = now();
         self.ledger.with(|cache| {

@@ -7,9 +7,13 @@
 //! | No longer has a value | Annotate the Service, and then delete the record |
 //! | Is deleted | Delete its records |
 //!
-//! Leadership can overlap, so two writes exist only to change a resource version, which makes the write of a replica with an
-//! outdated cache fail. Reclaiming a record stops that replica from deleting it while its value is being assigned. The annotation
-//! stops it from assigning a value whose record is being deleted.
+//! To *reclaim* a record is to patch it so that it stays with this Service.
+//!
+//! Two leaders can overlap, and one may want to delete a record while the other assigns its value. Every patch and delete has a
+//! resource version as its precondition, so each side first changes the object that the other is about to write:
+//!
+//! * Before we assign the value of an existing record, we reclaim the record, so the other leader's delete fails.
+//! * Before we delete a record, we patch the Service, so the other leader's assignment fails.
 
 use std::collections::BTreeSet;
 
@@ -220,6 +224,9 @@ fn spec_patch(pending: &Service, complete: &Service) -> Option<serde_json::Value
 }
 
 /// The patch that annotates a Service with the values that it releases.
+///
+/// The time has whole seconds, so a repetition within one second changes nothing. That is intended: each new version triggers a
+/// reconcile, so a text that always differed would retry a failing delete in a tight loop.
 fn release_annotation(releases: &[Record], now: Seconds) -> serde_json::Value {
     let names: Vec<&str> = releases.iter().map(|record| &*record.name).collect();
     let text = format!("{} at {now}", names.join(" "));

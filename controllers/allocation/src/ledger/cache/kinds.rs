@@ -22,7 +22,7 @@ impl LedgerCache {
     }
 
     /// Records that the watch of a kind has started.
-    pub(crate) fn awaits(&mut self, kind: &'static str) {
+    pub(crate) fn expect_list(&mut self, kind: &'static str) {
         self.kinds.unlisted.insert(kind);
     }
 

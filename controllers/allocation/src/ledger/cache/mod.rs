@@ -22,7 +22,9 @@ use service_allocators::{
 };
 
 pub use changes::{ChangeCause, Changes};
-pub(crate) use releases::{Cursor, LONGEST_REQUEST, RELEASE_DELAY, Releases, SLOW_RELEASE, UNSETTLED};
+pub(crate) use releases::{
+    LONGEST_REQUEST, MAX_LEAK_DURATION, RELEASE_DELAY, Releases, ResourceVersions, SLOW_RELEASE,
+};
 pub use responses::CachedVersion;
 
 /// The purpose of a ledger.

@@ -50,13 +50,13 @@ impl LedgerCache {
             };
         }
         self.ranges.cidrs.insert(name.to_owned(), cidr.clone());
-        self.ranges_changed();
+        self.on_range_spec_change();
     }
 
     pub(in crate::ledger) fn remove_cidr(&mut self, name: &str) {
         self.live.remove_cidr(name);
         self.ranges.cidrs.remove(name);
-        self.ranges_changed();
+        self.on_range_spec_change();
     }
 
     /// NodePortRanges by name.
@@ -78,7 +78,7 @@ impl LedgerCache {
             self.live.ledger.ports.set_range(DEFAULT_RANGE, self.ranges.flag_ports, Role::Dynamic, None);
         }
         self.ranges.ports.insert(name, range.clone());
-        self.range_changed(only_status);
+        self.on_range_update(only_status);
     }
 
     pub(in crate::ledger) fn remove_port_range(&mut self, name: &str) {
@@ -87,7 +87,7 @@ impl LedgerCache {
         if name == DEFAULT_RANGE {
             self.live.ledger.ports.set_range(DEFAULT_RANGE, self.ranges.flag_ports, Role::Dynamic, None);
         }
-        self.ranges_changed();
+        self.on_range_spec_change();
     }
 
     /// ServicePools by name.
@@ -106,22 +106,22 @@ impl LedgerCache {
             self.users.invalidate();
         }
         self.ranges.pools.insert(name, pool);
-        self.range_changed(only_status);
+        self.on_range_update(only_status);
     }
 
     pub(crate) fn remove_pool(&mut self, name: &str) {
         self.live.remove_pool(name);
         self.users.invalidate();
         self.ranges.pools.remove(name);
-        self.ranges_changed();
+        self.on_range_spec_change();
     }
 
     /// A change of the status alone concerns only the controller that writes it, and no Service.
-    fn range_changed(&mut self, only_status: bool) {
+    fn on_range_update(&mut self, only_status: bool) {
         if only_status {
             self.changes.usage();
         } else {
-            self.ranges_changed();
+            self.on_range_spec_change();
         }
     }
 
@@ -150,7 +150,7 @@ impl LedgerCache {
         ports.set_limit((!extensible).then_some(server));
     }
 
-    fn ranges_changed(&mut self) {
+    fn on_range_spec_change(&mut self) {
         self.limit_ports();
         self.violations.index = None;
         self.changes.ranges();

@@ -22,7 +22,7 @@ type RecordId = (RecordKind, Box<str>);
 pub(super) struct Records {
     pub(super) table: RecordTable,
     /// The records that were cached when the current list began. Any version replaces them, because etcd may have been restored.
-    stale: HashSet<RecordId>,
+    awaiting_relist: HashSet<RecordId>,
     /// The records that were deleted while their Service had their value, until they are recreated.
     lost: BTreeSet<RecordId>,
     /// The names of the NodePorts that users created.
@@ -30,13 +30,13 @@ pub(super) struct Records {
 }
 
 impl Records {
-    fn is_stale(&self, kind: RecordKind, name: &str) -> bool {
-        !self.stale.is_empty() && self.stale.contains(&(kind, name.into()))
+    fn awaits_relist(&self, kind: RecordKind, name: &str) -> bool {
+        !self.awaiting_relist.is_empty() && self.awaiting_relist.contains(&(kind, name.into()))
     }
 
-    /// Returns whether the record was stale.
-    fn clear_stale(&mut self, kind: RecordKind, name: &str) -> bool {
-        !self.stale.is_empty() && self.stale.remove(&(kind, name.into()))
+    /// Returns whether the record was awaiting the list.
+    fn mark_relisted(&mut self, kind: RecordKind, name: &str) -> bool {
+        !self.awaiting_relist.is_empty() && self.awaiting_relist.remove(&(kind, name.into()))
     }
 
     /// A record is no longer lost once its Service has released the value.
@@ -101,7 +101,7 @@ impl LedgerCache {
     /// Records that a list of records begins. Assumed records are newer than any list.
     pub(in crate::ledger) fn begin_record_list(&mut self, kind: RecordKind) {
         let stored = self.records.table.iter().filter(|record| record.kind == kind && !record.is_assumed());
-        self.records.stale.extend(stored.map(|record| (kind, record.name.clone())));
+        self.records.awaiting_relist.extend(stored.map(|record| (kind, record.name.clone())));
     }
 
     /// Adds or updates an IPAddress, unless the cache has a newer version.
@@ -123,11 +123,11 @@ impl LedgerCache {
     pub fn set_record(&mut self, mut record: Record, now: Seconds) {
         self.share_parent_key(&mut record);
         if record.kind == RecordKind::Address {
-            self.releases.cursor.addresses = self.releases.cursor.addresses.max(record.version);
+            self.releases.seen.addresses = self.releases.seen.addresses.max(record.version);
         }
-        let is_stale = self.records.clear_stale(record.kind, &record.name);
+        let awaits_relist = self.records.mark_relisted(record.kind, &record.name);
         let old = self.records.table.get(record.kind, &record.name);
-        if old.is_some_and(|old| *old == record || (!is_stale && old.version > record.version)) {
+        if old.is_some_and(|old| *old == record || (!awaits_relist && old.version > record.version)) {
             return;
         }
         if old.is_none_or(|old| old.port != record.port) {
@@ -158,9 +158,9 @@ impl LedgerCache {
         version: Option<u64>,
         now: Seconds,
     ) {
-        let is_stale = self.records.is_stale(kind, name);
+        let awaits_relist = self.records.awaits_relist(kind, name);
         let is_older = |cached: &Record| {
-            is_stale || (!cached.is_assumed() && version.is_none_or(|gone| cached.version <= gone))
+            awaits_relist || (!cached.is_assumed() && version.is_none_or(|gone| cached.version <= gone))
         };
         if self.record(kind, name).is_some_and(is_older) {
             self.remove_record(kind, name, now);
@@ -169,7 +169,7 @@ impl LedgerCache {
 
     /// Removes a record, whatever its version.
     pub fn remove_record(&mut self, kind: RecordKind, name: &str, now: Seconds) {
-        self.records.clear_stale(kind, name);
+        self.records.mark_relisted(kind, name);
         let Some(old) = self.records.table.remove(kind, name) else { return };
         self.untrack_value(&old, now);
         self.update_unbound(old.address());
@@ -215,7 +215,7 @@ impl LedgerCache {
         }
         self.live.remove_address(&record.name, || None, now);
         if let Some(address) = record.address().filter(|_| self.mode == Mode::Admit) {
-            self.releases.record(Value::Address(address)).addresses = record.version;
+            self.releases.note_deleted_ip_address(Value::Address(address), record.version);
         }
     }
 

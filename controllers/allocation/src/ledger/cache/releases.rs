@@ -1,4 +1,7 @@
 //! Recently released values. From them the webhook learns that a claim is over, and which values to avoid.
+//!
+//! A *claim* lists the values that the webhook has admitted for a request that the API server has not stored yet. It notes the
+//! resource versions that the replica had seen, so a release by a newer object shows that the request has ended.
 
 use std::collections::VecDeque;
 use std::hash::Hash;
@@ -14,7 +17,7 @@ use tokio::time::Instant;
 pub(crate) const LONGEST_REQUEST: Duration = Duration::from_mins(1);
 /// How long kube-apiserver may hold a value with no sign in any watch. It frees a leaked node port on the third run of a repair
 /// loop that runs every three minutes.
-pub(crate) const UNSETTLED: Duration = Duration::from_mins(10);
+pub(crate) const MAX_LEAK_DURATION: Duration = Duration::from_mins(10);
 /// kube-apiserver frees node ports only after the deletion of their Service shows in watches.
 pub(crate) const RELEASE_DELAY: Duration = Duration::from_secs(1);
 /// A busy kube-apiserver can take this long, because it frees one port at a time.
@@ -22,12 +25,12 @@ pub(crate) const SLOW_RELEASE: Duration = Duration::from_secs(5);
 
 /// A resource version of a Service and one of an IPAddress. Only versions of the same kind are compared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Cursor {
+pub(crate) struct ResourceVersions {
     pub(crate) services: u64,
     pub(crate) addresses: u64,
 }
 
-impl Cursor {
+impl ResourceVersions {
     /// The version of a kind, if it is one of the two.
     fn of(&mut self, kind: ObjectKind) -> Option<&mut u64> {
         match kind {
@@ -40,10 +43,10 @@ impl Cursor {
 
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
-    /// The newest objects or lists seen.
-    pub(crate) cursor: Cursor,
+    /// The versions of the newest objects or lists seen.
+    pub(crate) seen: ResourceVersions,
     /// The versions of the objects that last released each value, and when that was seen.
-    pub(crate) recent: HashMap<Value, (Cursor, Instant)>,
+    pub(crate) recent: HashMap<Value, (ResourceVersions, Instant)>,
     /// When the last list ended. Earlier releases may have been missed.
     pub(crate) listed: Option<Instant>,
     /// When each value was last claimed or released.
@@ -56,23 +59,23 @@ pub(crate) struct Releases {
     ports: VecDeque<(Value, Instant)>,
 }
 
-/// Before a map grows, removes the entries that are older than [`UNSETTLED`].
+/// Before a map grows, removes the entries that are older than [`MAX_LEAK_DURATION`].
 fn make_room<K: Eq + Hash, V>(map: &mut HashMap<K, V>, time: impl Fn(&V) -> Instant) {
     if map.len() == map.capacity() {
-        map.retain(|_, entry| time(entry).elapsed() < UNSETTLED);
+        map.retain(|_, entry| time(entry).elapsed() < MAX_LEAK_DURATION);
         map.reserve(map.len());
     }
 }
 
 impl Releases {
-    /// Moves the cursor to the version of a list. Its newest object may be older than an object that was deleted before it, and
-    /// another replica would take that deletion for the end of a claim that is made now.
+    /// Advances the seen version to that of a list. The list's newest object is not enough: it may be older than an object that
+    /// was deleted before the list, and another replica would mistake that deletion for the end of a claim that is made now.
     ///
     /// If a restore has set the versions back, those of earlier releases cannot be compared with new ones. Each watch notices
     /// that at its own time, so the versions of other kinds stay.
     pub(crate) fn list_ended(&mut self, kind: ObjectKind, version: u64, is_restored: bool) {
-        let Some(cursor) = self.cursor.of(kind) else { return };
-        *cursor = if is_restored { version } else { version.max(*cursor) };
+        let Some(seen) = self.seen.of(kind) else { return };
+        *seen = if is_restored { version } else { version.max(*seen) };
         if is_restored {
             self.recent.clear();
             self.superseded.clear();
@@ -81,8 +84,8 @@ impl Releases {
     }
 
     /// For how much longer the API server might still hold a value that looks free.
-    pub(crate) fn unsettled_for(&self, value: Value) -> Duration {
-        self.last_used.get(&value).map_or(Duration::ZERO, |at| UNSETTLED.saturating_sub(at.elapsed()))
+    pub(crate) fn possibly_held_for(&self, value: Value) -> Duration {
+        self.last_used.get(&value).map_or(Duration::ZERO, |at| MAX_LEAK_DURATION.saturating_sub(at.elapsed()))
     }
 
     /// Records that requests in flight may hold these values.
@@ -122,17 +125,27 @@ impl Releases {
         self.ports.iter().filter(move |(_, at)| at.elapsed() < period).map(|(port, _)| *port)
     }
 
-    /// Records a release; the caller fills in the version of the object.
-    pub(crate) fn record(&mut self, value: Value) -> &mut Cursor {
+    /// Records that the Service with this resource version was the last to have the value.
+    pub(crate) fn note_release_by_service(&mut self, value: Value, version: u64) {
+        self.note_release(value).services = version;
+    }
+
+    /// Records that the IPAddress of a value was deleted, and had this resource version.
+    pub(crate) fn note_deleted_ip_address(&mut self, value: Value, version: u64) {
+        self.note_release(value).addresses = version;
+    }
+
+    /// Records the time of a release. Returns the versions of the objects that last released the value, for the caller to update.
+    fn note_release(&mut self, value: Value) -> &mut ResourceVersions {
         let now = Instant::now();
-        // The release of an address is the deletion of its IPAddress. That of a port shows nowhere.
+        // The release of an address is the deletion of its IPAddress. No watch shows the release of a port.
         if matches!(value, Value::Port(_)) {
             self.mark_used([value]);
             while self.ports.pop_front_if(|(_, at)| now - *at >= SLOW_RELEASE).is_some() {}
             self.ports.push_back((value, now));
         }
         make_room(&mut self.recent, |(_, at)| *at);
-        let (versions, at) = self.recent.entry(value).or_insert((Cursor::default(), now));
+        let (versions, at) = self.recent.entry(value).or_insert((ResourceVersions::default(), now));
         *at = now;
         versions
     }
@@ -143,11 +156,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn list_ended_resets_only_the_cursor_of_its_own_kind() {
-        let mut releases = Releases { cursor: Cursor { services: 84, addresses: 83 }, ..Releases::default() };
+    fn list_ended_resets_only_the_version_of_its_own_kind() {
+        let mut releases =
+            Releases { seen: ResourceVersions { services: 84, addresses: 83 }, ..Releases::default() };
         for kind in [ObjectKind::Services, ObjectKind::Addresses, ObjectKind::Pools] {
             releases.list_ended(kind, 71, true);
         }
-        assert_eq!(releases.cursor, Cursor { services: 71, addresses: 71 });
+        assert_eq!(releases.seen, ResourceVersions { services: 71, addresses: 71 });
     }
 }

@@ -23,7 +23,7 @@ const ENQUEUED_PER_RELEASE: usize = 4;
 pub(super) struct Services {
     pub(super) by_key: HashMap<ServiceKey, Box<CachedService>>,
     /// The Services that were cached when the current list began. Any version replaces them, because etcd may have been restored.
-    stale: HashSet<ServiceKey>,
+    awaiting_relist: HashSet<ServiceKey>,
     /// The keys of their labels, so that each is stored once.
     label_keys: HashSet<Arc<str>>,
     /// The Services that still need a value.
@@ -50,7 +50,8 @@ impl LedgerCache {
         self.services.by_key.iter().map(|(key, cached)| (key, &**cached))
     }
 
-    /// Whether a cached Service has the value. An IPAddress alone may belong to a request that is never stored.
+    /// Whether a cached Service has the address, or a cached Service or NodePort has the port. An IPAddress alone does not count,
+    /// because it may belong to a request that is never stored.
     pub(crate) fn is_stored(&self, value: Value) -> bool {
         match value {
             Value::Address(address) => !self.live.services_with(address).is_empty(),
@@ -80,7 +81,7 @@ impl LedgerCache {
 
     /// Records that a list of Services begins.
     pub(in crate::ledger) fn begin_service_list(&mut self) {
-        self.services.stale = self.services.by_key.keys().cloned().collect();
+        self.services.awaiting_relist = self.services.by_key.keys().cloned().collect();
     }
 
     /// Adds or updates a Service, unless the cache has the same version or a newer one.
@@ -88,11 +89,11 @@ impl LedgerCache {
         let key = key_of(service);
         let version = version_of(&service.metadata);
         let uid = Uid::from(service.metadata.uid.as_deref().unwrap_or_default());
-        let is_stale = self.services.stale.remove(&key);
-        self.releases.cursor.services = self.releases.cursor.services.max(version);
+        let awaits_relist = self.services.awaiting_relist.remove(&key);
+        self.releases.seen.services = self.releases.seen.services.max(version);
         // The response to a write usually arrives before the watch delivers the same version.
         let is_same = |old: &CachedService| old.version == version && version < u64::MAX && old.uid == uid;
-        if !is_stale && self.service(&key).is_some_and(|old| old.version > version || is_same(old)) {
+        if !awaits_relist && self.service(&key).is_some_and(|old| old.version > version || is_same(old)) {
             return;
         }
         // The Service shares the memory of its key with its records.
@@ -101,7 +102,7 @@ impl LedgerCache {
         if let Some(labels) = &mut cached.labels {
             labels.share_keys(&mut self.services.label_keys);
         }
-        if is_stale && self.service(&key) == Some(&cached) {
+        if awaits_relist && self.service(&key) == Some(&cached) {
             return;
         }
         let old = self.services.by_key.remove(&key);
@@ -119,8 +120,9 @@ impl LedgerCache {
         version: Option<u64>,
         now: Seconds,
     ) {
-        let is_stale = self.services.stale.contains(key);
-        let is_older = |cached: &CachedService| is_stale || version.is_none_or(|gone| cached.version <= gone);
+        let awaits_relist = self.services.awaiting_relist.contains(key);
+        let is_older =
+            |cached: &CachedService| awaits_relist || version.is_none_or(|gone| cached.version <= gone);
         if self.service(key).is_some_and(is_older) {
             self.remove_service(key, now);
         }
@@ -128,7 +130,7 @@ impl LedgerCache {
 
     /// Removes a Service, whatever its version.
     pub fn remove_service(&mut self, key: &ServiceKey, now: Seconds) {
-        self.services.stale.remove(key);
+        self.services.awaiting_relist.remove(key);
         let Some(old) = self.services.by_key.remove(key) else { return };
         self.update_indexes(key, Some(&old), None, now);
         self.recheck_service(key, now);
@@ -168,7 +170,7 @@ impl LedgerCache {
                 self.releases.change_values(key, old.version);
             }
             for value in old.values().filter(|value| !is_kept(*value)) {
-                self.releases.record(value).services = old.version;
+                self.releases.note_release_by_service(value, old.version);
             }
         }
         self.users.update(&self.live.pools, key, old, new);

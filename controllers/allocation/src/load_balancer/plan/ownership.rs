@@ -10,7 +10,7 @@ use service_allocators::pools::Seconds;
 
 /// How long after its last write another controller is still reported.
 const RIVAL_REPORTED: Seconds = 300;
-/// After this many overwrites, an address is put back only once the other controller has been quiet for [`TRUCE`].
+/// After this many overwrites, an address is restored only once the other controller has been quiet for [`TRUCE`].
 const OVERWRITES: u32 = 3;
 const TRUCE: Seconds = 60;
 /// How often a Service gets other addresses because of a conflict. A faulty host may claim every address.
@@ -22,7 +22,7 @@ const ADDRESS_CONFLICT: &str = "AddressConflict";
 /// What is remembered of a Service beyond its stored state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ownership {
-    /// The addresses that we assigned or adopted. They stay ours if their pool goes or someone clears the status.
+    /// The addresses that we assigned or adopted. They stay ours if their pool is deleted or another client clears the status.
     pub(crate) addresses: Vec<IpAddr>,
     /// The addresses of a patch whose outcome the watch has not shown yet. It applies only to the cached version, so the next
     /// version of the Service settles it.

@@ -17,16 +17,16 @@ use crate::allocation::{WantedCondition, level_in, with_condition};
 /// How many namespaces the status names.
 const USERS: usize = 5;
 
-/// The conditions of a pool whose status says that it is as full as `before`.
+/// The conditions of a pool whose status last recorded the level `before`.
 pub(crate) fn conditions<'a>(
     name: &str,
     usage: &Usage,
     before: Level,
     services: impl Iterator<Item = &'a Service>,
 ) -> [WantedCondition; 3] {
-    let wanted = |kind, holds, reason: &str, message| WantedCondition {
+    let wanted = |kind, is_true, reason: &str, message| WantedCondition {
         kind,
-        holds,
+        is_true,
         reason: reason.to_owned(),
         message,
     };
@@ -107,7 +107,7 @@ pub(crate) fn metallb_status(pool: &IPAddressPool, usage: &Usage) -> Option<Valu
     (json!(pool.status) != status).then(|| json!({"status": status}))
 }
 
-/// How full a LoadBalancerPool's status says that it is.
+/// The level of usage that a LoadBalancerPool's status records.
 pub(crate) fn stored_level(pool: &LoadBalancerPool) -> Level {
     pool.status.as_ref().map(|status| level_in(&status.conditions)).unwrap_or_default()
 }

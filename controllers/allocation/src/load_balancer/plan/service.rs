@@ -65,7 +65,7 @@ pub(crate) fn decide(
     let is_only_named = with_ip.is_empty() && !host_names.is_empty() && ownership.addresses.is_empty();
     let is_foreign = is_only_named || stored.len() < with_ip.len() || !stored.iter().all(is_ours);
     let fresh = || all.plan(service, &[], namespace, second);
-    // A request that our pools can meet says which controller the Service is meant for.
+    // A request that our pools can meet shows which controller the Service is meant for.
     let takes_over = is_foreign && has_request(service) && !fresh().addresses.is_empty();
     if (is_foreign && !takes_over) || truce.is_some() {
         let message = format!(
@@ -120,7 +120,7 @@ pub(crate) fn decide(
             conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);
         }
     }
-    // The record tells a request for another pool from a change of the pools, so only a new address replaces it.
+    // The record distinguishes a request for another pool from a change of the pools, so only a new address replaces it.
     let pools: Vec<_> = addresses.iter().filter_map(|address| all.pool_of(*address)).collect();
     if let Some(first) =
         pools.first().filter(|_| addresses != stored || recorded_pools(service).next().is_none())
@@ -138,14 +138,14 @@ pub(crate) fn decide(
 /// Sets our condition, and emits an Event if its reason or message is new.
 fn with_status(
     service: &Service,
-    holds: bool,
+    is_true: bool,
     (reason, message): (&'static str, String),
     now: Timestamp,
 ) -> Decision {
     let is_known = condition(service, ASSIGNED_CONDITION)
         .is_some_and(|old| old.reason == reason && old.message == message);
     let event = (!is_known).then(|| (reason, message.clone()));
-    let condition = WantedCondition { kind: ASSIGNED_CONDITION, holds, reason: reason.to_owned(), message };
+    let condition = WantedCondition { kind: ASSIGNED_CONDITION, is_true, reason: reason.to_owned(), message };
     let updated = with_condition(conditions(service), condition, None, now);
     let patch = (updated != conditions(service)).then(|| json!({"status": {"conditions": updated}}));
     Decision { patch, event, ..Decision::default() }

@@ -51,7 +51,7 @@ impl Input<'_> {
         match self.fill_in(service, membership, &mut Settled { source: &mut chooser, cache: self.cache }) {
             Ok(choice) => self.admit(&choice, chooser.shortage()),
             Err(PlanError::Internal(message)) if may_reject => no_free_value(message, chooser.shortage()),
-            // The API server reports an invalid Service in its own words.
+            // The API server reports an invalid Service with its own message.
             Err(_) => Decision::default(),
         }
     }

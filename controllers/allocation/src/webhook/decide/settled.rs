@@ -27,7 +27,7 @@ impl<S> Settled<'_, S> {
         value: fn(T) -> Value,
         draw: impl Fn(&mut S) -> Result<T, E>,
     ) -> Result<T, E> {
-        let risk = |drawn: &T| self.cache.releases.unsettled_for(value(*drawn));
+        let risk = |drawn: &T| self.cache.releases.possibly_held_for(value(*drawn));
         let mut best = draw(self.source)?;
         for _ in 0..REDRAWS {
             if risk(&best).is_zero() {
