@@ -177,6 +177,14 @@ impl AllocationTracker {
         self.change_port_object(name, now, |references, ledger| references.remove_object(ledger, name));
     }
 
+    /// Removes the NodePort of this name, and leaves it to [`Self::set_service`] to start a cool-down. A port that no Service
+    /// ever had then does not cool down.
+    pub fn remove_port_without_cool_down(&mut self, name: &str) {
+        let Some(port) = port_of(name) else { return };
+        self.port_references.remove_object(&mut self.ledger.ports, name);
+        self.pools.follow(Value::Port(port), &self.ledger);
+    }
+
     /// Applies a change of the NodePort `name`, and updates the pools.
     fn change_port_object(
         &mut self,

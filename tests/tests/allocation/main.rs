@@ -12,6 +12,7 @@ mod load_balancer;
 mod modes;
 mod order_independence;
 mod orders;
+mod rejections;
 mod requests;
 mod simulation;
 mod stored;

@@ -7,11 +7,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use service_allocators::ServiceKey;
 use service_client::api::{Answer, RequestError};
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::Attempt;
 
 use super::log::StoredWrites;
 use super::plan::Plan;
 use crate::allocation::desired::DesiredRecord;
+use crate::allocation::work::service_warning;
 use crate::allocation::writes::{Server, now};
 use crate::ledger::{Ledger, Record};
 
@@ -19,11 +21,16 @@ use crate::ledger::{Ledger, Record};
 const PAUSE_AFTER_RECLAIM: Duration = Duration::from_secs(1);
 
 /// How far a plan was applied.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Applied {
     Completely,
     /// Another client wrote first. The cache has been corrected, and the Service needs a new plan.
     UntilConflict,
+    /// The API server rejected the patch of the Service, and would reject the same patch again.
+    UntilRejection {
+        code: u16,
+        message: String,
+    },
 }
 
 /// Sends the writes for one Service.
@@ -44,10 +51,27 @@ impl Writer<'_> {
         let mut stored = StoredWrites::default();
         let result = self.allocate_and_release(plan, &mut stored).await;
         stored.log(self.attempt, self.ledger, self.key, plan);
+        if stored.patched {
+            self.warn_of_ambiguous_reservations(plan);
+        }
         if result.is_err() && !plan.reclaims.is_empty() {
             self.attempt.hold_back(PAUSE_AFTER_RECLAIM);
         }
         result
+    }
+
+    fn warn_of_ambiguous_reservations(self, plan: &Plan) {
+        let Some((uid, _)) = &plan.service_version else { return };
+        for message in plan.ambiguous_reservations.iter().cloned() {
+            let reason = "AmbiguousReservation";
+            self.attempt.emit(service_warning(
+                Controller::Allocation,
+                self.key,
+                uid.clone(),
+                reason,
+                message,
+            ));
+        }
     }
 
     async fn allocate_and_release<'p>(
@@ -64,7 +88,7 @@ impl Writer<'_> {
             // The Service's own records may be deleted only after its patch. Those of a deleted Service are released even after a
             // failure, because other Services may be waiting for their values.
             let may_release = if record.parent_uid.as_ref() == uid {
-                allocated.is_ok()
+                allocated == Ok(Applied::Completely)
             } else {
                 self.confirm_parent_is_deleted(record).await?
             };
@@ -160,11 +184,11 @@ impl Writer<'_> {
                 | RequestError::Rejected { code: 422, .. }),
             ) => {
                 self.server.refresh_service(self.ledger, self.key).await?;
-                // If nothing has changed, a new plan would fail too, so the error is returned. That happens if admission rejects
-                // the patch, or if the server was restored to a version older than the cache.
-                if self.is_outdated(plan) { Ok(Applied::UntilConflict) } else { Err(error) }
+                // If nothing has changed, the same plan would fail again. That happens if the server rejects the values, or if it
+                // was restored to a version older than the cache.
+                if self.is_outdated(plan) { Ok(Applied::UntilConflict) } else { rejection_or_error(error) }
             }
-            Err(error) => Err(error),
+            Err(error) => rejection_or_error(error),
         }
     }
 
@@ -204,5 +228,13 @@ impl Writer<'_> {
             self.ledger.with(|cache| cache.forget_record(record, now()));
         }
         Ok(is_released)
+    }
+}
+
+/// Separates the rejection of a patch from its other failures.
+fn rejection_or_error(error: RequestError) -> Answer<Applied> {
+    match error {
+        RequestError::Rejected { code, message } => Ok(Applied::UntilRejection { code, message }),
+        error => Err(error),
     }
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use rand::Rng;
 use service_allocators::plan::{Source, TakenBefore};
-use service_allocators::pools::{Chooser, Seconds, Value};
+use service_allocators::pools::{Chooser, Hints, Seconds, Value};
 use service_allocators::{AddressError, AddressLedger, Family, PlanError, PortError, PortLedger, ServiceKey};
 use service_api::crds::nodeport::Purpose;
 use service_api::service::{ports, spec_of};
@@ -18,17 +18,24 @@ use crate::ledger::{LedgerCache, Record};
 use crate::text::Uid;
 
 /// Returns the Service with its cluster IPs, node ports and health check node port. It gets all of them or none.
+///
+/// A value in `rejected` is chosen only if it is reserved for the Service, or if neither its pool nor the fallback has another.
 pub(super) fn fill_in_values(
     cache: &LedgerCache,
     key: &ServiceKey,
     uid: &Uid,
     pending: &Service,
+    rejected: &[Value],
     now: Seconds,
     rng: &mut impl Rng,
 ) -> Result<Service, Problem> {
+    // To the chooser, a rejected value is like a leaked one: it looks free, but the API server will probably not accept it.
+    let mut hints = Hints::default();
+    hints.leaked = rejected.to_vec();
     let mut plan_with = |reusable: &TakenBefore| {
         let chooser = Chooser::new(cache.pool_state(), pending, cache.labels(key.namespace()), now, rng);
-        let mut source = ReasonTracker { source: chooser, reason: Reason::AllocationFailed };
+        let mut source =
+            ReasonTracker { source: chooser.with_hints(&hints), reason: Reason::AllocationFailed };
         let mut service = pending.clone();
         match cache.allocations().plan_missing(&mut service, reusable, &mut source) {
             Ok(()) => Ok(service),

@@ -6,6 +6,8 @@ use std::time::Duration;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use service_allocators::ServiceKey;
+use service_allocators::pools::Value;
+use service_client::api::RequestError;
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
 use service_controllers_runtime::report::trigger::Event;
@@ -13,6 +15,7 @@ use service_controllers_runtime::report::trigger::Event;
 use super::apply::{Applied, Writer};
 use super::plan::{self, Plan};
 use super::problem::Reason;
+use super::rejections::Rejections;
 use crate::allocation::work::{Queues, Subject, service_warning};
 use crate::allocation::writes::{Server, now};
 use crate::ledger::Ledger;
@@ -33,6 +36,8 @@ pub(crate) struct AllocationController {
     audits: BTreeSet<Controller>,
     /// The current problems of each Service that have been reported, and the UID of that Service.
     reported: Mutex<HashMap<ServiceKey, (Uid, BTreeSet<Reason>)>>,
+    /// The rejections of each Service whose last patch was rejected, and the UID of that Service.
+    rejections: Mutex<HashMap<ServiceKey, (Uid, Rejections)>>,
 }
 
 impl Reconciler for AllocationController {
@@ -57,7 +62,7 @@ impl Reconciler for AllocationController {
 
 impl AllocationController {
     pub(crate) fn new(server: Server, ledger: Ledger, queues: Queues, audits: BTreeSet<Controller>) -> Self {
-        Self { server, ledger, queues, audits, reported: Mutex::default() }
+        Self { server, ledger, queues, audits, reported: Mutex::default(), rejections: Mutex::default() }
     }
 
     /// Plans and applies the writes for a Service. A write that loses a race corrects the cache, and the next plan starts from that.
@@ -65,9 +70,17 @@ impl AllocationController {
         let writer = Writer { server: &self.server, ledger: &self.ledger, key, attempt };
         for _ in 0..MAX_PLANS {
             let plan = self.plan(key);
-            if writer.apply(&plan).await? == Applied::Completely {
-                self.report_problems(attempt, key, &plan);
-                return Ok(retry_after(&plan));
+            match writer.apply(&plan).await? {
+                Applied::Completely => {
+                    self.rejections.lock().remove(key);
+                    self.report_problems(attempt, key, &plan);
+                    return Ok(retry_after(&plan));
+                }
+                Applied::UntilConflict => {}
+                Applied::UntilRejection { code, message } => {
+                    self.handle_rejection(writer, &plan, &message).await;
+                    return Err(RequestError::Rejected { code, message }.into());
+                }
             }
         }
         Err(Error::Postponed)
@@ -78,12 +91,63 @@ impl AllocationController {
     fn plan(&self, key: &ServiceKey) -> Plan {
         let now = now();
         self.ledger.with(|cache| {
-            let plan = plan::decide(cache, key, now, &mut rand::rng());
+            let rejected = cache.service(key).map(|service| self.rejected_values(key, &service.uid));
+            let plan = plan::decide(cache, key, &rejected.unwrap_or_default(), now, &mut rand::rng());
             for desired in &plan.creates {
                 cache.set_record(desired.assumed(now), now);
             }
             plan
         })
+    }
+
+    fn rejected_values(&self, key: &ServiceKey, uid: &Uid) -> Vec<Value> {
+        match self.rejections.lock().get(key) {
+            Some((owner, rejections)) if owner == uid => rejections.values().to_vec(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Reports a rejected patch, releases its values so that the next plan chooses others, and delays that plan.
+    async fn handle_rejection(&self, writer: Writer<'_>, plan: &Plan, message: &str) {
+        let Writer { attempt, key, .. } = writer;
+        let Some((uid, _)) = &plan.service_version else { return };
+        let warning = format!("the API server rejected the allocation controller's update: {message}");
+        attempt.emit(service_warning(
+            Controller::Allocation,
+            key,
+            uid.clone(),
+            "AllocationRejected",
+            warning,
+        ));
+
+        let withdrawn = self.withdraw_choice(writer, plan).await;
+        // Our own writes cause watch events, which would end the backoff of the work queue.
+        attempt.hold_back(self.record_rejection(key, uid, &withdrawn, message));
+    }
+
+    /// Releases the values that a rejected plan chose, and returns them.
+    ///
+    /// The release begins with a patch that only annotates the Service. If that is rejected too, the values were not the cause.
+    /// None are returned then, and their records stay for the next attempt.
+    async fn withdraw_choice(&self, writer: Writer<'_>, rejected: &Plan) -> Vec<Value> {
+        if rejected.chosen.is_empty() {
+            return Vec::new();
+        }
+        let withdrawal = self.ledger.with(|cache| plan::withdraw_choice(cache, writer.key, now()));
+        if writer.apply(&withdrawal).await != Ok(Applied::Completely) {
+            return Vec::new();
+        }
+        rejected.chosen.iter().map(|chosen| chosen.subject.value).collect()
+    }
+
+    /// Adds a rejection to those of the Service. Returns the pause before its next reconcile.
+    fn record_rejection(&self, key: &ServiceKey, uid: &Uid, suspects: &[Value], message: &str) -> Duration {
+        let mut all = self.rejections.lock();
+        let previous = all.remove(key).filter(|(owner, _)| owner == uid);
+        let mut rejections = previous.map(|(_, rejections)| rejections).unwrap_or_default();
+        let pause = rejections.record(suspects, message);
+        all.insert(key.clone(), (uid.clone(), rejections));
+        pause
     }
 
     /// Emits an Event for each problem that the Service did not have after its last reconcile.
@@ -108,7 +172,7 @@ impl AllocationController {
     /// Enqueues the Services that need a write, have a problem or wait for a record.
     fn enqueue_unsettled(&self, event: Event) {
         self.queues.enqueue_services(Controller::Allocation, &self.ledger, event, |cache, key| {
-            let plan = plan::decide(cache, key, now(), &mut rand::rng());
+            let plan = plan::decide(cache, key, &[], now(), &mut rand::rng());
             plan.has_writes() || retry_after(&plan).is_some()
         });
     }

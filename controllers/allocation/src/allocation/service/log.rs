@@ -3,7 +3,7 @@
 //! Both are made from the writes that were stored, so a plan that failed or lost a race is never logged as an allocation.
 
 use service_allocators::ServiceKey;
-use service_allocators::pools::Allocated;
+use service_allocators::pools::{Allocated, Reason};
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::Attempt;
@@ -11,7 +11,7 @@ use service_controllers_runtime::reconcile::Attempt;
 use super::plan::Plan;
 use crate::allocation::desired::DesiredRecord;
 use crate::allocation::summary::summarize;
-use crate::ledger::{Ledger, Record, object_name};
+use crate::ledger::{Ledger, LedgerCache, Record, RecordKind, object_name};
 
 /// The writes of a plan that the API server has stored.
 #[derive(Debug, Default)]
@@ -27,7 +27,11 @@ impl StoredWrites<'_> {
         if !attempt.is_reported() {
             return;
         }
+        let are_requests_known = !ledger.with(|cache| is_allocated_by_server(cache, key));
         for allocated in self.allocations(plan) {
+            if allocated.reason == Reason::Requested && !are_requests_known {
+                continue;
+            }
             let value = allocated.subject.value;
             let pool = ledger.with(|cache| cache.pool_state().pool_of(value).map(str::to_owned));
             line_of!(
@@ -67,4 +71,13 @@ impl StoredWrites<'_> {
             ("released", self.released.iter().map(|record| &*record.name).collect()),
         ])
     }
+}
+
+/// Whether the API server allocated the values of this Service, in which case its spec does not show which were requested.
+///
+/// Such a server creates an IPAddress without the Service's UID, or is too old to have IPAddresses. Call this after the writes: if
+/// the watch had not delivered that IPAddress yet, our own create has found it.
+pub(super) fn is_allocated_by_server(cache: &LedgerCache, key: &ServiceKey) -> bool {
+    let is_from_server = |record: &Record| record.kind == RecordKind::Address && record.parent_uid.is_none();
+    !cache.serves("ipaddresses") || cache.records_of(key).any(is_from_server)
 }

@@ -29,6 +29,7 @@
 //! | `choose` | Chooses the values that a pending Service needs |
 //! | `problem` | Why a Service cannot get or keep a value |
 //! | `apply` | Sends the writes, and corrects the cache if they conflict |
+//! | `rejections` | Which values to avoid, and how long to pause, after the API server rejects a patch |
 //! | `log` | Describes the writes that were stored |
 
 mod apply;
@@ -37,5 +38,6 @@ pub(crate) mod controller;
 mod log;
 mod plan;
 mod problem;
+mod rejections;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@
 //! | Needs a value | Choose one, create or reclaim its record, and then patch the Service |
 //! | Has a value | Create its record if that is missing |
 //! | No longer has a value | Annotate the Service, and then delete the record |
+//! | Was not patched, because the API server rejected the values | Annotate the Service, and then delete their records |
 //! | Is deleted | Delete its records |
 //!
 //! To *reclaim* a record is to patch it so that it stays with this Service.
@@ -21,7 +22,7 @@ use k8s_openapi::api::core::v1::Service;
 use rand::Rng;
 use serde_json::json;
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Allocated, Seconds, Value};
+use service_allocators::pools::{Allocated, Seconds, Value, values_of};
 use service_api::service::spec_of;
 
 use super::choose::fill_in_values;
@@ -52,6 +53,8 @@ pub(super) struct Plan {
     /// Whether a value of the Service still has the record of another Service, which is about to release it.
     pub(super) awaits_release: bool,
     pub(super) problems: BTreeSet<Problem>,
+    /// A warning for each reserved node port that the patch gives to a port only because of its position.
+    pub(super) ambiguous_reservations: Vec<String>,
 }
 
 impl Plan {
@@ -63,20 +66,35 @@ impl Plan {
     }
 }
 
-/// Decides the writes for one Service.
-pub(super) fn decide(cache: &LedgerCache, key: &ServiceKey, now: Seconds, rng: &mut impl Rng) -> Plan {
+/// Decides the writes for one Service. `rejected` are the values that the API server has not accepted for it.
+pub(super) fn decide(
+    cache: &LedgerCache,
+    key: &ServiceKey,
+    rejected: &[Value],
+    now: Seconds,
+    rng: &mut impl Rng,
+) -> Plan {
     let Some(service) = cache.service(key) else {
         return Plan { releases: unused_records(cache, key, &[]), ..Plan::default() };
     };
     let plan = Plan { service_version: cache.service_version(key), ..Plan::default() };
     let mut planner = Planner { cache, key, service, now, plan };
 
-    let filled_in = planner.choose_missing_values(rng);
+    let filled_in = planner.choose_missing_values(rejected, rng);
     let desired = desired_records(cache, key, filled_in.as_ref().unwrap_or(service));
     for record in &desired {
         planner.ensure_record(record);
     }
     planner.release_unused_records(&desired);
+    planner.plan
+}
+
+/// Decides the writes that release the values which were chosen for a Service, but are not in its spec.
+pub(super) fn withdraw_choice(cache: &LedgerCache, key: &ServiceKey, now: Seconds) -> Plan {
+    let Some(service) = cache.service(key) else { return Plan::default() };
+    let plan = Plan { service_version: cache.service_version(key), ..Plan::default() };
+    let mut planner = Planner { cache, key, service, now, plan };
+    planner.release_unused_records(&desired_records(cache, key, service));
     planner.plan
 }
 
@@ -91,9 +109,9 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     /// Plans the patch that gives a pending Service all of its values. Returns the Service as it will be after that patch.
-    fn choose_missing_values(&mut self, rng: &mut impl Rng) -> Option<CachedService> {
+    fn choose_missing_values(&mut self, rejected: &[Value], rng: &mut impl Rng) -> Option<CachedService> {
         let (pending, uid) = (self.service.pending()?, &self.service.uid);
-        let complete = match fill_in_values(self.cache, self.key, uid, pending, self.now, rng) {
+        let complete = match fill_in_values(self.cache, self.key, uid, pending, rejected, self.now, rng) {
             Ok(complete) => complete,
             Err(problem) => {
                 self.plan.problems.insert(problem);
@@ -104,6 +122,8 @@ impl Planner<'_> {
         let chosen: Vec<Value> = patched.values().filter(|value| !self.service.has_value(*value)).collect();
         self.plan.chosen = self.describe(&complete, &chosen, &[]);
         self.plan.patch = spec_patch(pending, &complete);
+        self.plan.ambiguous_reservations =
+            self.cache.policy(self.now).ambiguous_reservations(&complete, None, &values_of(pending));
         Some(patched)
     }
 

@@ -2,11 +2,12 @@
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_allocators::{PortSharing, ServiceKey};
+use service_allocators::{PortSharing, ServiceKey, pools};
 
-use super::log::StoredWrites;
+use super::log::{StoredWrites, is_allocated_by_server};
 use super::plan::{Plan, decide};
 use super::problem::Reason;
+use super::rejections::Rejections;
 use crate::allocation::desired::desired_records;
 use crate::ledger::{CachedService, Changes, Ledger, LedgerCache, RecordKind};
 
@@ -51,7 +52,7 @@ fn store_records(cache: &mut LedgerCache, name: &str, uid: &str, spec: &Value) {
 }
 
 fn plan(cache: &LedgerCache, name: &str) -> Plan {
-    decide(cache, &key(name), 0, &mut rand::rng())
+    decide(cache, &key(name), &[], 0, &mut rand::rng())
 }
 
 fn released(plan: &Plan) -> Vec<&str> {
@@ -200,4 +201,63 @@ fn an_allocation_is_logged_only_once_its_last_write_is_stored() {
         stored.patched = true;
         assert_eq!(logged(&stored), ["nodePort", "clusterIP"]);
     });
+}
+
+#[test]
+fn is_allocated_by_server_recognizes_an_ip_address_without_a_uid() {
+    with_cache(|cache| {
+        cache.set_service(&service("web", "a", &with_values()), 0);
+        store_records(cache, "web", "a", &with_values());
+        assert!(!is_allocated_by_server(cache, &key("web")));
+
+        let mut address = cache.record(RecordKind::Address, "10.96.0.77").unwrap().clone();
+        address.parent_uid = None;
+        cache.set_record(address, 0);
+        assert!(is_allocated_by_server(cache, &key("web")));
+    });
+}
+
+#[rstest]
+#[case::never_in_a_service(false, 0)]
+#[case::released_by_a_service(true, 1)]
+fn remove_record_cools_down_only_a_node_port_that_a_service_had(
+    #[case] was_patched: bool,
+    #[case] cooling: usize,
+) {
+    with_cache(|cache| {
+        let pool = json!({"metadata": {"name": "gold"}, "spec": {
+            "nodePorts": [{"firstPort": 30011, "lastPort": 30012}], "coolDownSeconds": 600}});
+        cache.live.set_pool(&serde_json::from_value(pool).unwrap());
+        cache.set_service(&service("web", "a", &if was_patched { with_values() } else { pending() }), 0);
+        store_records(cache, "web", "a", &with_values());
+
+        cache.remove_service(&key("web"), 0);
+        cache.remove_record(RecordKind::Port, "30011", 0);
+        assert_eq!(cache.pool_state().cooling_down("gold", 1, 10).len(), cooling);
+    });
+}
+
+#[rstest]
+#[case::the_port("nodePort: Invalid value: 30011: denied", &["30011"])]
+#[case::the_address("failed to allocate IP 10.96.0.5.", &["10.96.0.5"])]
+#[case::another_address("10.96.0.51 is reserved", &["10.96.0.5", "30011"])]
+#[case::no_value("denied", &["10.96.0.5", "30011"])]
+fn record_avoids_the_values_that_a_rejection_names_or_else_all(
+    #[case] message: &str,
+    #[case] expected: &[&str],
+) {
+    let mut rejections = Rejections::default();
+    let chosen = [pools::Value::Address("10.96.0.5".parse().unwrap()), pools::Value::Port(30011)];
+    rejections.record(&chosen, message);
+    let avoided: Vec<String> = rejections.values().iter().map(ToString::to_string).collect();
+    assert_eq!(avoided, expected);
+}
+
+#[test]
+fn record_backs_off_if_every_value_is_rejected() {
+    let mut rejections = Rejections::default();
+    let pauses: Vec<u64> = (30000..30022)
+        .map(|port| rejections.record(&[pools::Value::Port(port)], &format!("{port} is denied")).as_secs())
+        .collect();
+    assert_eq!(pauses[15..], [0, 1, 2, 4, 8, 10, 10]);
 }

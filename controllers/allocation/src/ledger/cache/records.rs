@@ -27,6 +27,9 @@ pub(super) struct Records {
     lost: BTreeSet<RecordId>,
     /// The names of the NodePorts that users created.
     manual_ports: BTreeSet<Box<str>>,
+    /// The names of the managed NodePorts that were added after the first lists. The watch of Services shows whether a Service
+    /// ever had such a port, so deleting the NodePort starts no cool-down. The Service of an older one may have been deleted unseen.
+    watched_ports: HashSet<Box<str>>,
 }
 
 impl Records {
@@ -139,6 +142,9 @@ impl LedgerCache {
         if let Some(old_parent) = old.and_then(|old| old.parent.as_ref()) {
             self.changes.service(old_parent, &cause);
         }
+        if old.is_none() && record.kind == RecordKind::Port && record.managed && self.is_complete() {
+            self.records.watched_ports.insert(record.name.clone());
+        }
         self.track_value(&record, now);
         self.notify_services_of(&record, &cause);
         if !self.records.lost.is_empty() {
@@ -211,6 +217,9 @@ impl LedgerCache {
     fn untrack_value(&mut self, record: &Record, now: Seconds) {
         if record.kind == RecordKind::Port {
             self.records.manual_ports.remove(&record.name);
+            if self.records.watched_ports.remove(&record.name) {
+                return self.live.remove_port_without_cool_down(&record.name);
+            }
             return self.live.remove_port(&record.name, now);
         }
         self.live.remove_address(&record.name, || None, now);

@@ -1,0 +1,64 @@
+//! What the controller learns from the rejected patches of one Service: which values to avoid, and how long to pause. Pure.
+//!
+//! The API server can have rules that the controller does not know, such as an admission policy, or a cool-down that began while
+//! the controller was not running. A rule may apply to only one Service, so other Services do not avoid the values.
+
+use std::time::Duration;
+
+use service_allocators::pools::Value;
+
+/// The pause after a rejection that names a new value, because the next choice will probably be accepted.
+const SHORT_PAUSE: Duration = Duration::from_millis(100);
+/// How many rejections can get the short pause. The API server may reject every value.
+const MAX_SHORT_PAUSES: u32 = 16;
+/// The pause after any other rejection. It doubles each time, up to [`LONGEST_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// The most values that are remembered. Beyond that, the oldest are forgotten.
+const MAX_VALUES: usize = 1024;
+
+/// The rejections of one Service since its last successful reconcile.
+#[derive(Debug, Default)]
+pub(super) struct Rejections {
+    values: Vec<Value>,
+    short_pauses: u32,
+    long_pause: Duration,
+}
+
+impl Rejections {
+    /// The values that the Service should get only if no other is available.
+    pub(super) fn values(&self) -> &[Value] {
+        &self.values
+    }
+
+    /// Records a rejection, and returns the pause before the next attempt. `suspects` are the values that may have caused it.
+    /// Those that the server's message names are avoided from now on, or all of them if it names none.
+    pub(super) fn record(&mut self, suspects: &[Value], message: &str) -> Duration {
+        let named: Vec<Value> = suspects.iter().copied().filter(|value| names(message, *value)).collect();
+        let names_a_new_value = named.iter().any(|value| !self.values.contains(value));
+        self.avoid(if named.is_empty() { suspects } else { &named });
+
+        if names_a_new_value && self.short_pauses < MAX_SHORT_PAUSES {
+            self.short_pauses += 1;
+            return SHORT_PAUSE;
+        }
+        self.long_pause = (self.long_pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        self.long_pause
+    }
+
+    fn avoid(&mut self, values: &[Value]) {
+        self.values.retain(|value| !values.contains(value));
+        self.values.extend(values);
+        let excess = self.values.len().saturating_sub(MAX_VALUES);
+        self.values.drain(..excess);
+    }
+}
+
+/// Whether the message has the value as a whole word, so that `10.96.0.51` does not name `10.96.0.5`.
+fn names(message: &str, value: Value) -> bool {
+    const SEPARATORS_IN_ADDRESSES: [char; 2] = ['.', ':'];
+    let value = value.to_string();
+    message
+        .split(|c: char| !c.is_alphanumeric() && !SEPARATORS_IN_ADDRESSES.contains(&c))
+        .any(|word| word == value || word.strip_suffix(SEPARATORS_IN_ADDRESSES) == Some(&value))
+}

@@ -1,0 +1,150 @@
+//! The API server rejects the values that the allocation controller chooses, or would have warned the client about them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use http::{Method, Request, Response};
+use k8s_openapi::api::core::v1::{Event, Service};
+use kube::api::{DeleteParams, ListParams, PostParams};
+use kube::client::Body;
+use kube::{Api, Client};
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_api::crds::ServicePool;
+use service_lab_apiserver::server::Portless;
+use tokio::time::sleep;
+use tower::ServiceExt as _;
+
+use crate::stored::{Stored, settled};
+use crate::{client, lab, lead, service};
+
+/// Creates a pool for all Services, with the node ports from 30000 to `last_port`.
+async fn create_pool(client: &Client, last_port: u16, mut spec: Value) {
+    spec["serviceSelector"] = json!({});
+    spec["nodePorts"] = json!([{"firstPort": 30000, "lastPort": last_port}]);
+    let pool = serde_json::from_value(json!({"metadata": {"name": "gold"}, "spec": spec})).unwrap();
+    Api::<ServicePool>::all(client.clone()).create(&PostParams::default(), &pool).await.unwrap();
+}
+
+fn services(client: &Client) -> Api<Service> {
+    Api::default_namespaced(client.clone())
+}
+
+async fn create(client: &Client, name: &str, ports: Value) {
+    let service = service(name, &json!({"type": "NodePort", "ports": ports}));
+    services(client).create(&PostParams::default(), &service).await.unwrap();
+}
+
+/// The first node port of the Service `web`, once every Service has its values and no record is left over.
+async fn settled_node_port(client: &Client) -> i32 {
+    settled(client).await;
+    services(client).get("web").await.unwrap().spec.unwrap().ports.unwrap()[0].node_port.unwrap()
+}
+
+async fn assert_warning(client: &Client, reason: &str, text: &str) {
+    sleep(Duration::from_secs(1)).await;
+    let events = Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap().items;
+    let is_expected = |event: &Event| {
+        event.type_.as_deref() == Some("Warning")
+            && event.reason.as_deref() == Some(reason)
+            && event.message.as_ref().is_some_and(|message| message.contains(text))
+    };
+    assert!(events.iter().any(is_expected), "{events:#?}");
+}
+
+/// A client whose patches of Services are denied if `denies` is true for their body.
+fn with_admission(lab: &Portless, denies: impl Fn(&Value) -> bool + Clone + Send + 'static) -> Client {
+    let router = lab.trusting();
+    let server = tower::service_fn(move |request: Request<Body>| {
+        let (router, denies) = (router.clone(), denies.clone());
+        async move {
+            let (parts, body) = request.into_parts();
+            let body = body.collect_bytes().await.unwrap();
+            let is_patch = parts.method == Method::PATCH && parts.uri.path().contains("/services/");
+            if is_patch && denies(&serde_json::from_slice(&body).unwrap()) {
+                let status = json!({"kind": "Status", "status": "Failure", "code": 403, "message": "denied by policy"});
+                return Ok(Response::builder().status(403).body(status.to_string().into()).unwrap());
+            }
+            router.oneshot(Request::from_parts(parts, Body::from(body))).await
+        }
+    });
+    Client::new(server, "default")
+}
+
+#[rstest]
+#[case::another_port_of_the_pool(30005, 30005..=30005)]
+#[case::the_fallback(30004, 30005..=30009)]
+#[tokio::test(start_paused = true)]
+async fn a_cool_down_that_the_controller_missed_leads_to_another_choice(
+    #[case] last_port: u16,
+    #[case] expected: std::ops::RangeInclusive<i32>,
+) {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let client = client(&lab);
+    create_pool(&client, last_port, json!({"coolDownSeconds": 600})).await;
+    let ports =
+        (30000..30005).map(|port| json!({"name": format!("p{port}"), "port": port, "nodePort": port}));
+    create(&client, "old", ports.collect()).await;
+    services(&client).delete("old", &DeleteParams::default()).await.unwrap();
+
+    let leader = lead(client.clone());
+    create(&client, "web", json!([{"port": 80}])).await;
+    assert!(expected.contains(&settled_node_port(&client).await));
+    // If the pool has a usable port, the first choice may already be that one.
+    if last_port == 30004 {
+        assert_warning(&client, "AllocationRejected", "is cooling down").await;
+    }
+    leader.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_denial_that_names_no_value_leads_to_the_fallback() {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let client = client(&lab);
+    create_pool(&client, 30000, json!({})).await;
+    let leader = lead(with_admission(&lab, |patch| patch["spec"]["ports"][0]["nodePort"] == 30000));
+    create(&client, "web", json!([{"port": 80}])).await;
+
+    assert_ne!(settled_node_port(&client).await, 30000);
+    assert_warning(&client, "AllocationRejected", "denied by policy").await;
+    leader.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_denial_of_every_patch_backs_off_and_keeps_the_choice() {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let client = client(&lab);
+    create_pool(&client, 30000, json!({})).await;
+    let (is_lifted, attempts) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (lifted, counter) = (Arc::clone(&is_lifted), Arc::clone(&attempts));
+    let leader = lead(with_admission(&lab, move |patch| {
+        counter.fetch_add(usize::from(patch["spec"].is_object()), Ordering::Relaxed);
+        !lifted.load(Ordering::Relaxed)
+    }));
+    create(&client, "web", json!([{"port": 80}])).await;
+
+    sleep(Duration::from_mins(1)).await;
+    let attempts = attempts.load(Ordering::Relaxed);
+    assert!((2..=10).contains(&attempts), "{attempts} attempts in a minute");
+    assert_eq!(Stored::read(&client).await.ports.len(), 1);
+    assert_warning(&client, "AllocationRejected", "denied by policy").await;
+
+    is_lifted.store(true, Ordering::Relaxed);
+    assert_eq!(settled_node_port(&client).await, 30000);
+    leader.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reserved_node_port_that_is_assigned_by_position_gets_a_warning() {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let client = client(&lab);
+    let reservations = json!([{"namespace": "default", "name": "web", "nodePort": 30003}]);
+    create_pool(&client, 30005, json!({"reservations": reservations})).await;
+    let leader = lead(client.clone());
+    create(&client, "web", json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}])).await;
+
+    assert_eq!(settled_node_port(&client).await, 30003);
+    assert_warning(&client, "AmbiguousReservation", "port a got the reserved node port 30003").await;
+    leader.abort();
+}
