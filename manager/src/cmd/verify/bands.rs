@@ -1,4 +1,4 @@
-//! The ranges that apply to the scratch namespace, and which of their values a step may use. Pure.
+//! Computes the ranges that apply to the scratch namespace, and which of their addresses and ports a step may use. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, ops};
@@ -305,7 +305,7 @@ impl Bands {
         })
     }
 
-    /// Whether automatic allocation may give this value. It uses a range's lower band only when the upper one runs out.
+    /// Whether automatic allocation may choose this value. It uses a range's lower band only when the upper one runs out.
     pub(super) fn may_be_chosen(&self, value: Value) -> bool {
         let is_running_out = |range: &Range| {
             self.usable(range, Band::Upper, 0).filter(|value| self.is_free(*value)).nth(HEADROOM).is_none()

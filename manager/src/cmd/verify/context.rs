@@ -1,4 +1,4 @@
-//! What the steps of one run share.
+//! The state that the steps of one run share.
 
 use serde_json::Value as Json;
 use service_controllers::probe::Template;
@@ -80,7 +80,7 @@ impl<'a> Context<'a> {
         self.first_obstacle.get_or_init(|| reason.to_owned());
     }
 
-    /// Adds to the description of a step that it left out node ports, if it did. Only a policy lets the run pass without them.
+    /// Appends a note to a step's description if node ports were left out. The run can then pass only if a policy forbids them.
     pub(super) fn qualify(&self, survey: &Survey, detail: String) -> String {
         let Some(obstacle) = &survey.node_port_obstacle else { return detail };
         if let Stop::Blocked(shortage) = obstacle {

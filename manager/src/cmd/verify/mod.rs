@@ -94,7 +94,7 @@ pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
     result.map(|()| report.failed == 0)
 }
 
-/// The result ignores signals, as the clean-up must.
+/// Connects to the cluster. The returned `Api` ignores signals, because they must not interrupt the clean-up.
 async fn connect(args: &VerifyArgs) -> Result<Api, ClusterError> {
     let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
     let claim_warning = ClaimWarning::default();

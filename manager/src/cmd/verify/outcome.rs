@@ -1,4 +1,4 @@
-//! How a step ends.
+//! The outcome of a step.
 
 use std::fmt::Display;
 

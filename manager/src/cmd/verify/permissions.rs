@@ -11,7 +11,7 @@ use super::outcome::{Outcome, Stop, listed};
 /// Verbs, and a resource in the form `resource[.group][/subresource]`.
 pub(super) type Permission = (&'static [&'static str], &'static str);
 
-/// What every run needs, to learn about the cluster and to clean up.
+/// The permissions that every run needs, to inspect the cluster and to clean up.
 const COMMON: &[Permission] = &[
     (&["create", "get", "list", "patch", "delete"], "namespaces"),
     (&["create", "get", "list", "patch", "delete"], "services"),

@@ -1,4 +1,4 @@
-//! The results of a run as text, JSON and JUnit XML. Pure.
+//! Formats the results of a run as text, JSON and JUnit XML. It does no I/O.
 
 use serde::Serialize;
 use service_client::source::printable;

@@ -1,4 +1,4 @@
-//! Decides from its status and its pods whether a workload is healthy. Pure.
+//! Decides from its status and its pods whether a workload is healthy. It does no I/O.
 
 use std::collections::BTreeSet;
 

@@ -38,7 +38,8 @@ pub(super) async fn endpoints_writer(run: &Context<'_>) -> Outcome {
     Ok(format!("Endpoints are written by {seen}"))
 }
 
-/// Returns who writes the objects that `read` finds for a Service. One without pods gets an empty object, so this needs no node.
+/// Returns the field managers of the objects that `read` finds for a Service. A Service without pods gets an empty object, so this needs no
+/// node.
 async fn find_writers(
     run: &Context<'_>,
     controller: Controller,
