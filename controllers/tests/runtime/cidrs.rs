@@ -1,4 +1,4 @@
-//! The ServiceCIDR controller against a scripted API server: what is counted of its queue, and what is told of its watch.
+//! Tests the ServiceCIDR controller's queue metrics and log lines against a scripted API server.
 
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ use tower::service_fn;
 
 type Answer = UnsyncBoxBody<Bytes, Infallible>;
 
-/// What an API server says to a JSON patch whose test fails.
+/// The API server's response to a JSON patch whose `test` operation fails.
 const TEST_FAILED: &str = r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"the server rejected our request due to an error in our request","reason":"Invalid","details":{},"code":422}"#;
 
 fn text(code: u16, body: &str) -> Response<Answer> {
@@ -31,15 +31,15 @@ fn text(code: u16, body: &str) -> Response<Answer> {
     Response::builder().status(code).body(body).unwrap()
 }
 
-/// An API server with ranges that lack their finalizer.
+/// An API server with ServiceCIDRs that lack their finalizer.
 struct Server {
     ranges: usize,
-    /// How many patches are answered.
+    /// One permit for each patch that gets a response.
     patches: Semaphore,
-    /// So many writes come after somebody else's, of which the watch does not tell yet.
+    /// The number of initial patches that conflict with another client's write, which the watch has not delivered yet.
     overtaken: usize,
     patched: AtomicUsize,
-    /// When ranges were listed. These lists fail if there are no ranges.
+    /// The time of each list of ServiceCIDRs. These lists fail if `ranges` is zero.
     listed: Mutex<Vec<Instant>>,
 }
 
@@ -113,7 +113,7 @@ async fn queue_metrics_count_the_waiting_ranges() {
         let series = format!("{series}{{name=\"ipaddresses\"}} ");
         let text = exposition(&registry).unwrap();
         let value = text.lines().find_map(|line| line.strip_prefix(&series));
-        // Whole seconds will do.
+        // Whole seconds are precise enough.
         let whole = value.and_then(|value| value.split('.').next());
         whole.unwrap_or_else(|| panic!("no {series} in {text}")).parse::<u64>().unwrap()
     };
@@ -142,7 +142,7 @@ async fn queue_metrics_count_the_waiting_ranges() {
     running.await.unwrap().unwrap();
 }
 
-/// What is logged, and when.
+/// The log lines, each with the time at which it was written.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<(Instant, String)>>>);
 
@@ -157,7 +157,7 @@ impl Write for Lines {
     }
 }
 
-/// Takes down what is logged from here on.
+/// Captures the log until the guard is dropped.
 fn logged() -> (Lines, tracing::subscriber::DefaultGuard) {
     let lines = Lines::default();
     let written = lines.clone();
@@ -169,7 +169,7 @@ fn logged() -> (Lines, tracing::subscriber::DefaultGuard) {
     (lines, crate::capture_log(log))
 }
 
-/// Another leader may put the finalizer on first: the server refuses ours, and that is nothing to warn of.
+/// Another leader may add the finalizer first. The API server then rejects our patch, which needs no warning.
 #[tokio::test(start_paused = true)]
 async fn a_conflict_over_the_finalizer_logs_no_warning() {
     let server = Arc::new(Server::with(1, 1000, 3));
@@ -198,7 +198,7 @@ async fn a_failed_watch_is_retried_at_the_logged_time() {
     assert!(tried.len() > 8 && said.len() == tried.len(), "{} tries, {} lines", tried.len(), said.len());
     for ((at, wait), next) in said.iter().zip(&tried[1..]) {
         let off = (*at + *wait).duration_since(*next).max(next.duration_since(*at + *wait));
-        // Times are written in tenths of a second, from one second on.
+        // Durations of a second or more are logged to a tenth of a second.
         assert!(
             off <= Duration::from_millis(101),
             "{wait:?} was said, {:?} it was",
@@ -209,7 +209,7 @@ async fn a_failed_watch_is_retried_at_the_logged_time() {
     assert!(waits[0] < Duration::from_millis(100) && waits[8] > Duration::from_secs(5), "{waits:?}");
 }
 
-/// When the line about a failed watch of ranges was written, and when it says that the next try is.
+/// Parses the log line of a failed ServiceCIDR watch. Returns the time of the line and the retry delay that it announces.
 fn again(at: Instant, line: &str) -> Option<(Instant, Duration)> {
     let rest = line.split("watch=\"servicecidrs\"").nth(1)?.split("again=").nth(1)?;
     let text = rest.split_whitespace().next()?;

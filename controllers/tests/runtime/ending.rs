@@ -1,4 +1,4 @@
-//! How a set of controllers ends.
+//! Tests the shutdown of a set of controllers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-/// One Service without slices, and no answer to writes or watches.
+/// Lists one Service without slices. Writes and watches get no response.
 fn answer(request: &Request<Body>) -> Option<String> {
     if request.method() != Method::GET || request.uri().query().is_some_and(|q| q.contains("watch=true")) {
         return None;
@@ -87,7 +87,7 @@ async fn an_election_without_responses_is_retried_until_shutdown() {
     assert!(asked.elapsed() < Duration::from_secs(5), "ended after {:?}", asked.elapsed());
 }
 
-/// A lease that "me" holds, as the server shows it.
+/// A Lease that this replica holds, as the API server returns it.
 const HELD: &str = r#"{"metadata":{"name":"lease","namespace":"kube-system","resourceVersion":"7"},"spec":{"holderIdentity":"me","leaseDurationSeconds":15}}"#;
 const CONFLICT: &str = r#"{"kind":"Status","status":"Failure","reason":"Conflict","code":409,"message":"the object has been modified"}"#;
 
@@ -101,7 +101,7 @@ async fn a_lease_that_another_client_edited_is_kept() {
         async move {
             let about_the_lease = request.uri().path().contains("/leases/");
             let (code, body) = if about_the_lease && request.method() != Method::GET {
-                // The first write wins the lease; the next ones find it written in between.
+                // The first write acquires the Lease. Later writes conflict with another client's edit.
                 let before = counted.fetch_add(1, Ordering::Relaxed);
                 let _ = tried.send(());
                 if before == 0 { (200, HELD.to_owned()) } else { (409, CONFLICT.to_owned()) }

@@ -1,4 +1,4 @@
-//! What keeps a watch alive: a scripted API server answers, and what is taken is compared.
+//! Tests how a watch recovers from failures, by comparing the events that it delivers from a scripted API server.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -16,14 +16,14 @@ use service_controllers::watch::stream::{WatchEvent, follow};
 use tokio::sync::Notify;
 use tower::service_fn;
 
-/// Answers in their order; after the last one the server says nothing more. Asked how far it has come,
-/// it says so without the script.
+/// The API server's responses, in order. After the last one, requests hang. A request for the current resource version (`limit=1`) does not
+/// consume a response.
 #[derive(Clone, Default)]
 struct Script {
     answers: Arc<Mutex<VecDeque<(u16, String)>>>,
     asked: Arc<Mutex<Vec<String>>>,
     ended: Arc<Notify>,
-    /// Versions the server is at, one for each time it is asked; then it is far ahead.
+    /// The server's current resource version, one for each request for it. Once these are used up, the version is `u32::MAX`.
     at: Arc<Mutex<VecDeque<u32>>>,
 }
 
@@ -59,7 +59,7 @@ impl Script {
     }
 }
 
-/// What was taken, in words, until the script is at its end.
+/// Runs a watch until the script is exhausted, and returns a description of each event and failure.
 async fn taken(script: &Script, kind: ObjectKind) -> Vec<String> {
     match kind {
         ObjectKind::Slices => follow_script::<SliceWire>(script).await,
@@ -67,7 +67,7 @@ async fn taken(script: &Script, kind: ObjectKind) -> Vec<String> {
     }
 }
 
-/// Notes what is told of a watch.
+/// Records the failures that a watch reports.
 #[derive(Clone, Default)]
 struct Heard(Arc<Mutex<Vec<String>>>);
 
@@ -188,7 +188,7 @@ async fn a_list_after_an_outage_is_not_delayed() {
     let script = Script::new(&answers);
     let begun = tokio::time::Instant::now();
     assert_eq!(taken(&script, ObjectKind::Pods).await.last().unwrap(), "end");
-    // 50 ms to 6.4 s, a quarter more at most; the next one would be 12.8 s, a quarter less at least.
+    // The backoffs grow from 50 ms to 6.4 s, with up to 25% of jitter. One more backoff would add at least 75% of 12.8 s.
     assert!(begun.elapsed().as_secs() < 17, "{:?}", begun.elapsed());
 }
 
@@ -277,7 +277,7 @@ async fn an_undecodable_object_is_named_and_skipped() {
     let odd = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
     let list = r#"{"metadata":{"resourceVersion":"5"},"items":[{"metadata":{"name":"bad","namespace":"n"},"spec":7},{"metadata":{"name":"a","resourceVersion":"3"}}]}"#;
     let events = format!("{odd}\n") + &pod("ADDED", "b", 9);
-    // Once more, with the objects as texts.
+    // The list is requested a second time, to decode each object separately.
     let script = Script::new(&[(200, list), (200, list), (200, &events)]);
     let mut heard = taken(&script, ObjectKind::Pods).await;
     let told = heard.remove(1);
@@ -342,7 +342,7 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
             Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + line + "\n" + &lost)), (200, &lost)]);
         let heard = taken(&script, ObjectKind::Pods).await;
         assert!(heard[3].starts_with("failed: invalid response: "), "{line}: {heard:?}");
-        // What came after the line comes again, and the line with it, if it was an event.
+        // The resumed watch delivers the later events again. It would also repeat the invalid line, if that were an event.
         assert_eq!(
             heard.iter().filter(|word| !word.starts_with("failed")).collect::<Vec<_>>(),
             ["list", "end", "seen 6", "seen 7"],
@@ -443,7 +443,7 @@ async fn a_restored_server_is_relisted() {
             "end",
         ]
     );
-    // It may show only by an event.
+    // An event with an older resource version may be the only sign of a restore.
     let script = Script::new(&[(200, EMPTY), (200, &pod("ADDED", "a", 4)), (200, EMPTY)]);
     let heard = taken(&script, ObjectKind::Pods).await;
     let failed = "failed: resource version went back from 5 to 4";

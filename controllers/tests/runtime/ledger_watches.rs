@@ -1,4 +1,4 @@
-//! What the ledger believes when its watches do not go as they should: a scripted API server answers for each kind.
+//! Tests the ledger's cache when its watches fail. A scripted API server has separate responses for each kind.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -16,14 +16,14 @@ use service_controllers::report::metrics::{WatchMetrics, exposition};
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-/// Status codes and bodies, in their order.
+/// Status codes and bodies, in order.
 type Answers = VecDeque<(u16, String)>;
 
-/// Answers for each kind in their order. After the last one a list is empty, and a watch brings nothing.
+/// The responses for each kind, in order. After the last one, lists are empty and watches deliver nothing.
 #[derive(Clone, Default)]
 struct Script {
     answers: Arc<Mutex<BTreeMap<&'static str, Answers>>>,
-    /// The versions that the server is at when it is asked; then it is far ahead.
+    /// The server's current resource version, one for each request for it. Once these are used up, the version is `u32::MAX`.
     at: Arc<Mutex<VecDeque<u32>>>,
 }
 
@@ -91,7 +91,7 @@ fn node_port(port: u16, version: u32, of: &str) -> Value {
         "spec": {"protocols": ["TCP"], "parentRef": {"resource": "services", "namespace": "shop", "name": of}}})
 }
 
-/// A ledger that follows a script.
+/// A ledger that watches a scripted API server.
 struct Followed {
     ledger: Ledger,
     registry: Registry,
@@ -117,7 +117,7 @@ impl Followed {
         Self { ledger, registry, complete: fed.complete, end }
     }
 
-    /// Waits until it holds; the clock goes on only while nothing else does.
+    /// Waits until the condition holds. The paused clock advances only while all tasks are idle.
     async fn until(&self, what: &str, holds: impl Fn(&LedgerCache) -> bool) {
         for _ in 0..1200 {
             if self.ledger.with(|cache| holds(cache)) {
@@ -161,7 +161,7 @@ async fn a_relist_removes_the_objects_that_it_omits() {
     assert!(followed.ledger.with(|cache| cache.record(RecordKind::Port, "30005").is_some()));
 }
 
-/// A version that has expired when the watch is opened: kube's watcher alone asks for it again and again.
+/// If the resource version has expired when the watch opens, kube's own watcher would request the same version forever.
 #[tokio::test(start_paused = true)]
 async fn a_rejected_watch_version_triggers_a_relist() {
     let script = Script::of(
@@ -177,7 +177,7 @@ async fn a_rejected_watch_version_triggers_a_relist() {
     assert_eq!(followed.ledger.with(|cache| cached(cache, "a")), Some((15, "10.96.0.8".to_owned())));
 }
 
-/// etcd was restored from a backup: versions start again from there, and what is younger never was.
+/// After etcd is restored from a backup, resource versions continue from the backup, and all later changes are lost.
 #[tokio::test(start_paused = true)]
 async fn a_restored_server_replaces_the_cache() {
     let (young, made_since) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
@@ -206,7 +206,7 @@ async fn a_restored_server_replaces_the_cache() {
             list(50, &[node_port(30005, 30, "c")]),
         ],
     );
-    // All three are asked after their watches ended; then the server goes on.
+    // Each of the three watches requests the current version after it closes. After that, the server's version is ahead again.
     *script.at.lock() = [50, 50, 50].into();
     let followed = Followed::new(&script);
     followed
@@ -226,7 +226,7 @@ async fn a_restored_server_replaces_the_cache() {
         .await;
 }
 
-/// With a revision bump, only the objects are older; the list is not.
+/// After a restore with a revision bump, the objects have older resource versions, but the list has a newer one.
 #[tokio::test(start_paused = true)]
 async fn a_newer_list_of_older_objects_replaces_the_cache() {
     let relisted = |before: Value, after: Value| [list(100, &[before]), expired(), list(500, &[after])];
@@ -250,7 +250,7 @@ async fn an_undecodable_object_does_not_affect_others() {
     let script = Script::of(
         "services",
         [
-            // Read again as texts.
+            // The list is requested a second time, to decode each object separately.
             list(9, &[broken.clone(), service("a", 7, "10.96.0.7")]),
             list(9, &[broken, service("a", 7, "10.96.0.7")]),
             events(&[("MODIFIED", &spoilt), ("ADDED", &service("b", 22, "10.96.0.8"))]),
@@ -266,7 +266,7 @@ async fn an_undecodable_object_does_not_affect_others() {
     assert_eq!(followed.series("unreadable_objects", "services"), Some(2));
 }
 
-/// The same in a watch whose list was read as it came: the line counts once objects come as texts.
+/// If the list decoded without errors, the watch first fails on the event. It then reopens, and skips and counts the object.
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_event_does_not_affect_later_ones() {
     let mut spoilt = service("a", 21, "10.96.0.9");
@@ -282,7 +282,7 @@ async fn an_undecodable_event_does_not_affect_later_ones() {
     assert_eq!(followed.series("unreadable_objects", "services"), Some(1));
 }
 
-/// A proxy between that gives an empty page: it is not a list in which nothing is.
+/// An intermediate proxy may return an empty response, which must not be mistaken for an empty list.
 #[tokio::test(start_paused = true)]
 async fn a_list_without_a_version_is_ignored() {
     let script = Script::of(
@@ -305,7 +305,7 @@ async fn a_list_without_a_version_is_ignored() {
     assert!(followed.series("watch_errors", "services").is_some_and(|errors| errors >= 2));
 }
 
-/// A watch that ends as soon as it began is not opened again at once, and a server that names a time is not asked before.
+/// A watch that closes as soon as it opens must not be reopened immediately.
 #[tokio::test(start_paused = true)]
 async fn watches_back_off_if_the_server_closes_each_one() {
     let nothing = || (200, String::new());

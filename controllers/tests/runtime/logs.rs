@@ -1,4 +1,4 @@
-//! What an operator reads: one line for each event, however often something is tried.
+//! Tests the log that an operator reads: each incident gets one line, regardless of the number of retries.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 use tracing::subscriber::DefaultGuard;
 
-/// What is logged.
+/// The captured log.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<u8>>>);
 
@@ -47,10 +47,10 @@ type Answer = UnsyncBoxBody<Bytes, io::Error>;
 struct Server {
     away: AtomicBool,
     refuses: AtomicBool,
-    /// Whether it knows no credentials.
+    /// Whether it rejects all credentials.
     unauthorized: AtomicBool,
     refuses_events: AtomicBool,
-    /// Whether our kinds are not installed.
+    /// Whether our CRDs are not installed.
     lacks_ours: AtomicBool,
     /// Whether it rejects every request for Leases.
     refuses_leases: AtomicBool,
@@ -65,7 +65,7 @@ struct Server {
     cut: tokio::sync::Notify,
 }
 
-/// The kinds that are watched.
+/// The number of kinds that are watched.
 const KINDS: usize = 4;
 const SERVICE: &str = r#"{"metadata":{"name":"web","namespace":"n","uid":"u","resourceVersion":"3"},"spec":{"type":"ClusterIP","clusterIP":"10.96.0.9","clusterIPs":["10.96.0.9"],"ipFamilies":["IPv4"],"selector":{"app":"web"},"ports":[{"port":80}]}}"#;
 const CIDR: &str =
@@ -140,7 +140,7 @@ impl Server {
     }
 }
 
-/// A set of controllers that follows such a server, and what it logs.
+/// A set of controllers that runs against the scripted server, and its log.
 struct Running {
     server: Arc<Server>,
     lines: Lines,
@@ -155,7 +155,7 @@ impl Running {
         Self::start_with(server, leader_election, &[])
     }
 
-    /// With more controllers in the same process.
+    /// Also runs the controllers in `more`, in the same process.
     fn start_with(server: Server, leader_election: Option<Candidate>, more: &[Controller]) -> Self {
         let (server, lines, shutdown) = (Arc::new(server), Lines::default(), CancellationToken::new());
         let written = lines.clone();
@@ -187,7 +187,7 @@ impl Running {
         Self { server, lines, shutdown, renewed, ended, _log: log }
     }
 
-    /// The lines of so many seconds.
+    /// Waits for `seconds`, and returns the lines that were logged in that time.
     async fn lines_of(&self, seconds: u64) -> Vec<String> {
         self.lines.0.lock().clear();
         tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -240,7 +240,7 @@ fn ledger_beside(others: &Settings, controllers: &[Controller]) -> allocation::S
     }
 }
 
-/// The controllers of endpoints and those of the ledger have watches of their own, and one outage.
+/// The endpoint controllers and the ledger's controllers have separate watches, but share the state of an outage.
 #[tokio::test(start_paused = true)]
 async fn an_outage_is_logged_once_for_all_controllers() {
     let run = Running::start_with(Server::default(), None, &[Controller::Addresses, Controller::NodePorts]);
@@ -313,7 +313,7 @@ async fn new_credentials_end_the_wait_of_all_watches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_that_breaks_soon_after_an_outage_does_not_wait_for_as_long_again() {
+async fn the_backoff_of_a_watch_is_reset_after_an_outage() {
     let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
@@ -325,7 +325,7 @@ async fn a_watch_that_breaks_soon_after_an_outage_does_not_wait_for_as_long_agai
     while watches() < all + KINDS {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    // Within a second of it the server is away again, for a moment.
+    // Within a second of its recovery, the server is briefly unreachable again.
     run.server.away.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     run.lines_of(1).await;
@@ -446,7 +446,7 @@ async fn a_long_outage_is_logged_periodically_and_its_end_immediately() {
     run.server.away.store(false, Ordering::Relaxed);
     let lines = run.lines_of(5).await;
     let [line] = &lines[..] else { panic!("{lines:?}") };
-    // The first failure follows the cut after a random backoff of about 50 ms.
+    // The first failure follows the disconnect after a random backoff of about 50 ms.
     let lasted_an_hour = line.contains("lasted=360") || line.contains("lasted=3599.9s");
     assert!(line.contains("can be reached again") && lasted_an_hour, "{line}");
     let again = run.server.watches.load(Ordering::Relaxed) - watches;
@@ -495,7 +495,7 @@ async fn a_leader_with_a_stale_cache_keeps_leading(#[values(403, 429, 500)] code
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kind_that_cannot_be_listed_holds_up_only_its_readers() {
+async fn a_failing_list_blocks_only_the_controllers_that_read_its_kind() {
     let server = Server { failing: vec![("/ipaddresses", 403)].into(), ..Server::default() };
     let run = Running::start_with(server, Some(candidate()), &[Controller::Cidrs]);
     let lines = run.lines_of(20).await;
@@ -505,7 +505,7 @@ async fn a_kind_that_cannot_be_listed_holds_up_only_its_readers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_starts_is_not_blamed_on_rbac() {
+async fn a_403_from_a_starting_server_is_not_logged_as_an_rbac_error() {
     let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
     run.server.away.store(true, Ordering::Relaxed);

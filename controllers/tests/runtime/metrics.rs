@@ -1,4 +1,4 @@
-//! Every series there is, by name, type and labels: dashboards are written against these.
+//! Pins the name, type and labels of every metric, because dashboards depend on them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use service_controllers::leadership::Leadership;
 use service_controllers::objects::ObjectKind;
 use service_controllers::report::metrics::{Measured, Metrics, Planned, SyncResult, exposition};
 
-/// Name, type and labels, as upstream has them (Kubernetes 1.36) where it has them.
+/// The name, type and labels of each metric. Those that Kubernetes 1.36 also has match upstream's.
 const SERIES: &str = "
 ip_address_audit_controller_sync_duration_seconds histogram
 endpoint_health_controller_sync_duration_seconds histogram
@@ -105,7 +105,7 @@ impl Measured for Fixed {
     }
 }
 
-/// The families of a scrape: type and labels by name.
+/// Returns the type and labels of each metric family in a scrape, by name.
 fn families(text: &str) -> BTreeMap<String, (String, String)> {
     let mut families: BTreeMap<String, (String, String)> = BTreeMap::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {

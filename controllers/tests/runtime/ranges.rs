@@ -1,4 +1,4 @@
-//! What holds a ServiceCIDR that is deleted.
+//! Tests which IPAddresses block the deletion of a ServiceCIDR.
 
 use std::net::IpAddr;
 

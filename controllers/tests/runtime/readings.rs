@@ -1,10 +1,10 @@
-//! A pod compared in place against what reading it anew gives.
+//! Checks that comparing a cached pod in place gives the same result as converting the pod again.
 
 use proptest::prelude::*;
 use service_controllers::cache::{Interners, Pod};
 use service_controllers::objects::PodWire;
 
-/// Pods of few values, so that equal ones are common.
+/// Generates pods from few distinct values, so that equal pods are common.
 fn pod() -> impl Strategy<Value = serde_json::Value> {
     let word = || prop_oneof![Just("a"), Just("b")];
     let container = (word(), 1..3, any::<bool>()).prop_map(|(name, number, udp)| {
@@ -35,7 +35,7 @@ fn pod() -> impl Strategy<Value = serde_json::Value> {
     })
 }
 
-/// One in two is a copy with at most one difference.
+/// Generates pairs of pods. In half of them, the second is a copy with only its metadata, its spec or its status replaced.
 fn pair() -> impl Strategy<Value = (serde_json::Value, serde_json::Value)> {
     let parts = ["metadata", "spec", "status"];
     (pod(), pod(), 0..6_usize).prop_map(move |(a, b, mix)| match parts.get(mix) {
@@ -50,7 +50,7 @@ fn pair() -> impl Strategy<Value = (serde_json::Value, serde_json::Value)> {
 
 proptest! {
     #[test]
-    fn a_pod_is_as_before_exactly_if_reading_it_gives_the_same((before, after) in pair()) {
+    fn in_place_comparison_agrees_with_converting_the_pod_again((before, after) in pair()) {
         let read = |value: &serde_json::Value| serde_json::from_value::<PodWire>(value.clone()).unwrap();
         let (before, after) = (read(&before), read(&after));
         let mut shared = Interners::default();

@@ -11,14 +11,14 @@ use service_controllers::lease::{Candidate, Election, TermEnd};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// What happens to one request.
+/// The fault that affects one request.
 enum Fault {
     None,
     Delay(Duration),
     Status(u16),
-    /// It is carried out, and its connection breaks.
+    /// The request takes effect, and then its connection breaks.
     LostResponse,
-    /// It is carried out, and a response with this status follows after a delay.
+    /// The request takes effect, and a response with this status follows after a delay.
     LateResponse(Duration, u16),
 }
 

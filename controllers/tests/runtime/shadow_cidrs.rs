@@ -1,5 +1,5 @@
-//! service-cidr-controller beside upstream's: what that left behind in the recorded cases is what there is, ours plans on it, and
-//! its writes are withheld.
+//! Runs service-cidr-controller on each state that upstream's controller left in the recorded cases. Its writes are recorded but not
+//! applied.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ use tower::service_fn;
 
 const RANGES: &str = "/apis/networking.k8s.io/v1/servicecidrs";
 
-/// A server at rest, and what it was asked to write.
+/// An API server whose objects never change, and the writes that it received.
 #[derive(Clone, Default)]
 struct Server {
     objects: BTreeMap<&'static str, Vec<Value>>,
@@ -55,7 +55,7 @@ impl Server {
         respond(200, &json!({"metadata": {"resourceVersion": "100"}, "items": items}))
     }
 
-    /// What the controller asks to write, by method and path, while nothing changes.
+    /// Runs the controller for a minute, and returns the writes that it attempted, by method and path.
     async fn withheld(&self) -> BTreeMap<(String, String), Value> {
         let (server, shutdown) = (self.clone(), CancellationToken::new());
         let client = kube::Client::new(service_fn(move |request| server.clone().answer(request)), "default");
@@ -68,8 +68,8 @@ impl Server {
     }
 }
 
-/// A recorded range as an object. One that is deleted and that addresses hold has been for long; any other is about to go,
-/// which upstream leaves alone for ten seconds, too.
+/// Builds a ServiceCIDR from its recording. If addresses block its deletion, it was deleted a minute ago. Any other deleted one was deleted
+/// just now, so it is within the ten seconds in which upstream also leaves it alone.
 fn range(recorded: &Value) -> Value {
     let mut object = recorded.clone();
     let is_held = object.pointer("/status/conditions/0/reason").is_some_and(|reason| reason == "Terminating");
@@ -94,7 +94,7 @@ fn address(ip: &str, service: &str) -> Value {
         "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": service}}})
 }
 
-/// The states of a case that were recorded: the ranges, and the addresses that Services and others had then.
+/// Returns the recorded states of a case: the ServiceCIDRs, and the IPAddresses that Services and other owners had at that time.
 fn states(case: &Value) -> Vec<Server> {
     let mut addresses = BTreeMap::from([("kubernetes".to_owned(), address("10.96.0.1", "kubernetes"))]);
     let mut states = Vec::new();
@@ -130,7 +130,7 @@ fn cases() -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// The one difference there is: a range that addresses hold says whose they are.
+/// The only difference is that a ServiceCIDR whose deletion is blocked names the owners of the addresses that block it.
 #[tokio::test(start_paused = true)]
 async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
     let (mut looked, mut failures) = (0, Vec::new());

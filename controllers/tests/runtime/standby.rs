@@ -200,7 +200,7 @@ async fn a_new_leader_lists_each_kind_once_and_writes_only_what_is_missing(
 
 #[rstest]
 #[tokio::test(start_paused = true)]
-async fn a_kind_that_cannot_be_listed_does_not_hold_back_a_removal(
+async fn a_failing_list_does_not_delay_the_removal_of_an_endpoint(
     #[values("services", "nodes", "endpointslices", "pods")] resource: &'static str,
     #[values(Fault::ListsAreThrottled, Fault::ListsHang)] fault: Fault,
 ) {
@@ -217,7 +217,7 @@ async fn a_new_leader_that_cannot_read_pods_does_not_publish_its_old_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_does_not_wait_for_its_pods_to_pass_its_own_write() {
+async fn a_new_leader_does_not_wait_for_the_pod_cache_to_reach_its_own_write() {
     let server =
         Server { is_deleted: true, fault: Some(("pods", Fault::ListsAreThrottled)), ..Server::default() };
     let (_, writes) = server.take_over(4).await;

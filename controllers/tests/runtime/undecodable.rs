@@ -66,7 +66,7 @@ async fn undecodable_endpoints_keep_their_mirrored_slices() {
 }
 
 #[test]
-fn the_mark_ends_with_a_deletion_or_a_list_without_the_object() {
+fn the_undecodable_mark_is_cleared_by_a_deletion_or_a_list_without_the_object() {
     let (mut index, kind, names) =
         (Index::default(), ObjectKind::Services, ["deleted", "unlisted", "listed"]);
     let marked = |index: &Index| names.map(|name| index.is_undecodable(kind, &"n".into(), &name.into()));

@@ -1,4 +1,4 @@
-//! Shadow mode on every state that upstream's controllers left in the recorded cases. A store in memory is the API server.
+//! Runs shadow mode on every state that upstream's controllers left in the recorded cases. An in-memory store acts as the API server.
 
 mod replay;
 mod shadow;
@@ -11,13 +11,13 @@ use serde_json::Value;
 use service_controllers::differences::Named;
 use shadow::Found;
 
-/// Cases in which upstream leaves something until its next start. A controller that starts next to it finds that immediately.
+/// Cases in which upstream leaves an object alone until its next restart. A newly started controller finds it immediately.
 const AT_THE_START: [(&str, &str); 2] = [
     ("ep-leftover-later", "leftover Endpoints are looked for at the start, as ep-leftover-at-start shows"),
     ("eps-slice-owner-removed-by-hand", "a slice that its Service does not own is taken for somebody else's"),
 ];
 
-/// The recorded cases but those of ServiceCIDRs, by name.
+/// Returns the recorded cases with their names, except the ServiceCIDR cases.
 fn cases() -> Vec<(String, Value)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conformance/controllers");
     let mut paths: Vec<_> = std::fs::read_dir(folder)

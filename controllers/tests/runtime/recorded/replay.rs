@@ -19,7 +19,7 @@ use super::store::{Store, split};
 
 pub(crate) type Bindings = BTreeMap<String, Value>;
 
-/// The text with `${k}` replaced by what is bound.
+/// Replaces each `${key}` in the text with the value that is bound to the key.
 pub(crate) fn fill_text(text: &str, bound: &Bindings) -> Value {
     if let Some(key) = text.strip_prefix("${").and_then(|t| t.strip_suffix('}'))
         && let Some(value) = bound.get(key)
@@ -53,7 +53,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// A case before its first step.
+    /// Returns the state of a case before its first step.
     pub(crate) fn of(case: &Value) -> Self {
         let names = case["controllers"].as_array().unwrap();
         let enabled = Controller::ALL.into_iter().filter(|one| names.contains(&one.name().into())).collect();

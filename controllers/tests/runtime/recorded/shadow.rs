@@ -131,7 +131,7 @@ fn uid_of(store: &Store, kind: &str, name: &str) -> Option<Value> {
     references.find(|reference| reference["name"] == name).map(|reference| reference["uid"].clone())
 }
 
-/// An object that the recorded one replaces.
+/// Builds a concrete object from a recorded one, by filling in its placeholders.
 fn instance(expected: &Value, bound: &mut Bindings, made: &mut u32) -> Value {
     match expected {
         Value::String(text) if text.starts_with('$') && !text.starts_with("${") => {
@@ -161,7 +161,7 @@ fn instance(expected: &Value, bound: &mut Bindings, made: &mut u32) -> Value {
     }
 }
 
-/// The row of the page of differences that explains a write.
+/// Returns the row of `docs/differences.md` that explains a write.
 fn named(replay: &Replay, write: &Withheld) -> Named {
     let (plural, namespace, name_of, ..) = split(&write.path);
     let method = write.method.as_str();

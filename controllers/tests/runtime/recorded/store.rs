@@ -1,4 +1,4 @@
-//! An API server's memory, as far as the recorded cases of the controllers need it.
+//! An in-memory object store with as much API server behaviour as the controllers' recorded cases need.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub(crate) struct Store {
     pub(crate) cidrs: Vec<String>,
 }
 
-/// Plural, namespace, name and subresource of a path.
+/// Splits a path into its resource, namespace, name, subresource and query.
 pub(crate) fn split(path: &str) -> (String, String, String, String, String) {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let mut parts: Vec<&str> = path.split('/').filter(|p| !p.is_empty()).collect();
@@ -200,7 +200,7 @@ impl Store {
         self.update(plural, namespace, name, new)
     }
 
-    /// All objects of a kind in a namespace, but those called `kubernetes`.
+    /// Replaces all objects of a kind in a namespace. An existing object named `kubernetes` is not removed.
     pub(crate) fn set_all(&mut self, plural: &str, namespace: &str, objects: BTreeMap<String, Value>) {
         let stays = |(kind, of, name): &(String, String, String)| {
             kind != plural || of != namespace || name == "kubernetes"
@@ -310,7 +310,7 @@ pub(crate) fn merge(target: &mut Value, patch: &Value) {
     }
 }
 
-/// As a merge, but conditions are merged by type.
+/// Applies a merge patch, except that conditions are merged by type.
 fn strategic(target: &mut Value, patch: &Value) {
     let mut patch = patch.clone();
     if let Some(wanted) = patch["status"]["conditions"].as_array().cloned() {
