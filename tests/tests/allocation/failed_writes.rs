@@ -18,7 +18,7 @@ use tower::ServiceExt as _;
 use crate::stored::{Stored, settled};
 use crate::{client, lab, lead, service};
 
-/// Patches succeed after so many failures, because paused time would stand still in a loop without a pause.
+/// Patches succeed after this many failures, because a retry loop without a delay would keep the paused clock from advancing.
 const MOST_FAILURES: usize = 200;
 
 /// A client whose patches of Services fail with this status code, and the number of those patches.

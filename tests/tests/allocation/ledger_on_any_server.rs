@@ -1,4 +1,4 @@
-//! The ledger of addresses and node ports on whatever server there is: the lab, a kube-apiserver, a cluster.
+//! Tests the ledger of addresses and node ports on the API server that the environment selects: the lab, kube-apiserver or a cluster.
 
 use serde_json::{Value, json};
 use service_controllers::ledger::IN_USE;
@@ -13,7 +13,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const AUDITS: &str = "--controllers=ip-address-audit-controller,node-port-audit-controller";
 const LEDGER: &str = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 
-/// The controllers of the ledger beside a server, with the rights of `manifests/ledger`.
+/// Starts the ledger's controllers against an API server, with the RBAC permissions of `manifests/ledger`.
 async fn start(more: &[&str]) -> Beside {
     let arguments = [&["--leader-elect=false"], more].concat();
     Beside::start(BINARY, Account::Ledger, &[], &arguments).await.unwrap()
@@ -31,7 +31,7 @@ fn says(object: &Value, kind: &str, status: &str) -> bool {
     conditions.any(|condition| condition["type"] == kind && condition["status"] == status)
 }
 
-/// Whether a list has an Event about a Service with this reason.
+/// Whether a list has an Event with this reason about the named object.
 fn tells(list: &Value, reason: &str, name: &str) -> bool {
     let mut events = list["items"].as_array().into_iter().flatten();
     events.any(|event| event["reason"] == reason && event["involvedObject"]["name"] == name)
@@ -41,7 +41,7 @@ fn is_gone(seen: &Value) -> bool {
     seen["code"] == 404
 }
 
-/// A Service with a node port; gives its address and its port.
+/// Creates a NodePort Service, and returns its cluster IP and its node port.
 async fn node_port(cluster: &Beside, name: &str) -> (String, String) {
     let spec = json!({"type": "NodePort", "ports": [{"name": "http", "port": 80}]});
     let made = cluster.send("POST", SERVICES, &service(name, &spec)).await.unwrap();
@@ -61,7 +61,7 @@ async fn records_follow_services_and_are_recreated() {
         let uid = old["metadata"]["uid"].clone();
         move |new: &Value| new["metadata"]["uid"].is_string() && new["metadata"]["uid"] != uid
     };
-    // Whoever deletes an entry in use finds it made again.
+    // A NodePort or IPAddress object that is deleted while in use is recreated.
     cluster.send("DELETE", &entry, &Value::Null).await.unwrap();
     cluster.until("the NodePort again", &entry, is_new(&first)).await.unwrap();
     let held =
@@ -131,8 +131,8 @@ async fn ranges_and_pools_report_their_status() {
     cluster.stop().await.unwrap();
 }
 
-/// Controllers that repair otherwise, beside a server on which Services have their entries; gives the paths of the entries of their
-/// node ports.
+/// Creates the Services and waits for their NodePort objects, then restarts the audit controllers with the flags in `more`. Returns the
+/// controllers and the paths of those objects.
 async fn start_after(services: &[&str], more: &[&str]) -> (Beside, Vec<String>) {
     let cluster = start(&[AUDITS]).await;
     let namespace = &cluster.server.namespace;
@@ -150,7 +150,7 @@ async fn start_after(services: &[&str], more: &[&str]) -> (Beside, Vec<String>) 
 #[tokio::test]
 async fn repair_report_emits_events_and_changes_nothing() {
     let (cluster, entries) = start_after(&["one", "two"], &["--repair=report"]).await;
-    // The second tells that the first was told of once.
+    // By the time the second Service has its Event, a duplicate Event for the first would have appeared.
     for (name, entry) in ["one", "two"].into_iter().zip(&entries) {
         cluster.send("DELETE", entry, &Value::Null).await.unwrap();
         let told = |list: &Value| tells(list, "PortNotAllocated", name);
@@ -215,7 +215,7 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
     assert_eq!(code, 422, "{said}");
     cluster.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
-    // Without the flag the finalizers go everywhere.
+    // Without the flag, the controller removes the existing finalizers.
     let (ip, _) = node_port(&cluster, "later").await;
     let address = format!("{IP_ADDRESSES}/{ip}");
     cluster.until("the finalizer", &address, guarded).await.unwrap();
@@ -231,7 +231,8 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
 async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
     let cluster = start(&[LEDGER]).await;
     let (namespace, name) = (&cluster.server.namespace, &cluster.server.namespace);
-    // The lab has a range for its flag, which must not cover this one; another server gives no port that its flag does not have.
+    // The lab has a NodePortRange for its `--service-node-port-range`, which must not cover this one. Other API servers allocate only ports
+    // within that flag's range.
     let first = if cluster.server.is_lab() { 33000 } else { 31980 };
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": name}, "spec": {"firstPort": first, "lastPort": first + 1}});
@@ -250,7 +251,7 @@ async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
         let said = range["status"]["conditions"].to_string();
         said.contains("2 node ports are still") && said.contains(&whose)
     };
-    // On kube-apiserver the ports stay valid without the range, so they do not hold it.
+    // On kube-apiserver the ports stay valid without the range, so they do not block its deletion.
     if cluster.server.is_lab() {
         cluster.until("who holds it", &path, blocked).await.unwrap();
         for number in [0, 1] {
@@ -261,13 +262,13 @@ async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
     cluster.stop().await.unwrap();
 }
 
-/// A range that comes, is held by a Service, and goes with it.
+/// A ServiceCIDR is created and deleted. Its Services block the deletion until they are deleted too.
 #[tokio::test]
 async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     let more = ["--leader-elect=false", "--controllers=service-cidr-controller"];
     let cluster = Beside::start(BINARY, Account::Controllers, &[], &more).await.unwrap();
     let name = cluster.server.namespace.clone();
-    // Whatever ranges a cluster has, the one for benchmarks (RFC 2544) is in none.
+    // The range that RFC 2544 reserves for benchmarks does not overlap any cluster's own ranges.
     let cidr = |name: &str, cidr: &str| json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": name}, "spec": {"cidrs": [cidr]}});
     cluster.send("POST", SERVICE_CIDRS, &cidr(&name, "198.18.97.0/24")).await.unwrap();
     let path = format!("{SERVICE_CIDRS}/{name}");
@@ -278,7 +279,7 @@ async fn a_service_cidr_names_the_services_that_block_its_deletion() {
         json!(["networking.k8s.io/service-cidr-finalizer"]),
         "{ready}"
     );
-    // An API server needs a moment to give addresses of a new range.
+    // The API server needs a moment before it allocates addresses from a new ServiceCIDR.
     let services = cluster.server.path("", "services");
     for number in [1, 2] {
         let web = service(
@@ -296,7 +297,7 @@ async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     assert!(said.contains('2') && said.contains(&format!("{name}/web-1")), "{said}");
     let told = |list: &Value| tells(list, "ServiceCIDRInUse", &name);
     cluster.until("the Event", "/api/v1/namespaces/default/events", told).await.unwrap();
-    // One that lies in a live one goes at once.
+    // A ServiceCIDR that lies within another live one is removed without waiting for any Service.
     let small = format!("{name}-small");
     let whole = cluster.send("GET", &format!("{SERVICE_CIDRS}/kubernetes"), &Value::Null).await.unwrap();
     let (first, _) = whole["spec"]["cidrs"][0].as_str().unwrap().split_once('/').unwrap();

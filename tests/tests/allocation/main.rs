@@ -1,5 +1,5 @@
-//! Services of an API server that allocates nothing get and release their values through service-allocation-controller, also when
-//! its leader is killed at any write, or when two replicas lead concurrently.
+//! Tests that service-allocation-controller allocates and releases the IP addresses and node ports of Services on an API server that does
+//! not allocate. This must also hold when the leader is killed at any write, or when two replicas lead concurrently.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -130,7 +130,7 @@ async fn every_type_of_service_gets_and_releases_its_values() {
     assert_eq!(dns[0].node_port, dns[1].node_port, "one number serves both protocols");
     assert!(spec("none").await.ports.unwrap()[0].node_port.is_none());
 
-    // What an update comes to need, and what it gives up.
+    // Updates make some Services need new values, and others release theirs.
     let patch = async |name: &str, spec: Value| {
         let patch = Patch::Merge(json!({"spec": spec}));
         services.patch(name, &PatchParams::default(), &patch).await.unwrap();
@@ -230,7 +230,7 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
     leader.abort();
 }
 
-/// Ends its leader at a write: before the server sees it, or before the leader sees the answer.
+/// Stops a leader at one of its writes: either before the API server receives it, or before the leader receives the response.
 struct Fuse {
     left: AtomicUsize,
     sent: bool,
@@ -267,7 +267,7 @@ impl Fuse {
     }
 }
 
-/// One change that a user makes; what is refused is refused.
+/// Makes one random change as a user would. Rejections are ignored.
 async fn change(services: &Api<Service>, rng: &mut StdRng) {
     let name = format!("s{}", rng.random_range(0..9));
     let node = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
@@ -293,7 +293,8 @@ async fn change(services: &Api<Service>, rng: &mut StdRng) {
     }
 }
 
-/// Whoever reads the Events learns which range was full, or who has what was asked for; nothing else went wrong.
+/// Asserts that every Event names the range that was full or the Service that holds a requested value, and that no other error was
+/// reported.
 async fn events_are_clear(client: &Client) {
     for event in Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap() {
         let (reason, message) = (event.reason.unwrap_or_default(), event.message.unwrap_or_default());
@@ -307,8 +308,7 @@ async fn events_are_clear(client: &Client) {
     }
 }
 
-/// A hundred takeovers under load. Gives how long the last leader took until nothing contradicted anything, as tokio's
-/// clock counts.
+/// Runs a hundred takeovers under load. Returns how long the last leader took to reach a consistent state, on tokio's clock.
 async fn takeovers() -> Duration {
     let lab = lab(&["10.96.0.0/28"], "30000-30019");
     let client = client(&lab);
@@ -324,7 +324,7 @@ async fn takeovers() -> Duration {
             tokio::task::yield_now().await;
         }
     });
-    // One leads, and the next one begins before it has ended: the gap of a lease.
+    // Each leader starts before the previous one has stopped, as can happen when a Lease changes hands.
     let mut before: Option<JoinHandle<()>> = None;
     let mut seen = BTreeSet::new();
     for _ in 0..100 {
@@ -360,15 +360,14 @@ async fn a_hundred_takeovers_leave_no_duplicate_or_leak() {
     takeovers().await;
 }
 
-/// The clock stands while there is anything to do, so it counts only what the controllers wait by themselves: their
-/// back-off and their rests.
+/// The paused clock does not advance while there is work to do, so it measures only the controllers' own backoffs and delays.
 #[tokio::test(start_paused = true)]
 async fn after_a_hundred_takeovers_no_service_waits_two_seconds_for_its_values() {
     let took = takeovers().await;
     assert!(took <= Duration::from_secs(2), "{took:?}");
 }
 
-/// A life with every kind of write: values are given, changed and given back.
+/// Takes Services through a lifecycle with every kind of write: values are allocated, changed and released.
 async fn life(services: &Api<Service>) {
     let node = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
     let dual = json!({"ports": [{"port": 80}], "ipFamilyPolicy": "RequireDualStack"});
@@ -390,8 +389,8 @@ async fn life(services: &Api<Service>) {
     services.delete("gone", &DeleteParams::default()).await.unwrap();
 }
 
-/// The leader is killed at each of its writes in turn, before the server sees it and before it sees the answer. The next one
-/// begins where that one was.
+/// The leader is killed at each of its writes in turn, both before the API server receives the write and before the leader receives the
+/// response. The next leader continues from that state.
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
     let mut writes = 0;
@@ -423,7 +422,7 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
             };
             first.abort();
             if !blown {
-                // All of its writes have had their turn.
+                // The leader finished without being killed, so every write has been tested.
                 break;
             }
             writes += 1;
@@ -440,7 +439,7 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
     assert!(writes > 20, "{writes}");
 }
 
-/// Two lead at once, and neither knows: no value is given twice, none leaks.
+/// Two replicas lead concurrently, unaware of each other. No value may be allocated twice or leak.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_concurrent_leaders_allocate_no_value_twice() {
     let lab = lab(&["10.96.0.0/28"], "30000-30019");

@@ -1,5 +1,5 @@
-//! The allocation, audit, range, pool and ServiceCIDR controllers end where a fresh process would, in any order of objects.
-//! `ORDER_SEEDS` runs more orders.
+//! Checks that the allocation, audit, range, pool and ServiceCIDR controllers converge to the same state as a fresh process, whatever the
+//! order in which objects arrive. `ORDER_SEEDS` runs more orders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -205,7 +205,7 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_order_ends_where_a_fresh_controller_would() {
+async fn any_order_converges_to_the_state_of_a_fresh_controller() {
     for seed in seeds(8) {
         let lab = deliver(seed, spawn_ledger, &backup(), 1.0).await;
         assert_eq!(Stored::read(&lab.client()).await.complaints(), [""; 0], "seed {seed}");
@@ -213,7 +213,7 @@ async fn any_order_ends_where_a_fresh_controller_would() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_order_of_service_cidrs_ends_where_a_fresh_controller_would() {
+async fn any_order_of_service_cidrs_converges_to_the_state_of_a_fresh_controller() {
     let mut blocked = 0;
     for seed in seeds(32) {
         let lab = deliver(seed, spawn_cidrs, &cidr_backup(), 0.8).await;

@@ -1,4 +1,5 @@
-//! A user changes a Service while its values are given to it: whatever comes first, what it does not have is free at once.
+//! A user changes a Service while the controller allocates its values. In every order of events, the values that the Service does not have
+//! are released immediately.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,16 +26,16 @@ use tower::{BoxError, ServiceExt as _};
 use crate::stored::{Stored, settled};
 use crate::{lab, lead, service};
 
-/// Where the leader is held up.
+/// The point at which the leader is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Held {
-    /// Before the NodePort is made.
+    /// Before the NodePort object is created.
     BeforeEntry,
-    /// Between that and its answer.
+    /// After the NodePort object is created, but before the response arrives.
     EntryAnswer,
-    /// Before the Service gets its values.
+    /// Before the patch that writes the values to the Service.
     BeforePatch,
-    /// Between that and its answer.
+    /// After that patch is stored, but before the response arrives.
     PatchAnswer,
 }
 
@@ -52,24 +53,24 @@ impl Held {
     }
 }
 
-/// What the user does meanwhile.
+/// The change that the user makes while the leader is paused.
 #[derive(Debug, Clone, Copy)]
 enum Change {
     Type,
     Deletion,
-    /// And another one of that name is made.
+    /// The Service is deleted, and another one with the same name is created.
     Replacement,
 }
 
-/// Stands between the leader and the lab.
+/// Intercepts the requests between the leader and the lab.
 struct Gate {
     held: Held,
     used: AtomicBool,
-    /// The leader is held up.
+    /// Cancelled when the leader is paused.
     reached: CancellationToken,
-    /// It is let go.
+    /// Cancelled to let the leader continue.
     open: CancellationToken,
-    /// Watches tell it of what happened since it was held up.
+    /// Cancelled to let the watches deliver the events that occurred since the leader was paused.
     told: CancellationToken,
 }
 
@@ -110,7 +111,7 @@ impl Gate {
     }
 }
 
-/// The body of a watch that says nothing between two moments.
+/// The body of a watch response, which delivers nothing after `reached` is cancelled and until `told` is.
 struct Late {
     body: UnsyncBoxBody<Bytes, BoxError>,
     reached: CancellationToken,
@@ -147,7 +148,7 @@ async fn change(services: &Api<Service>, change: Change) {
     }
 }
 
-/// Time for all that can happen: the clock goes on when nothing else does.
+/// Lets all pending work finish. The paused clock advances only while all tasks are idle.
 async fn all_quiet() {
     tokio::time::sleep(Duration::from_millis(100)).await;
 }
@@ -182,7 +183,7 @@ async fn an_unused_value_is_released_immediately(
     let stored: Stored = settled(&client).await;
     assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
     assert_eq!(stored.ports.len(), 0);
-    // What the leader believes is what there is: nothing of it comes back.
+    // The leader's cache matches the stored state, so it recreates none of the released objects later.
     tokio::time::sleep(Duration::from_mins(2)).await;
     assert_eq!(Stored::read(&client).await.complaints(), [] as [&str; 0]);
     leader.abort();

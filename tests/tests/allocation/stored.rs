@@ -1,4 +1,4 @@
-//! What a server has stored about addresses and ports, and what of it contradicts what.
+//! Reads the Services, IPAddresses and NodePorts of an API server, and finds inconsistencies between them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use kube::{Api, Client, ResourceExt as _};
 use service_allocators::Claim;
 use service_api::crds::NodePort;
 
-/// Everything that is stored about values.
+/// A snapshot of all objects that hold or record IP addresses and node ports.
 pub(crate) struct Stored {
     pub(crate) services: Vec<Service>,
     pub(crate) addresses: Vec<IPAddress>,
@@ -26,7 +26,7 @@ impl Stored {
         Self { services, addresses, ports }
     }
 
-    /// Values that two Services have.
+    /// Returns the addresses and ports that more than one Service has.
     pub(crate) fn twice(&self) -> Vec<String> {
         let mut holders: BTreeMap<String, usize> = BTreeMap::new();
         for service in &self.services {
@@ -39,7 +39,7 @@ impl Stored {
         holders.into_iter().filter(|(_, count)| *count > 1).map(|(value, _)| value).collect()
     }
 
-    /// What contradicts what, once nothing is under way.
+    /// Returns the inconsistencies. They are meaningful only once no request is in flight.
     pub(crate) fn complaints(&self) -> Vec<String> {
         let mut complaints: Vec<String> = self.twice().into_iter().map(|v| format!("{v} twice")).collect();
         let mut wanted: BTreeMap<String, String> = BTreeMap::new();
@@ -73,7 +73,7 @@ impl Stored {
     }
 }
 
-/// Waits until nothing contradicts anything.
+/// Waits until the stored objects are consistent, and returns them.
 pub(crate) async fn settled(client: &Client) -> Stored {
     let mut last = Vec::new();
     for _ in 0..2000 {

@@ -1,4 +1,4 @@
-//! The `webhook` command in front of a lab: it knows what the lab has, over HTTPS, and ends in order.
+//! Tests the `webhook` command against a lab: it follows the lab's objects, serves HTTPS and shuts down gracefully.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ struct Webhook {
     _dir: tempfile::TempDir,
 }
 
-/// A webhook that watches the lab and is ready.
+/// Starts a webhook that watches the lab, and waits until it is ready.
 async fn webhook(lab: &Lab, more: &[&str]) -> Webhook {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
@@ -55,7 +55,7 @@ async fn ask(webhook: &Webhook, uid: &str) -> Value {
 }
 
 #[tokio::test]
-async fn it_steers_by_the_pools_that_there_are_at_the_moment() {
+async fn the_webhook_applies_a_pool_that_is_created_while_it_runs() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
     let webhook = webhook(&lab, &[]).await;
     assert_eq!(ask(&webhook, "before").await, json!({"uid": "before", "allowed": true}));
@@ -74,9 +74,9 @@ async fn it_steers_by_the_pools_that_there_are_at_the_moment() {
     lab.stop().await.unwrap();
 }
 
-/// An API server that does not trust the certificate tells nobody but its own log: the webhook says so too, once.
+/// An API server that does not trust the certificate reports that only in its own log, so the webhook also logs it, once.
 #[tokio::test]
-async fn a_client_that_does_not_trust_its_certificate_is_told_of() {
+async fn a_client_that_distrusts_the_certificate_is_logged_once() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
     let webhook = webhook(&lab, &[]).await;
     let target = Target::new(&webhook.url, tls::trusting(b"").unwrap(), None).unwrap();
@@ -98,7 +98,7 @@ async fn a_client_that_does_not_trust_its_certificate_is_told_of() {
 }
 
 #[tokio::test]
-async fn it_serves_new_connections_during_the_shutdown_delay() {
+async fn the_webhook_serves_new_connections_during_the_shutdown_delay() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
     let webhook = webhook(&lab, &["--shutdown-delay-duration=1h"]).await;
     webhook.process.signal("TERM").await.unwrap();

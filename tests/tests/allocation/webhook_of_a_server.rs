@@ -1,7 +1,7 @@
-//! The webhook where an API server asks it: the configurations and the role of `manifests/webhook`, what is recorded of what it
-//! chooses, and that nothing depends on it.
+//! Tests the webhook with an API server that calls it. The tests cover the configurations and the role in `manifests/webhook`, the records
+//! of the values that it chooses, and that Services can be created without it.
 //!
-//! Only a kube-apiserver on this machine (`KUBEBUILDER_ASSETS`) asks a webhook on this machine.
+//! Only a local kube-apiserver (`KUBEBUILDER_ASSETS`) can call a webhook on this machine.
 
 use std::collections::BTreeSet;
 
@@ -25,11 +25,11 @@ const CONFIGURATION: &str = include_str!("../../../manifests/webhook/configurati
 /// The pool has all 16 addresses of this part of the range.
 const POOL: &str = "10.96.16.0/28";
 
-/// A server that asks webhooks of this machine.
+/// Starts an API server that can call webhooks on this machine.
 async fn server() -> ApiServer {
     let server = ApiServer::start(BINARY).await.unwrap();
     assert_eq!(server.asks_no_webhook(), None, "this test needs KUBEBUILDER_ASSETS");
-    // Of this type the API server takes the name, and the port from the configuration.
+    // For an ExternalName Service, the API server takes the host from the Service and the port from the webhook configuration.
     let found = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": "service-webhook", "namespace": "kube-system"},
             "spec": {"type": "ExternalName", "externalName": "localhost"}});
@@ -39,7 +39,7 @@ async fn server() -> ApiServer {
     server
 }
 
-/// A webhook as a process, and what it asks the server for.
+/// A webhook process, and a proxy that records its requests to the API server.
 struct Webhook {
     process: Process,
     port: u16,
@@ -64,8 +64,7 @@ impl Webhook {
     }
 }
 
-/// Makes the configurations of the manifest lead to the webhook, and waits
-/// until it has put its authority into them.
+/// Applies the shipped webhook configurations with this webhook's port, and waits until it has written its CA bundle into them.
 async fn configure(server: &ApiServer, webhook: &Webhook) {
     let mut paths = Vec::new();
     for mut object in account::documents(CONFIGURATION).unwrap() {
@@ -93,13 +92,14 @@ fn is_in_pool(service: &Value) -> bool {
         .is_some_and(|ip| pool.contains(&ip.parse::<std::net::Ipv4Addr>().unwrap()))
 }
 
-/// Creates a Service in the namespace of the test; gives code and answer.
+/// Creates a Service in the test's namespace, and returns the status code and the response.
 async fn create(server: &ApiServer, name: &str, spec: &Value, query: &str) -> (u16, Value) {
     let path = server.path("", &format!("services{query}"));
     server.client.call("POST", &path, &service(name, spec)).await.unwrap()
 }
 
-/// Waits until the server asks and the webhook knows the pool: a Service gets an address of the pool. That Service goes again.
+/// Waits until the API server calls the webhook and the webhook has seen the pool, which shows when a trial Service gets an address from
+/// the pool. Each trial Service is deleted again.
 async fn until_heeded(server: &ApiServer, namespace: &str) {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     let try_it = service("tries", &json!({"ports": [{"port": 80}]}));
@@ -114,7 +114,7 @@ async fn until_heeded(server: &ApiServer, namespace: &str) {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn what_it_chooses_is_recorded_and_what_pools_forbid_is_refused() {
+async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
     let server = server().await;
     make_pool(
         &server,
@@ -125,12 +125,12 @@ async fn what_it_chooses_is_recorded_and_what_pools_forbid_is_refused() {
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
     until_heeded(&server, &server.namespace).await;
-    // A dry run shows what would be, and takes nothing.
+    // A dry run shows the address that would be chosen, and stores nothing.
     let plain = json!({"ports": [{"port": 80}]});
     let (code, shown) = create(&server, "web", &plain, "?dryRun=All").await;
     assert_eq!((code, is_in_pool(&shown)), (201, true), "{shown}");
     assert_eq!(server.client.get(&server.path("", "services/web")).await.unwrap().0, 404);
-    // One that is made is recorded by the server.
+    // The API server records the address of a created Service in an IPAddress.
     let (code, web) = create(&server, "web", &plain, "").await;
     assert_eq!((code, is_in_pool(&web)), (201, true), "{web}");
     let address = format!("{IP_ADDRESSES}/{}", web["spec"]["clusterIP"].as_str().unwrap());
@@ -140,13 +140,14 @@ async fn what_it_chooses_is_recorded_and_what_pools_forbid_is_refused() {
     let updated = server.send("PATCH", &format!("{SERVICES}/web"), &update).await.unwrap();
     let port = updated["spec"]["ports"][0]["nodePort"].as_i64().unwrap();
     assert!((31000..=31009).contains(&port), "{updated}");
-    // What is reserved for another is refused, and what the pool does not have.
+    // The webhook rejects an address that is reserved for another Service, and later a Service for which the pool has no address.
     let (code, refused) =
         create(&server, "other", &json!({"clusterIP": "10.96.16.5", "ports": [{"port": 80}]}), "").await;
     assert_eq!(code, 403, "{refused}");
     let said = refused["message"].as_str().unwrap();
     assert!(said.contains("denied the request") && said.contains("shop/till"), "{said}");
-    // 16 addresses, of which `web` has one and one is reserved; those that were shown or given back are held for seconds.
+    // The pool has 16 addresses: `web` has one, and one is reserved. Those from a dry run or a deleted Service stay held for a few seconds,
+    // so each create is retried.
     for number in 0..14 {
         eventually("an address", async || {
             let (code, made) = create(&server, &format!("s{number}"), &plain, "").await;
@@ -177,7 +178,7 @@ async fn what_it_chooses_is_recorded_and_what_pools_forbid_is_refused() {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn while_it_is_away_or_not_trusted_the_server_chooses_itself() {
+async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted() {
     let server = server().await;
     make_pool(&server, &json!({"addresses": [POOL]})).await;
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
@@ -187,7 +188,7 @@ async fn while_it_is_away_or_not_trusted_the_server_chooses_itself() {
     let plain = json!({"ports": [{"port": 80}]});
     let (code, made) = create(&server, "away", &plain, "").await;
     assert_eq!((code, is_in_pool(&made)), (201, false), "{made}");
-    // Its certificate is one of an authority that the server does not know.
+    // This webhook's certificate comes from a CA that the API server does not trust.
     let dir = tempfile::tempdir().unwrap();
     service_tls::Authority::load_or_generate(dir.path()).unwrap();
     let file = |flag: &str, name: &str| format!("--{flag}={}", dir.path().join(name).display());
@@ -197,11 +198,11 @@ async fn while_it_is_away_or_not_trusted_the_server_chooses_itself() {
     let (code, made) = create(&server, "distrusted", &plain, "").await;
     assert_eq!((code, is_in_pool(&made)), (201, false), "{made}");
     stranger.process.terminate().await.unwrap();
-    // It is there again, with another authority and at another port.
+    // The webhook returns, with another CA and on another port.
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
     until_heeded(&server, &server.namespace).await;
-    // What the server gave meanwhile is left alone by both.
+    // Neither the API server nor the webhook changes an address that was allocated in the meantime.
     let labels = json!({"metadata": {"labels": {"a": "b"}}});
     let kept = server.send("PATCH", &format!("{SERVICES}/away"), &labels).await.unwrap();
     assert!(!is_in_pool(&kept), "{kept}");

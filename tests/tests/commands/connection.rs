@@ -1,4 +1,5 @@
-//! The first request of `run`, by its kubeconfig and its real environment. One loopback listener is the server and the proxy.
+//! Tests how the kubeconfig and the environment affect the first request of `run`. One loopback listener acts as the API server and the
+//! proxy.
 
 use rstest::rstest;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! `explain` on a server and on what kubectl wrote of it: both say the same, and what is wrong is said in words.
+//! Tests that `explain` gives the same result for an API server and for a dump of it, and that it reports errors clearly.
 
 use std::path::{Path, PathBuf};
 
@@ -38,10 +38,10 @@ fn pod(name: &str, labels: &Value) -> Value {
         {"name": "c", "image": "i", "ports": [{"name": "web", "containerPort": 8080}]}]}})
 }
 
-/// The controllers of endpoints, and the one by whom each node port has its NodePort.
+/// Enables the default controllers, and the one that creates a NodePort object for each node port.
 const CONTROLLERS: &str = "--controllers=*,node-port-audit-controller";
 
-/// A Service with a ready pod, one whose readiness gate is closed, and one whose label is wrong.
+/// Starts a server with a Service and three pods: one is ready, one has an unmet readiness gate, and one has a wrong label.
 async fn start() -> Beside {
     let node = json!({"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z1"}}});
     let mut gated = pod("gated", &json!({"app": "shop", "tier": "front"}));
@@ -108,7 +108,7 @@ async fn dump(beside: &Beside, dir: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_server_and_a_dump_of_it_are_explained_alike() {
+async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
     let beside = start().await;
     let dir = tempfile::tempdir().unwrap();
     let (file, dumped) = (kubeconfig(&beside, dir.path()), dump(&beside, dir.path()).await);
@@ -178,7 +178,7 @@ async fn a_server_and_a_dump_of_it_are_explained_alike() {
 }
 
 #[tokio::test]
-async fn all_that_labels_select_is_explained() {
+async fn explain_covers_every_object_that_a_label_selector_matches() {
     let beside = start().await;
     let dir = tempfile::tempdir().unwrap();
     let (file, dumped) = (kubeconfig(&beside, dir.path()), dump(&beside, dir.path()).await);
@@ -211,7 +211,7 @@ async fn all_that_labels_select_is_explained() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_explained_is_said() {
+async fn explain_reports_invalid_input_and_missing_objects() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("dump.yaml");
     let dump = |text: &str| std::fs::write(&file, text).unwrap();

@@ -1,4 +1,4 @@
-//! `check`, `explain` and `ranges` on what load-balancer-controller and endpoint-health-controller write.
+//! Tests `check`, `explain` and `ranges` on the objects that load-balancer-controller and endpoint-health-controller write.
 
 use serde_json::{Value, json};
 use service_tests::{

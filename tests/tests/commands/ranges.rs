@@ -1,4 +1,4 @@
-//! `ranges` on a server and on what kubectl wrote of it: both say the same.
+//! Tests that `ranges` gives the same result for an API server and for a dump of it.
 
 use serde_json::{Value, json};
 use service_tests::{
@@ -18,7 +18,7 @@ async fn report(arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// How many addresses of the lower band are taken, and how many Services hold the range.
+/// Returns the number of used addresses in the default ServiceCIDR's lower band, and the number of Services that block its deletion.
 fn taken(report: &Value) -> [u64; 2] {
     let all = report["serviceCIDRs"].as_array().unwrap();
     let cidr = all.iter().find(|cidr| cidr["name"] == "kubernetes").unwrap();
@@ -26,9 +26,9 @@ fn taken(report: &Value) -> [u64; 2] {
 }
 
 #[tokio::test]
-async fn a_server_and_a_dump_of_it_have_the_same_ranges() {
+async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     let server = ApiServer::start(BINARY).await.unwrap();
-    // An API server that is not the lab has no range of ports that can be read.
+    // Unlike the lab, kube-apiserver does not publish its node port range, so the test creates one.
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": "more"}, "spec": {"firstPort": 30050, "lastPort": 30149}});
     server.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
@@ -63,7 +63,7 @@ async fn a_server_and_a_dump_of_it_have_the_same_ranges() {
     let free = |used: u64, free: u64| json!({"used": used, "free": free});
     assert_eq!((&more["lower"], &more["upper"]), (&free(0, 16), &free(1, 83)));
     assert_eq!(live["outlook"][0]["moves"]["count"], taken(&live)[1]);
-    // As kubectl finds the server; and what one namespace holds.
+    // Find the server through `KUBECONFIG`, as kubectl does, and limit the blocking Services to one namespace.
     let of = |namespace: &str| {
         let mut command = Command::new(BINARY);
         command.args(["ranges", "-n", namespace, "--output=json"]).env("KUBECONFIG", &kubeconfig);

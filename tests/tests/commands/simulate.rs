@@ -1,4 +1,4 @@
-//! `simulate` on manifests, and on a server whose controllers are done: there is nothing to write, until something is changed.
+//! Tests `simulate` on manifests, and on a cluster whose controllers have converged. There it predicts no writes until something changes.
 
 use std::process::Stdio;
 
@@ -31,7 +31,7 @@ spec:
     spec: {containers: [{name: c, image: i}]}
 ";
 
-/// What it prints of these objects; what it says if it fails.
+/// Runs `simulate` with `objects` on standard input. Returns its standard output, or its standard error if it fails.
 async fn simulate(objects: &str, arguments: &[&str]) -> Result<String, String> {
     let mut child = Command::new(BINARY)
         .arg("simulate")
@@ -42,7 +42,7 @@ async fn simulate(objects: &str, arguments: &[&str]) -> Result<String, String> {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // What does not read ends before all is written.
+    // The write can fail, because the command may exit without reading its input.
     let _ = child.stdin.take().unwrap().write_all(objects.as_bytes()).await;
     let output = child.wait_with_output().await.unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
@@ -82,7 +82,7 @@ async fn manifests_and_a_drained_node_are_simulated() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_simulated_is_said() {
+async fn simulate_reports_invalid_input() {
     for (objects, arguments, words) in [
         ("", &[][..], "use -f FILE"),
         ("kind: Secret\napiVersion: v1\nmetadata: {name: a}\n", &["-f", "-"], "the input has no Services"),
@@ -95,7 +95,7 @@ async fn what_cannot_be_simulated_is_said() {
 }
 
 #[tokio::test]
-async fn of_a_cluster_that_is_right_there_is_nothing_to_write() {
+async fn simulate_predicts_no_writes_for_a_converged_cluster() {
     let node = json!({"metadata": {"name": "n1"}});
     let pod = json!({"metadata": {"name": "p", "labels": {"app": "shop"}}, "spec": {"nodeName": "n1", "containers": [
         {"name": "c", "image": "i"}]}});
@@ -140,7 +140,7 @@ async fn of_a_cluster_that_is_right_there_is_nothing_to_write() {
     assert_eq!(of_shop(0), [], "{found:#}");
     let deleted = |kind: &str| ("Delete".to_owned(), kind.to_owned());
     assert_eq!(of_shop(1), [deleted("EndpointSlice"), deleted("Endpoints")]);
-    // Nothing of that was written. The list's own version moves with any write to etcd.
+    // The simulation wrote nothing. Only the items are compared, because the list's resource version changes with any write to etcd.
     assert_eq!(beside.send("GET", SLICES, &Value::Null).await.unwrap()["items"], before["items"]);
     beside.stop().await.unwrap();
 }

@@ -38,7 +38,7 @@ struct Fault {
     series: Series,
 }
 
-/// What Prometheus gets from a chart with some components enabled.
+/// The rules and series that Prometheus gets from the chart with some components enabled.
 struct Monitored {
     groups: Vec<Value>,
     /// The healthy series of every Service that a ServiceMonitor selects, and those of other programs.
@@ -134,7 +134,7 @@ impl Monitored {
 #[case(&["loadBalancer"])]
 #[case(&["endpointHealth"])]
 #[ignore = "needs helm and promtool"]
-fn a_healthy_cluster_is_quiet(#[case] components: &[&str]) {
+fn no_alert_fires_on_a_healthy_cluster(#[case] components: &[&str]) {
     let monitored = Monitored::new(components);
     monitored.promtool(&[monitored.case(&monitored.jobs, &[])]);
 }

@@ -1,5 +1,5 @@
-//! What `manifests/` and the Dockerfile say agrees with the program: its flags, what it serves, the role it is given, and the
-//! controllers that are switched off in kube-controller-manager.
+//! Checks that `manifests/` and the Dockerfile match the program: its flags, its endpoints, its RBAC roles, and the controllers that are
+//! disabled in kube-controller-manager.
 
 use std::collections::BTreeSet;
 
@@ -32,10 +32,11 @@ const KUSTOMIZATION: &str = include_str!("../../../manifests/kustomization.yaml"
 const KIND: &str = include_str!("../../../manifests/kind.yaml");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 const PAGE: &str = include_str!("../../../docs/on-a-cluster.md");
-/// What kubeadm gives kube-controller-manager, and an argument of the same name replaces (kubeadm, `controlplane/manifests.go`).
+/// kubeadm's default `--controllers` for kube-controller-manager, which an extra argument of the same name replaces (see kubeadm's
+/// `controlplane/manifests.go`).
 const OF_KUBEADM: [&str; 3] = ["*", "bootstrapsigner", "tokencleaner"];
 
-/// An object of a manifest, all of whose fields its type has: what it has not is gone when it is written again.
+/// Decodes a manifest, and asserts that it has no unknown fields. Those would be missing when the object is encoded again.
 fn strict<T: DeserializeOwned + Serialize>(object: &Value) -> T {
     let typed: T = serde_json::from_value(object.clone()).unwrap();
     assert_eq!(&serde_json::to_value(&typed).unwrap(), object, "a field is unknown or not in its form");
@@ -55,7 +56,7 @@ fn container() -> Container {
     container
 }
 
-/// What the command line makes of the container's arguments.
+/// Parses the container's arguments with the program's command-line parser.
 fn run_args() -> RunArgs {
     let arguments = container().args.unwrap();
     let words = std::iter::once("service-controller-manager").chain(arguments.iter().map(String::as_str));
@@ -65,7 +66,7 @@ fn run_args() -> RunArgs {
     }
 }
 
-/// The names of the controllers that the container is told to run.
+/// The names of the controllers that the container's arguments enable.
 fn ours() -> BTreeSet<String> {
     run_args().controllers.selection.enabled().map(|controller| controller.name().to_owned()).collect()
 }
@@ -118,7 +119,7 @@ fn the_pod_runs_as_the_account_that_has_the_roles() {
 }
 
 #[test]
-fn the_replicas_agree_by_the_lease_that_the_role_is_about() {
+fn the_role_names_the_lease_that_leader_election_uses() {
     let (args, role) = (run_args().lease, roles().role);
     assert!(args.leader_elect && deployment().spec.replicas == Some(2));
     assert_eq!(role.metadata.namespace.as_ref(), Some(&args.leader_elect_resource_namespace));
@@ -140,7 +141,7 @@ fn the_selectors_find_the_pods() {
 }
 
 #[test]
-fn the_pod_can_do_no_more_than_it_must() {
+fn the_pod_runs_with_least_privilege() {
     let (pod, container) = (pod(), container());
     let whole = pod.security_context.unwrap();
     assert_eq!(
@@ -167,7 +168,7 @@ fn probes() -> Vec<HTTPGetAction> {
 }
 
 #[tokio::test]
-async fn the_kubelet_asks_for_what_the_process_serves() {
+async fn the_process_serves_the_paths_that_the_kubelet_probes() {
     let (args, container) = (run_args(), container());
     let [port] = <[_; 1]>::try_from(container.ports.unwrap()).unwrap();
     assert_eq!(
@@ -251,7 +252,7 @@ struct KustomizeImage {
 }
 
 #[test]
-fn the_image_is_the_one_that_the_dockerfile_makes() {
+fn the_manifests_use_the_image_that_the_dockerfile_builds() {
     let kustomization: Kustomization = serde_saphyr::from_str(KUSTOMIZATION).unwrap();
     assert_eq!(
         (kustomization.api_version.as_str(), kustomization.kind.as_str()),
@@ -318,7 +319,7 @@ struct Argument {
     value: String,
 }
 
-/// The list of controllers that a kubeadm configuration asks for, by the form of its version.
+/// Returns the API version and the `--controllers` list of a kubeadm configuration, whose format depends on that version.
 fn of_kubeadm(text: &str) -> (String, String) {
     let (version, kind, list) = if text.contains("kubeadm.k8s.io/v1beta3") {
         let patch: ClusterConfiguration<MapOfArguments> = serde_saphyr::from_str(text).unwrap();
@@ -333,7 +334,8 @@ fn of_kubeadm(text: &str) -> (String, String) {
     (version, list)
 }
 
-/// Holds a list for kube-controller-manager against kubeadm's own and what the Deployment runs.
+/// Asserts that a `--controllers` list for kube-controller-manager keeps kubeadm's defaults, and disables exactly the controllers that the
+/// Deployment runs.
 fn switches_off_what_runs_here(list: &str) {
     let (off, on): (Vec<&str>, Vec<&str>) = list.split(',').partition(|name| name.starts_with('-'));
     assert_eq!(on, OF_KUBEADM);
@@ -341,7 +343,7 @@ fn switches_off_what_runs_here(list: &str) {
 }
 
 #[test]
-fn kind_switches_off_what_the_deployment_runs() {
+fn kind_disables_the_controllers_that_the_deployment_runs() {
     let cluster: KindCluster = serde_saphyr::from_str(KIND).unwrap();
     assert_eq!((cluster.kind.as_str(), cluster.api_version.as_str()), ("Cluster", "kind.x-k8s.io/v1alpha4"));
     assert!(cluster.nodes.iter().all(|node| ["control-plane", "worker"].contains(&node.role.as_str())));
@@ -355,14 +357,14 @@ fn kind_switches_off_what_the_deployment_runs() {
     }
 }
 
-/// The blocks of a page in a language.
+/// Returns the code blocks of a Markdown page that are in the given language.
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     page.split(&fence).skip(1).map(|rest| rest.split_once("\n```").unwrap().0).collect()
 }
 
 #[test]
-fn the_page_says_what_the_files_say() {
+fn the_cluster_guide_matches_the_manifests() {
     let configurations: Vec<&str> =
         blocks(PAGE, "yaml").into_iter().filter(|block| block.contains("ClusterConfiguration")).collect();
     let versions: Vec<String> = configurations
@@ -389,7 +391,7 @@ fn the_page_says_what_the_files_say() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kubectl"]
-async fn kubectl_takes_the_manifests() {
+async fn kubectl_applies_the_manifests() {
     let manifests = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests");
     for program in programs().await {
         let lab = Person::start(BINARY, program, &["--nodes", "2"]).await;

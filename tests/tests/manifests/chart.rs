@@ -128,7 +128,7 @@ fn monitoring_renders_its_folder() {
 
 #[test]
 #[ignore = "needs helm and kubectl"]
-fn a_config_map_gives_the_pod_of_proxy_kubeadm() {
+fn the_config_map_value_renders_the_pod_of_the_proxy_kubeadm_folder() {
     let name = "DaemonSet/service-node-proxy";
     let (chart, folder) = (normalized(template(EVERYTHING).unwrap()), normalized(kustomize("proxy-kubeadm")));
     let (chart, folder) = (pod(&chart, name), pod(&folder, name));
@@ -226,7 +226,7 @@ fn every_object_is_labelled_and_no_pod_matches_another_workloads_selector() {
     }
 }
 
-/// Where objects mention kube-system, other than in the conditions that exempt its Services, and as the
+/// Returns the objects that mention kube-system. It ignores the conditions that exempt that namespace's Services, and the reference to the
 /// Namespace whose UID identifies the cluster.
 fn in_kube_system(objects: &[Value]) -> Vec<String> {
     let all = objects.iter().map(Value::to_string);

@@ -1,4 +1,4 @@
-//! What the chart reads from the cluster, on kube-apiserver, which also validates every object.
+//! Tests the chart's lookups in the cluster. They run on kube-apiserver, which also validates every object.
 
 use service_tests::{
     api_server::{ApiServer, ranges},

@@ -1,4 +1,4 @@
-//! `manifests/ledger` agrees with the program: its flags, and the role with what the controllers ask for.
+//! Checks that `manifests/ledger` matches the program: its flags parse, and its role matches the controllers' requests.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ fn arguments() -> Vec<String> {
 }
 
 #[test]
-fn the_arguments_are_flags_and_the_port_is_the_one_that_is_open() {
+fn the_arguments_parse_and_the_port_selectors_and_lease_match() {
     let words = std::iter::once("service-controller-manager".to_owned()).chain(arguments());
     let Command::Run(RunArgs { serving, lease, controllers, .. }) =
         Cli::try_parse_from(words).unwrap().command
@@ -64,7 +64,7 @@ fn the_arguments_are_flags_and_the_port_is_the_one_that_is_open() {
     assert!(rules.allow(&lease));
 }
 
-/// Everything that the controllers do: a port that is taken, renamed and given back, a range and a pool that come and go.
+/// Triggers the controllers' work: it creates a NodePort Service, renames its port, and creates a NodePortRange and a ServicePool.
 async fn live(beside: &Beside) {
     let web =
         service("web", &json!({"type": "NodePort", "ports": [{"name": "a", "port": 80, "nodePort": 30080}]}));
@@ -85,7 +85,7 @@ async fn live(beside: &Beside) {
 }
 
 #[tokio::test]
-async fn the_role_is_what_the_controllers_ask_for() {
+async fn the_role_matches_the_requests_of_the_controllers() {
     let controllers = arguments().into_iter().find(|argument| argument.starts_with("--controllers")).unwrap();
     let lease = "--leader-elect-resource-name=service-ledger";
     let beside = Beside::start(BINARY, Account::Ledger, &[], &[&controllers, lease]).await.unwrap();
@@ -100,7 +100,7 @@ async fn the_role_is_what_the_controllers_ask_for() {
     let rules = Account::Ledger.rules().unwrap();
     let refused: Vec<&Asked> = asked.iter().filter(|asked| !rules.allow(asked)).collect();
     assert!(refused.is_empty(), "the role does not allow {refused:#?}");
-    // What the lab does itself in the transaction of a Service, so that nobody asks for it here.
+    // The lab handles these resources itself, in the transaction that writes a Service, so the controllers need not request them here.
     let of_the_server = ["ipaddresses", "nodeports", "services", "events"];
     let used: BTreeSet<String> = asked.iter().map(|a| written(a.verb, &a.group, &a.resource)).collect();
     let unused: Vec<String> = rules

@@ -1,4 +1,5 @@
-//! `manifests/monitoring`: alerts and dashboard are what Prometheus and Grafana read, and ask for nothing that there is not.
+//! Checks that the alerts and the dashboard in `manifests/monitoring` are valid for Prometheus and Grafana, and query only metrics that
+//! exist.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ const DASHBOARD: &str = include_str!("../../../manifests/monitoring/dashboard.js
 const KUSTOMIZATION: &str = include_str!("../../../manifests/monitoring/kustomization.yaml");
 const OF_THE_LEDGER: &str = "--controllers=*,service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 
-/// The rules: name of the alert and the rule.
+/// Returns each alerting rule with the name of its alert.
 fn rules() -> Vec<(String, Value)> {
     let object: Value = serde_saphyr::from_str(ALERTS).unwrap();
     let groups = object["spec"]["groups"].as_array().unwrap().clone();
@@ -23,7 +24,7 @@ fn rules() -> Vec<(String, Value)> {
     rules.map(|rule| (rule["alert"].as_str().unwrap().to_owned(), rule)).collect()
 }
 
-/// The expressions of the dashboard, by the title of their panel, with an interval where Grafana puts one in.
+/// Returns the dashboard's expressions, each with the title of its panel. Grafana's interval variable is replaced by a fixed interval.
 fn panels() -> Vec<(String, String)> {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().clone();
@@ -42,7 +43,7 @@ fn parsed(whose: &str, expression: &str) -> Expr {
     parse(expression).unwrap_or_else(|error| panic!("{whose}: {expression}: {error}"))
 }
 
-/// Collects the metrics that an expression asks for.
+/// Collects the metrics that an expression queries.
 #[derive(Default)]
 struct Asked(BTreeSet<String>);
 
@@ -67,7 +68,7 @@ impl ExprVisitor for Asked {
 }
 
 #[test]
-fn every_rule_parses_and_says_what_to_do() {
+fn every_rule_parses_and_has_a_summary_a_description_and_a_severity() {
     for (name, rule) in rules() {
         parsed(&name, rule["expr"].as_str().unwrap());
         for text in ["summary", "description"] {
@@ -89,7 +90,7 @@ fn the_kustomization_has_all_files_of_its_folder() {
 }
 
 #[tokio::test]
-async fn every_metric_that_is_asked_for_exists() {
+async fn every_queried_metric_exists() {
     let open = "--authorization-always-allow-paths=/metrics,/readyz";
     let beside = Beside::start(BINARY, Account::Admin, &[], &[open, OF_THE_LEDGER]).await.unwrap();
     beside.until_logged(&["leading"]).await.unwrap();

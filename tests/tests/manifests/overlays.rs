@@ -1,4 +1,4 @@
-//! What `kubectl apply -k` makes of the overlays agrees with the program: flags, ports, selectors, and roles with what is asked for.
+//! Checks that the rendered overlays match the program: flags, ports, selectors, and the roles that its requests need.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -35,7 +35,7 @@ fn file(path: &str) -> Vec<Value> {
     read(&std::fs::read_to_string(manifests().join(path)).unwrap())
 }
 
-/// What kustomize makes of a folder.
+/// Renders a folder with kustomize.
 async fn rendered(folder: &str) -> Vec<Value> {
     let program = programs().await.remove(0);
     let output =
@@ -50,7 +50,7 @@ fn all<T: DeserializeOwned>(objects: &[Value], kind: &str) -> Vec<T> {
     of_kind.map(|object| serde_json::from_value(object.clone()).unwrap()).collect()
 }
 
-/// The pods of the Deployment or DaemonSet in these objects.
+/// The pod template of the Deployment or DaemonSet among these objects.
 fn pods(objects: &[Value]) -> PodTemplateSpec {
     let deployments = all::<Deployment>(objects, "Deployment").into_iter().map(|d| d.spec.template);
     let daemons = all::<DaemonSet>(objects, "DaemonSet").into_iter().map(|d| d.spec.template);
@@ -71,7 +71,7 @@ fn run_args(objects: &[Value]) -> RunArgs {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn every_folder_is_one_whole() {
+async fn every_folder_renders_unique_objects_and_its_service_account() {
     for folder in [".", "crds", "ledger", "allocation", "shadow", "webhook", "proxy", "endpoint-health"] {
         let objects = rendered(folder).await;
         let names: BTreeSet<(String, String)> = objects
@@ -89,7 +89,7 @@ async fn every_folder_is_one_whole() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn allocation_is_the_ledger_and_one_controller_more() {
+async fn the_allocation_overlay_adds_one_controller_to_the_ledger() {
     let objects = rendered("allocation").await;
     let enabled = |objects: &[Value]| -> BTreeSet<String> {
         run_args(objects).controllers.selection.enabled().map(|c| c.name().to_owned()).collect()
@@ -100,7 +100,7 @@ async fn allocation_is_the_ledger_and_one_controller_more() {
 }
 
 #[test]
-fn policies_are_about_the_pods_and_open_the_ports_that_are_served() {
+fn policies_select_the_pods_and_open_the_served_ports() {
     for (policies, workload) in [
         ("policies.yaml disruption-budget.yaml", "deployment.yaml"),
         ("ledger/deployment.yaml", "ledger/deployment.yaml"),
@@ -141,7 +141,7 @@ fn policies_are_about_the_pods_and_open_the_ports_that_are_served() {
 }
 
 #[test]
-fn what_is_scraped_is_there() {
+fn service_monitors_select_the_metrics_port_of_their_pods() {
     for (folder, workload) in [
         ("ledger", "ledger/deployment.yaml"),
         ("shadow", "shadow/deployment.yaml"),
@@ -171,7 +171,7 @@ fn what_is_scraped_is_there() {
     }
 }
 
-/// What is asked for and not allowed, and what is allowed and never asked for.
+/// Returns the requests that the rules do not allow, and the permissions that no request used.
 fn compare(rules: &Rules, asked: &BTreeSet<Asked>) -> (Vec<Asked>, Vec<String>) {
     let refused = asked.iter().filter(|asked| !rules.allow(asked)).cloned().collect();
     let used: BTreeSet<String> = asked.iter().map(|a| written(a.verb, &a.group, &a.resource)).collect();
@@ -179,7 +179,7 @@ fn compare(rules: &Rules, asked: &BTreeSet<Asked>) -> (Vec<Asked>, Vec<String>) 
 }
 
 #[tokio::test]
-async fn who_only_plans_may_only_read() {
+async fn the_shadow_role_is_read_only_and_allows_its_requests() {
     let objects = [file("shadow/rbac.yaml"), file("shadow/deployment.yaml")].concat();
     let args = run_args(&objects);
     assert!(args.shadow);
@@ -202,7 +202,7 @@ async fn who_only_plans_may_only_read() {
     let rules = Rules::read(objects).unwrap();
     let (refused, unused) = compare(&rules, &asked);
     assert!(refused.is_empty(), "the role does not allow {refused:#?}");
-    // What a difference is about is read when it is told; which kinds that are is a matter of what differs.
+    // Shadow mode gets objects only to report a difference, so which `get` permissions it uses depends on the differences.
     let writes: Vec<&String> = unused.iter().filter(|rule| !rule.starts_with("get ")).collect();
     assert!(writes.is_empty(), "allowed and never asked for: {writes:?}");
     let verbs = ["create", "update", "patch", "delete", "deletecollection"];
@@ -213,7 +213,7 @@ async fn who_only_plans_may_only_read() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn who_allocates_may_write_services() {
+async fn the_allocation_role_allows_writing_services() {
     let objects = rendered("allocation").await;
     let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
     let server = ApiServer::lab(BINARY, &["--controllers=none", "--allocation=reconcile"]).await.unwrap();

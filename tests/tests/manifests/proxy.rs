@@ -1,4 +1,4 @@
-//! `manifests/proxy` agrees with the program: its flags are known, its ports are the proxy's, and its role allows what it asks for.
+//! Checks that `manifests/proxy` matches the program: its flags parse, its ports are the proxy's, and its role allows the proxy's requests.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ fn arguments() -> ProxyArgs {
 }
 
 #[test]
-fn the_command_line_knows_the_arguments() {
+fn the_arguments_of_the_daemon_set_parse() {
     let args = arguments();
     assert_eq!(args.hostname_override.as_deref(), Some("one"));
     assert!(KUSTOMIZATION.contains("--cluster-cidr="), "pod traffic is recognised by its CIDR");
@@ -47,7 +47,7 @@ fn the_command_line_knows_the_arguments() {
 }
 
 #[test]
-fn it_is_on_every_node_in_its_network_and_may_change_rules() {
+fn the_proxy_runs_on_every_node_with_host_network_and_net_admin() {
     let pod = daemon_set().spec.template.spec.unwrap();
     assert_eq!(pod.host_network, Some(true));
     let tolerated = pod.tolerations.unwrap();
@@ -75,7 +75,7 @@ fn the_probes_use_the_proxys_own_port() {
 }
 
 #[test]
-fn the_role_is_what_the_proxy_asks_for() {
+fn the_role_matches_the_requests_of_the_proxy() {
     let objects: Vec<Value> =
         RBAC.split("\n---\n").map(|text| serde_saphyr::from_str(text).unwrap()).collect();
     let name = |kind: &str, pointer: &str| {

@@ -68,7 +68,7 @@ fn accounts_write_only_what_the_table_lists(shell: &Shell, except: &[&str]) {
         let readable = resources(&rules, |_| true);
         assert!(!readable.contains("secrets") && !readable.contains("*"), "{account}: {readable:?}");
         let mut written = resources(&rules, |verb| !["get", "list", "watch"].contains(&verb));
-        // A review is a question, and a finalizer permission only lets an owner reference block a deletion.
+        // Creating a review stores nothing, and a finalizer permission only lets an owner reference block a deletion.
         written.retain(|resource| {
             !["events", "leases"].contains(&&**resource)
                 && !resource.ends_with("reviews")

@@ -16,7 +16,7 @@ const DEPLOYMENT: &str = include_str!("../../../manifests/webhook/deployment.yam
 const CONFIGURATION: &str = include_str!("../../../manifests/webhook/configuration.yaml");
 const RBAC: &str = include_str!("../../../manifests/webhook/rbac.yaml");
 
-/// The object of a kind in a file, all of whose fields its type has.
+/// Decodes the object of this kind in a file, and asserts that it has no unknown fields.
 fn object<T: DeserializeOwned + Serialize>(file: &str, kind: &str) -> T {
     let all = file.split("\n---\n").map(|text| serde_saphyr::from_str::<Value>(text).unwrap());
     let object = all.into_iter().find(|object| object["kind"] == kind).unwrap();
@@ -39,7 +39,7 @@ fn args() -> WebhookArgs {
 }
 
 #[test]
-fn the_configurations_lead_to_the_webhook() {
+fn the_configurations_point_to_the_webhook() {
     let service: Service = object(DEPLOYMENT, "Service");
     let (namespace, name) = (service.metadata.namespace.unwrap(), service.metadata.name.unwrap());
     let args = args();
@@ -86,7 +86,7 @@ fn the_disruption_budget_selects_the_replicas() {
 }
 
 #[test]
-fn the_account_has_the_role_and_the_pods_have_the_account() {
+fn the_pods_use_the_service_account_that_is_bound_to_the_role() {
     let account: ServiceAccount = object(RBAC, "ServiceAccount");
     let role: ClusterRole = object(RBAC, "ClusterRole");
     let binding: ClusterRoleBinding = object(RBAC, "ClusterRoleBinding");

@@ -1,7 +1,7 @@
-//! The page in a real browser, headless Chromium: opened by the link that the lab prints, used by pointer and by keys, light
-//! and dark, narrow and wide. With `PAGE_PICTURES=DIR` it keeps pictures of what it saw.
+//! Tests the web UI in headless Chromium. The tests open the link that the lab prints, use the mouse and the keyboard, and cover light and
+//! dark themes in narrow and wide windows. With `PAGE_PICTURES=DIR` they save screenshots.
 //!
-//! Needs Debian's `chromium` and `chromium-driver`, or the same by other means.
+//! They need Debian's `chromium` and `chromium-driver` packages, or the same programs from another source.
 
 use serde_json::{Value, json};
 use service_tests::cluster::{SERVICES, service};
@@ -11,12 +11,12 @@ use crate::viewer::{Host, Viewer};
 
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/servicepools";
 
-/// What the map of the page says of the cell that is chosen.
+/// The text of the panel that describes the selected cell of the map.
 const PANEL: &str = "document.querySelector('.panel').textContent";
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn a_person_looks_at_addresses_and_ports() {
+async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     let viewer = Viewer::start(&[]).await;
     viewer.browser.look(1400, 1000, false).await.unwrap();
     viewer.create("web", &json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30080}]})).await;
@@ -26,12 +26,12 @@ async fn a_person_looks_at_addresses_and_ports() {
     viewer.go("#/addresses").await;
     viewer.until("document.querySelectorAll('.cards .card').length === 2").await;
     viewer.until("document.querySelector('h1').textContent === 'Addresses'").await;
-    // The address is found, on the map and beside it.
+    // A search selects the address on the map, and shows it in the panel.
     viewer.browser.run("document.querySelector('#find-addresses').focus()").await.unwrap();
     viewer.browser.press(&["1", "0", ".", "9", "6", ".", "0", ".", "7", "7", "Enter"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.0.77') && {PANEL}.includes('default/web')")).await;
     viewer.picture("address-light").await;
-    // By keys: to the next address, and up again.
+    // The keyboard moves to the next address, back to the allocated one, and up one level.
     viewer.browser.run("document.querySelector('.cells').focus()").await.unwrap();
     viewer.browser.press(&["ArrowRight"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.0.78') && {PANEL}.includes('Free')")).await;
@@ -42,13 +42,13 @@ async fn a_person_looks_at_addresses_and_ports() {
     viewer.until(&format!("{PANEL}.includes('default/web')")).await;
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until("document.querySelectorAll('.path li').length === 1").await;
-    // By the pointer: what is under it is said beside it.
+    // Hovering over a cell shows its tooltip.
     let at = viewer.value("(() => { const box = document.querySelector('.cells canvas').getBoundingClientRect(); return [box.left + 110, box.top + 4]; })()").await;
     let [x, y] = [0, 1].map(|n| at[n].as_f64().unwrap_or_default().round());
     #[allow(clippy::cast_possible_truncation)] // a window is some thousand points wide
     viewer.browser.point(x as i64, y as i64, false).await.unwrap();
     viewer.until("!document.querySelector('.tip').hidden && document.querySelector('.tip').textContent.startsWith('10.96.0.0 to 10.96.1.255: 2 of 512 allocated')").await;
-    // An address that is taken while somebody looks.
+    // An address that is allocated while the view is open appears in it.
     viewer.create("late", &json!({"clusterIP": "10.96.0.99", "ports": [{"port": 80}]})).await;
     viewer.until("document.querySelector('main p').textContent.startsWith('3 addresses allocated')").await;
     viewer.browser.look(1400, 1000, true).await.unwrap();
@@ -61,7 +61,7 @@ async fn a_person_looks_at_addresses_and_ports() {
         .await;
     viewer.until("document.querySelector('.holders-list').getAttribute('aria-rowcount') === '2'").await;
     viewer.picture("ports-dark").await;
-    // Why: one click, and the keyboard is in the drawer until it is closed.
+    // One click opens the explanation in a drawer, which keeps the keyboard focus until it is closed.
     viewer.browser.run("document.querySelector('.panel .why').click()").await.unwrap();
     viewer.until("document.querySelector('dialog').open && document.querySelector('.explained').textContent.includes('web')").await;
     viewer.picture("why-dark").await;
@@ -74,7 +74,7 @@ async fn a_person_looks_at_addresses_and_ports() {
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
+async fn the_service_and_reconcile_views_show_live_changes() {
     let viewer = Viewer::start(&["--nodes=3", "--zones=a,b,c"]).await;
     viewer.browser.look(1400, 1100, false).await.unwrap();
     let spec = json!({"selector": {"app": "web"}, "trafficDistribution": "PreferSameZone", "ports": [{"name": "http", "port": 80}]});
@@ -107,7 +107,7 @@ async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
     let wide = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
     assert_eq!(viewer.value(wide).await, true, "a narrow window needs no scrolling sideways");
     viewer.browser.look(1400, 1100, false).await.unwrap();
-    // What goes is told at once.
+    // The view shows the deletion of a pod without a reload.
     viewer
         .lab
         .client
@@ -129,7 +129,7 @@ async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
+async fn the_maps_show_reserved_and_cooling_values() {
     let viewer = Viewer::start(&[]).await;
     viewer.browser.look(1400, 1000, false).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "banks"}, "spec": {
@@ -146,7 +146,7 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
         .await;
     viewer.until("document.querySelector('.legend').textContent.includes('reserved for a Service')").await;
     viewer.picture("kept-light").await;
-    // One that is over is none.
+    // An expired reservation is not shown.
     viewer.browser.run("document.querySelector('.cells').focus()").await.unwrap();
     viewer.browser.press(&["ArrowRight"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.4.10') && !{PANEL}.includes('reserved for')")).await;
@@ -179,7 +179,7 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn full_ranges_and_pools_are_called_full() {
+async fn full_ranges_and_pools_are_shown_as_full() {
     const SUMMARY: &str = "document.querySelector('main p').textContent";
     const STATES: &str =
         "[...document.querySelectorAll('.cards .tag:first-child')].map((tag) => tag.textContent).join()";
@@ -214,7 +214,7 @@ async fn full_ranges_and_pools_are_called_full() {
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn who_has_no_session_is_asked_for_a_token() {
+async fn a_user_without_a_session_is_asked_for_a_token() {
     let viewer = Viewer::start(&[]).await;
     // The link was cut in the middle of an escape.
     viewer
@@ -243,7 +243,7 @@ async fn who_has_no_session_is_asked_for_a_token() {
 #[case::run(Host::Run)]
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn every_view_has_its_content_and_names_and_needs_no_pointer(#[case] host: Host) {
+async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[case] host: Host) {
     let viewer = Viewer::start_on(host, &["--nodes=1"]).await;
     viewer.browser.look(1400, 1000, false).await.unwrap();
     let ports = json!([{"port": 80, "nodePort": 30080}]);
@@ -298,7 +298,7 @@ async fn every_view_has_its_content_and_names_and_needs_no_pointer(#[case] host:
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_arithmetic_of_the_browser() {
+async fn the_javascript_model_computes_addresses_cells_and_problems() {
     let viewer = Viewer::start(&[]).await;
     viewer.open().await;
     let model =

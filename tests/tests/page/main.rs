@@ -1,4 +1,4 @@
-//! The web page, over HTTP and in a browser.
+//! Tests the web UI, over HTTP and in a browser.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

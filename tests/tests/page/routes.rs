@@ -1,4 +1,4 @@
-//! The page of `lab` and of `run --page`: who gets to see it, what it shows, and what it is told as it happens.
+//! Tests the web UI of `lab` and `run --page` over HTTP: access control, data and live updates.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use tokio::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const RANGES: &[&str] = &["10.96.0.0/16", "fd00:10:96::/112"];
-/// How long what follows from a change may take.
+/// How long to wait for the effect of a change.
 const PATIENCE: Duration = Duration::from_mins(1);
-/// What stands before the link in what the lab prints.
+/// The prefix of the link in the lab's output.
 const LINK: &str = "Web UI: ";
 
 async fn send(client: &Client, method: &str, path: &str, shown: &[(&str, &str)]) -> Answer {
@@ -37,7 +37,7 @@ fn stranger(target: &Target) -> Client {
     Client::new(Target { token: None, ..target.clone() })
 }
 
-/// The events of a page as they come; what was not asked for yet is kept.
+/// The web UI's stream of server-sent events. Events that no call has consumed yet are buffered.
 pub(crate) struct Events {
     body: Incoming,
     text: String,
@@ -52,7 +52,7 @@ impl Events {
         Self { body: response.into_body(), text: String::new(), kept: Vec::new() }
     }
 
-    /// The data of the first event of a name for which this holds; it is given once.
+    /// Waits for the first event of this name whose data satisfies `holds`. Consumes the event, and returns its data.
     pub(crate) async fn until(&mut self, name: &str, holds: impl Fn(&Value) -> bool) -> Value {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -77,7 +77,8 @@ impl Events {
     }
 }
 
-/// All rows of a page, once those of these kinds are there, and no other kind is still to come: that would begin all anew.
+/// Returns the web UI's data once these kinds are current and no other kind is still loading. A kind that finished loading later would make
+/// the UI reload all data.
 pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -> Value {
     loop {
         let (code, all) = client.get("/page/data").await.unwrap();
@@ -93,7 +94,7 @@ pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -
 }
 
 #[tokio::test]
-async fn the_link_that_the_lab_prints_opens_the_page_once_and_nothing_else() {
+async fn the_printed_link_works_once_and_grants_access_only_to_the_web_ui() {
     let lab = Lab::start(BINARY, RANGES, "30000-32767").await.unwrap();
     let said = lab.server.process.output();
     let link = said.lines().find_map(|line| line.strip_prefix(LINK)).unwrap().to_owned();
@@ -117,7 +118,7 @@ async fn the_link_that_the_lab_prints_opens_the_page_once_and_nothing_else() {
     );
     assert_eq!(send(&client, "POST", "/page/data", &[cookie]).await.code, 405);
     assert_eq!(send(&client, "GET", "/page/session", &[("page-key", key)]).await.code, 401);
-    // Whoever holds the token gets another, as `kubectl get --raw /page/link` does.
+    // A client with the token can get a new link, as `kubectl get --raw /page/link` does.
     let another = send(&lab.client, "GET", "/page/link", &[]).await;
     assert!(String::from_utf8_lossy(&another.body).starts_with(page), "{another:?}");
     assert_eq!(send(&lab.client, "GET", "/pages", &[]).await.code, 404, "the rest is the API's");
@@ -125,7 +126,7 @@ async fn the_link_that_the_lab_prints_opens_the_page_once_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn what_happens_is_told_as_it_happens() {
+async fn changes_and_reconciles_are_streamed_as_they_happen() {
     let lab = Lab::start_with(BINARY, RANGES, "30000-32767", &["--nodes=1", "--zones=a"]).await.unwrap();
     let mut events = Events::follow(&lab.client).await;
     let all = rows(
@@ -186,7 +187,7 @@ async fn what_happens_is_told_as_it_happens() {
 }
 
 #[tokio::test]
-async fn the_page_of_run_is_for_whom_the_api_server_lets_look() {
+async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
     let lab = Lab::start(BINARY, RANGES, "30000-32767").await.unwrap();
     let dir = lab.server.dir.path();
     let kubeconfig = dir.join("run.kubeconfig");

@@ -1,4 +1,4 @@
-//! What the webhook adds to a create, in time and in reads. These tests are also the benchmark `hack/bench/admission.sh`.
+//! Measures the time and the reads that the webhook adds to a create. These tests are also the benchmark `hack/bench/admission.sh`.
 //!
 //! `SCM_TEST_SAMPLES` sets the number of rounds, and `SCM_TEST_PREFILL` the number of addresses that are allocated first.
 

@@ -1,10 +1,11 @@
-//! The lab and kube-apiserver with the webhook apply one policy. `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
+//! Checks that the lab and kube-apiserver with the webhook apply the same policy. `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
 //!
-//! Each request is a dry run on the lab and a real request on kube-apiserver. The verdicts must agree, and so must the cause of a
-//! rejection and the pool and band of each value. The lab then has to accept the very values that kube-apiserver stored, so both stay in the same state.
+//! Each request is a dry run on the lab and a real request on kube-apiserver. The verdicts must agree, and so must the cause of a rejection
+//! and the pool and band of each value. The lab then has to accept exactly the values that kube-apiserver stored, so both stay in the same
+//! state.
 //!
-//! A round mostly waits for claims to expire, so rounds run concurrently, each with its own names and values. The first rounds
-//! run alone: only there can a pool have no selector, and a non-member get one of its values by chance.
+//! A round mostly waits for claims to expire, so rounds run concurrently, each with its own names and values. The first rounds run alone:
+//! only there can a pool have no selector, and a non-member get one of its values by chance.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use service_tests::cluster::{IP_ADDRESSES, Lab};
 use super::*;
 
 const TEAMS: [&str; 3] = ["red", "green", "blue"];
-/// Operations on one set of pools and ranges.
+/// The number of operations on one set of pools and ranges.
 const ROUND: usize = 75;
 /// Blocks of 32 values of each kind. There are more than concurrent rounds, so that a block's claims expire before its reuse.
 const SLOTS: u16 = 49;
@@ -33,7 +34,7 @@ const FIRST_PORT: u16 = 30_096;
 const PAUSES_MS: [u64; 5] = [1100, 4000, 1000, 2000, 4000];
 /// How long the webhook prefers the lower band to the values of a request whose end it has not seen.
 const OVERDUE: Duration = Duration::from_secs(70);
-/// At most one operation in so many may fail because kube-apiserver leaked a value. A default run tolerates one.
+/// At most one in this many operations may fail because kube-apiserver leaked a value. A default run tolerates one.
 const OPERATIONS_PER_LEAK: usize = 2000;
 /// A phrase of each rejection that the operations can provoke. The two servers have different codes for some.
 const CAUSES: [&str; 10] = [
@@ -56,7 +57,7 @@ type Outcome = Result<Vec<Origin>, Cause>;
 enum Cause {
     /// One of [`CAUSES`].
     Known(&'static str),
-    /// Never agrees.
+    /// Any other rejection, which always counts as a disagreement.
     Unexpected(String),
 }
 
@@ -236,7 +237,7 @@ impl Round {
             "is already allocated" => return is_held && rejected_as_allocated(on_real) == requested,
             _ => {}
         }
-        // Without the optional fields, the lab shows whether a pool or reservation has no value to give.
+        // Without the optional fields, the lab shows whether a pool or reservation has no value left to allocate.
         let mut plain = body.clone();
         for (parent, field) in
             [("/spec", "sessionAffinity"), ("/spec", "clusterIP"), ("/spec/ports/0", "nodePort")]

@@ -1,7 +1,7 @@
-//! Someone else's admission webhooks: a mutating one on each side of ours, and a validating one.
+//! Third-party admission webhooks: a mutating one before ours, a mutating one after it, and a validating one.
 //!
-//! Each does what the Service's annotation of its name says: `{"patch": [...]}`, `{"hold": true}` or `{"deny": true}`.
-//! `hold` applies to creates. `{"holdUpdate": 2}` holds the first two attempts to update the Service.
+//! Each follows the instructions in the Service's annotation of its name: `{"patch": [...]}`, `{"hold": true}` or `{"deny": true}`. `hold`
+//! applies to creates. `{"holdUpdate": 2}` holds the first two attempts to update the Service.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) const VALIDATING: &str = "check-policy";
 pub(super) struct OtherWebhooks {
     /// The admission requests that are being held, by the name of their Service.
     held: Arc<Mutex<BTreeMap<String, Value>>>,
-    /// How many attempts with the order `holdUpdate` each Service has made.
+    /// How many update attempts with the instruction `holdUpdate` each Service has made.
     attempts: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
@@ -97,7 +97,7 @@ impl OtherWebhooks {
     }
 }
 
-/// Adds the orders for one webhook to a Service.
+/// Adds the instructions for one webhook to a Service.
 pub(super) fn instructing(mut service: Value, webhook: &str, orders: &Value) -> Value {
     service["metadata"]["annotations"][webhook] = orders.to_string().into();
     service

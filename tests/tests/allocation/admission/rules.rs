@@ -31,7 +31,7 @@ async fn pools_and_ranges_are_enforced_and_audited() {
     system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
     strict_mode_admits_only_what_allocates_nothing(&cluster).await;
 
-    // Nothing holds a range once the ledger is gone.
+    // No finalizer blocks the deletion of a range once the ledger is gone.
     ledger.kill().await.unwrap();
     let range = format!("{OWN}/nodeportranges/static");
     remove(&cluster.server.client, &range).await;

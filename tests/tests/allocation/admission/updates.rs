@@ -290,7 +290,7 @@ async fn concurrent_updates_leak_no_port_of_the_pool(cluster: &Cluster, others: 
 /// The server's repair loop deletes the IPAddress of an update in flight. Outside the default ServiceCIDR, nothing else records it.
 #[tokio::test]
 #[ignore = "needs KUBE_BIN_1_33"]
-async fn the_address_of_a_slow_update_is_not_given_to_a_second_service() {
+async fn the_address_of_a_slow_update_is_not_allocated_to_a_second_service() {
     let cluster = Cluster::start("KUBE_BIN_1_33", 2).await;
     let others = OtherWebhooks::install(&cluster).await;
     let client = &cluster.server.client;

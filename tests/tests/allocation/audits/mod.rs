@@ -108,7 +108,7 @@ impl Cluster {
         self.services.create(&PostParams::default(), &serde_json::from_value(object).unwrap()).await.unwrap();
     }
 
-    /// Reasons and objects of all Events, in their order by name.
+    /// Returns the reason and the object name of every Event, sorted.
     async fn events(&self) -> Vec<(String, String)> {
         let all = Api::<Event>::all(self.client.clone()).list(&ListParams::default()).await.unwrap();
         let of =
@@ -159,7 +159,7 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
         cluster.events().await.contains(&("ClusterIPNotAllocated".to_owned(), "a".to_owned())).then_some(())
     };
     cluster.until("the Event", reported).await;
-    // A deleted entry is recreated.
+    // A deleted IPAddress is recreated.
     addresses.delete("10.96.0.5", &DeleteParams::default()).await.unwrap();
     cluster.until("the entry again", there).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
@@ -211,7 +211,7 @@ async fn protection_keeps_an_address_while_its_service_has_it() {
         (created.uid(), true),
         "it is the same one"
     );
-    // It goes with its Service, and the value is free.
+    // The IPAddress is removed with its Service, which frees the address.
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     cluster.until("its end", async |_: &Client| find().await.is_none().then_some(())).await;
     assert_eq!(race(&cluster, 1).await, 1);
@@ -280,7 +280,7 @@ async fn repair_report_writes_only_events() {
 }
 
 #[tokio::test]
-async fn the_ledger_of_node_ports_follows_the_services() {
+async fn node_port_objects_follow_their_services() {
     let cluster = cluster(&[Controller::NodePorts], Repair::Safe);
     let ports = json!([{"name": "dns", "port": 53, "protocol": "UDP", "nodePort": 30003}]);
     cluster
@@ -451,7 +451,7 @@ async fn audits_run_without_the_crds_and_use_them_once_installed() {
         cluster.events().await.contains(&("PortOutOfRange".to_owned(), "a".to_owned())).then_some(())
     };
     cluster.until("the Event", reported).await;
-    // They are installed: what was there before gets its entry, too.
+    // Once the CRDs are installed, the existing Services get their NodePort objects too.
     has.store(true, Ordering::Relaxed);
     cluster
         .until("the NodePorts", async |_: &Client| {
@@ -460,7 +460,7 @@ async fn audits_run_without_the_crds_and_use_them_once_installed() {
         .await;
 }
 
-/// The text of the Event on an object with this reason.
+/// Waits for an Event with this reason on the named object, and returns its message.
 async fn message(cluster: &Cluster, reason: &str, name: &str) -> String {
     let find = async |client: &Client| {
         let all = Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap();

@@ -39,7 +39,7 @@ impl Gate {
     }
 }
 
-/// This lab allocates nothing, and the ledger frees no entry of a Service that still lacks its cluster IP.
+/// This lab allocates nothing, and the ledger deletes no NodePort object of a Service that still lacks its cluster IP.
 fn requesting(port: u16) -> Value {
     let address = format!("10.96.0.{}", port - 30000);
     json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]})

@@ -10,7 +10,7 @@ use super::*;
 
 const PAGE: &str = include_str!("../../../../docs/audits.md");
 
-/// The number behind a series in a text of metrics.
+/// Returns the value of a series in the output of `/metrics`.
 fn value(text: &str, series: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.map(|value| value.parse().unwrap())
@@ -153,7 +153,7 @@ async fn reserved_and_cooling_values_are_not_free_until_their_time_ends() {
         assert_eq!(value(&exposition(&registry).unwrap(), &series), Some(count), "{state}");
     }
 
-    // No event marks either end.
+    // No watch event marks the end of a reservation or of a cool-down.
     let soon = k8s_openapi::jiff::Timestamp::now() + Duration::from_secs(4);
     reservation["until"] = json!(format!("{soon:.0}"));
     let shorter = Patch::Merge(json!({"spec": {"coolDownSeconds": 5, "reservations": [reservation]}}));

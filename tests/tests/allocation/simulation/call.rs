@@ -1,4 +1,4 @@
-//! A request of the product, and the responses that faults give it.
+//! A request that the product sends, and the responses that faults inject.
 
 use axum::body::Body;
 use bytes::Bytes;

@@ -121,7 +121,7 @@ impl Run {
         }
     }
 
-    /// Gives every write 429.
+    /// Rejects every write with 429.
     pub(super) fn overload(&mut self, length: Duration) {
         self.open(Fault::Throttle, Window::Overload, length, Scope::Everything, RETRY_AFTER);
     }

@@ -69,7 +69,7 @@ impl Scope {
     }
 }
 
-/// The failed writes of one key, for which the server named no delay.
+/// The failed writes of one key, for which the server specified no delay.
 struct Failures {
     count: u32,
     last: Instant,

@@ -24,7 +24,7 @@ const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// Longer than the longest retry delay and grace period.
 const QUIET: Duration = Duration::from_secs(85);
 
-/// What a process is started with.
+/// The arguments with which a process is started.
 pub(super) struct Start {
     pub(super) name: &'static str,
     pub(super) client: Client,
@@ -164,7 +164,7 @@ impl Run {
         choices.choose(&mut self.rng).cloned()
     }
 
-    /// What follows each change of a scenario: perhaps a fault, and a pause.
+    /// Runs after each change of a scenario: may inject a fault, and then pauses.
     pub(super) async fn step(&mut self) {
         self.snapshots.push(self.server.state().history.revision());
         if let Some(&fault) = self.faults.choose(&mut self.rng).filter(|_| self.rng.random_bool(0.3)) {

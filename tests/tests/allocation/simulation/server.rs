@@ -41,7 +41,7 @@ const LEASE_FAILURES: u8 = 4;
 const FLOOD: usize = 500;
 const FLOOD_PERIOD: Duration = Duration::from_secs(10);
 
-/// What must hold in a scenario.
+/// The invariants of a scenario.
 pub(super) trait Invariants: Send {
     /// Checks a revision, which `objects` already includes.
     fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String>;
@@ -169,7 +169,7 @@ impl Drop for Admitting<'_> {
     }
 }
 
-/// What the client gets.
+/// The response that the client receives.
 struct Reply {
     /// For the trace.
     outcome: String,
@@ -590,7 +590,7 @@ impl State {
                 connection.watches.lock().get(&call.resource).is_some_and(CancellationToken::is_cancelled);
             // A process may watch a resource twice, and one relist must not revive the other watch.
             let compacted = version.is_some_and(|version| (1..self.compacted).contains(&version));
-            // No client can notice a restore once the server has reached its version again, so the server has to tell it.
+            // No client can detect a restore once the server has reached the client's version again, so the server has to expire the watch.
             let follows_list = version.is_some_and(|version| connection.take_list(&call.resource, version));
             let is_ambiguous = !follows_list && version.is_some_and(|version| self.reused.contains(&version));
             if compacted || ((expired || is_ambiguous) && version <= Some(self.history.revision())) {

@@ -1,4 +1,4 @@
-//! A fault for each step.
+//! Checks that each step of `verify` fails when its fault is injected.
 
 use std::collections::BTreeSet;
 

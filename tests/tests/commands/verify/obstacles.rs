@@ -148,7 +148,7 @@ async fn a_failed_step_outweighs_a_pod_that_cannot_start() {
 }
 
 #[tokio::test]
-async fn every_object_has_the_labels_and_pods_end_with_their_step() {
+async fn every_object_has_the_labels_and_pods_are_deleted_after_their_step() {
     let lab = Lab::start().await;
     let run = lab.verify("--pools --labels=team=network,app=test", NO_FAULT).await;
     run.assert(0, &["pass  zone-hints", "pass  pool"]);

@@ -20,7 +20,7 @@ pub(super) struct Record<'a> {
     pub(super) sequence: &'a Sequence,
     pub(super) number: usize,
     pub(super) step: Step,
-    /// Since the start of the run.
+    /// The start and the end of the request, measured from the start of the run.
     pub(super) time: Range<Duration>,
     pub(super) code: u16,
     /// Whether a webhook warned. kube-apiserver's own warnings start with a field path.
@@ -86,8 +86,8 @@ impl fmt::Display for Record<'_> {
 pub(super) struct Clients<'a, 'b> {
     pub(super) witness: Witness,
     pub(super) started: Instant,
-    /// For the control, the records of the other run. A request that was refused there is a dry run here. That shows whether
-    /// the server accepts it, and keeps the Services of both runs alike.
+    /// In the control run, the records of the run with our components. A request that was rejected there is a dry run here. That shows
+    /// whether the bare server accepts it, and keeps the Services of both runs alike.
     pub(super) mirrored: &'b [Record<'a>],
 }
 
@@ -142,7 +142,7 @@ impl<'a> Clients<'a, '_> {
         let time = start..self.started.elapsed();
         let mut testimony = self.witness.end(&path);
         if refused.is_some_and(|other| other.testimony.deleted_at.is_some()) {
-            // A dry run meets no other client.
+            // A dry run does not trigger the other client's delete, so it is sent here.
             testimony.deleted_at = revision_of(&send(client, "DELETE", &path, &json!({})).await.json());
         }
 

@@ -87,7 +87,7 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
     run
 }
 
-/// Kills and replaces the oldest replica for each seed that says so. Returns when requests may have been affected.
+/// Kills and replaces the oldest replica for each seed that specifies it. Returns the periods in which requests may have been affected.
 async fn kill_replicas(cluster: &Cluster, scripts: &[Script], started: Instant) -> Vec<Range<Duration>> {
     let mut outages = Vec::new();
     for delay in scripts.iter().filter_map(|script| script.kill_after) {

@@ -310,7 +310,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The values that a request gave to a member outside the pool, or to another Service inside it.
+/// The values that a request allocated to a member outside the pool, or to another Service inside it.
 fn misplaced(record: &Record<'_>) -> Values {
     let added = record.after.difference(&record.before).copied();
     added.filter(|value| record.script.pool.contains(*value) != record.sequence.is_member).collect()

@@ -1,4 +1,4 @@
-//! What a seed decides: a pool, and the requests of one client for each Service.
+//! Generates the script of a seed: a pool, and the requests of one client for each Service.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) enum Verb {
     Delete,
 }
 
-/// What happens to a request on its way.
+/// The variation or fault that applies to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Twist {
     Plain,
@@ -158,7 +158,7 @@ pub(super) struct Sequence {
     pub(super) steps: Vec<Step>,
 }
 
-/// What a seed concentrates on. An even mixture of everything rarely builds up pressure on anything.
+/// The scenario that a seed concentrates on. An even mixture of all operations would rarely put any one mechanism under pressure.
 struct Theme {
     members: usize,
     address_bits: u8,

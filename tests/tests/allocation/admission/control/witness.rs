@@ -36,7 +36,7 @@ pub(super) struct Attempt {
     pub(super) released: Values,
 }
 
-/// What happened to a request inside the server.
+/// The record of what happened to a request inside the API server.
 #[derive(Debug)]
 pub(super) struct Testimony {
     twist: Twist,
