@@ -76,6 +76,9 @@ def shape(value: Any) -> Any:
     if "path" in kept:
         name = kept["path"].split("::")[-1]
         kept["path"] = RENAMED.get(name, name)
+    # The name of an `impl Trait` parameter is its source text, which repeats its bounds.
+    if "kind" in kept and str(kept.get("name")).startswith("impl "):
+        del kept["name"]
     if "is_c_variadic" in kept:
         kept["inputs"] = [type_ for _, type_ in kept["inputs"]]
     return kept
