@@ -127,7 +127,7 @@ async fn a_recently_released_port_is_avoided_unless_it_is_the_last() {
     for last in [31009; 100].into_iter().chain([31000]) {
         let webhook = webhook(Share::WHOLE, json!({"nodePorts": [{"firstPort": 31000, "lastPort": last}]}));
         webhook.ledger.with(|cache| {
-            cache.releases.note_release_by_service(service_allocators::pools::Value::Port(31000), 1)
+            cache.releases.note_release_by_service(service_allocators::pools::Value::Port(31000), 1);
         });
         // A leaked port is still allocated.
         tokio::time::advance(Duration::from_mins(9)).await;
