@@ -154,7 +154,7 @@ side_by_side() {
 
 # The modules of a test binary that start whichever server the environment selects, as test filters.
 any_server_modules() {
-    grep -rlE '(ApiServer|Beside)::start\(' "tests/tests/$1" | cut -d/ -f4 | sed -E 's/(\.rs)?$/::/' | sort -u
+    grep -rlE '(ApiServer|ExternalControllers)::start\(' "tests/tests/$1" | cut -d/ -f4 | sed -E 's/(\.rs)?$/::/' | sort -u
 }
 
 # guest FILTER...: boots one emulated machine, and runs these network tests in it.

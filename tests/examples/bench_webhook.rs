@@ -11,12 +11,17 @@ use std::{
 
 use serde_json::{Value, json};
 use service_tests::{
-    cluster::Lab,
-    http::{Client, Target},
-    launch::{kubeconfig_text, start_controllers},
-    load::{creations, fire_all, percentile},
-    process::Process,
-    tls, usage,
+    measure::{
+        load::{creations, fire_all, percentile},
+        usage,
+    },
+    servers::{
+        http::{Client, Target},
+        lab::Lab,
+        launch::{kubeconfig_text, start_controllers},
+        process::Process,
+        tls,
+    },
 };
 use tokio::{process::Command, task::JoinSet, time::sleep_until};
 
@@ -85,7 +90,7 @@ async fn measure(binary: &str, services: usize) -> Outcome<()> {
             let begun = Instant::now();
             let (code, answer) = client.call("POST", "/mutate", &question(i)).await?;
             let steered = code == 200 && answer["response"]["patch"].is_string();
-            Ok::<_, service_tests::http::HttpError>((begun.elapsed(), steered))
+            Ok::<_, service_tests::servers::http::HttpError>((begun.elapsed(), steered))
         });
     }
     let mut times = Vec::new();

@@ -10,13 +10,17 @@ use std::{
 
 use service_tests::{
     case::ServerOptions,
-    crowd::{self, CROWDS, Crowd},
-    endpoints_seen::EndpointsSeen,
-    http::{Client, Target},
-    launch::{Launcher, Server, kubeconfig_text, start_controllers},
-    load::{Gun, Shot, fire_all, fire_paced, percentile},
-    process::Process,
-    usage,
+    measure::{
+        load::{Gun, Shot, fire_all, fire_paced, percentile},
+        readiness::EndpointsSeen,
+        usage,
+        workload::{self, CROWDS, Workload},
+    },
+    servers::{
+        http::{Client, Target},
+        launch::{Launcher, Server, kubeconfig_text, start_controllers},
+        process::Process,
+    },
 };
 use tokio::{process::Command, task::JoinSet, time::sleep};
 
@@ -54,7 +58,7 @@ const ROLL_OUT: usize = 350;
 struct Bench<'a> {
     binary: &'a Path,
     controllers: &'a str,
-    crowd: Crowd,
+    crowd: Workload,
     server: Server,
 }
 
@@ -170,7 +174,7 @@ impl Bench<'_> {
                 while let Some(delay) = watching.join_next().await {
                     delays.push(delay.ok().flatten());
                 }
-                Ok::<_, service_tests::load::LoadError>(delays)
+                Ok::<_, service_tests::measure::load::LoadError>(delays)
             });
         }
         let mut delays = Vec::new();
@@ -252,10 +256,14 @@ impl Bench<'_> {
     /// slice writes, and how long "ready" and then "not ready" took to reach a slice.
     async fn tell_roll_out(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
         running.settle().await?;
-        fire_all(self.target(), vec![crowd::roll_out_service()], 1).await?;
-        let pods: Vec<usize> = (0..ROLL_OUT).map(crowd::roll_out_pod).collect();
-        fire_all(self.target(), pods.iter().map(|pod| crowd::roll_out_creation(*pod)).collect(), CONNECTIONS)
-            .await?;
+        fire_all(self.target(), vec![workload::roll_out_service()], 1).await?;
+        let pods: Vec<usize> = (0..ROLL_OUT).map(workload::roll_out_pod).collect();
+        fire_all(
+            self.target(),
+            pods.iter().map(|pod| workload::roll_out_creation(*pod)).collect(),
+            CONNECTIONS,
+        )
+        .await?;
         running.settle().await?;
         let before = seen.events();
         let rate = u32::try_from(ROLL_OUT)? / 8;
@@ -293,7 +301,7 @@ impl Bench<'_> {
             tokio::time::sleep_until((first + Duration::from_secs(number) / rate).into()).await;
             let ready = matches!(told, WaitsFor::Ready(true));
             let sent = Instant::now();
-            gun.fire(&crowd::roll_out_status(*pod, ready)).await?;
+            gun.fire(&workload::roll_out_status(*pod, ready)).await?;
             if let WaitsFor::Ready(ready) = told {
                 let (seen, pod) = (Arc::clone(seen), *pod);
                 watching.spawn(async move {
@@ -335,7 +343,7 @@ impl Bench<'_> {
     }
 }
 
-async fn one(binary: &Path, controllers: &str, crowd: Crowd) -> Outcome<()> {
+async fn one(binary: &Path, controllers: &str, crowd: Workload) -> Outcome<()> {
     let options = ServerOptions {
         service_cidrs: vec!["10.96.0.0/12".to_owned()],
         node_port_range: "30000-32767".to_owned(),

@@ -8,9 +8,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use futures::TryStreamExt as _;
-use service_tests::api_server::{ASSETS, ranges};
-use service_tests::matrix::{Cell, HEADER, Matrix, Outcome};
-use service_tests::real_server::RealServer;
+use service_tests::faults::matrix::{Cell, HEADER, Matrix, Outcome};
+use service_tests::servers::api_server::{ASSETS, ranges};
+use service_tests::servers::real_server::RealServer;
 
 /// Compares our controllers with kube-controller-manager under each fault of the API server.
 #[derive(Parser)]

@@ -9,9 +9,11 @@ use std::{
 
 use service_tests::{
     case::ServerOptions,
-    launch::{Launcher, Server},
-    load::{creations, deletions, fire_all, percentile},
-    usage, watching,
+    measure::{
+        load::{creations, deletions, fire_all, percentile},
+        usage, watch_latency,
+    },
+    servers::launch::{Launcher, Server},
 };
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -149,7 +151,7 @@ async fn watch(bench: &Bench) -> Outcome<()> {
     );
     let server = bench.server(None).await?;
     let shots = creations(NAMESPACE, "w", 0..SERVICES);
-    let seen = watching::watch_while_creating(&server.target, NAMESPACE, shots, WATCHERS, RATE).await?;
+    let seen = watch_latency::watch_while_creating(&server.target, NAMESPACE, shots, WATCHERS, RATE).await?;
     println!(
         "| {:.0} | {} | {} | {:.2} | {:.2} | {:.2} |\n",
         seen.rate,

@@ -14,12 +14,16 @@ use hyper::body::Incoming;
 use serde_json::{Value, json};
 use service_tests::{
     case::ServerOptions,
-    cluster::service,
-    http::{Client, Target},
-    launch::{Launcher, kubeconfig_text, secure_port, start_controllers},
-    load::{Shot, fire_all, percentile},
-    process::Process,
-    usage,
+    measure::{
+        load::{Shot, fire_all, percentile},
+        usage,
+    },
+    servers::{
+        http::{Client, Target},
+        lab::service,
+        launch::{Launcher, kubeconfig_text, secure_port, start_controllers},
+        process::Process,
+    },
 };
 use tokio::{process::Command, time::sleep};
 

@@ -18,7 +18,7 @@ use kube::{
 };
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use service_client::{objects::ObjectKind, protobuf::ContentType, status::PROTOBUF_METADATA};
-use service_tests::launch::TOKEN;
+use service_tests::servers::launch::TOKEN;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 type Connection = BufReader<StreamOwned<ClientConnection, TcpStream>>;

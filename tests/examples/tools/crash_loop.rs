@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Instant};
 
-use service_tests::{crash, launch::Launcher};
+use service_tests::{faults::crash, servers::launch::Launcher};
 
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {

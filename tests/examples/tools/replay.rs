@@ -9,10 +9,11 @@ use std::{
 
 use service_tests::{
     case::{Case, load_folder},
-    http::Target,
-    launch::Launcher,
-    replay::{Options, Report, Servers},
-    suite, tls,
+    replay::{
+        runner::{Options, Report, Servers},
+        suite,
+    },
+    servers::{http::Target, launch::Launcher, tls},
 };
 
 const HELP: &str = "\

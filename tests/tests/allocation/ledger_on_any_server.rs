@@ -3,10 +3,12 @@
 use serde_json::{Value, json};
 use service_controllers::ledger::IN_USE;
 use service_tests::{
-    account::Account,
-    beside::{Beside, EVENTS, OWN, SERVICES},
-    cluster::{IP_ADDRESSES, SERVICE_CIDRS, service},
     eventually::eventually,
+    servers::{
+        account::Account,
+        external_controllers::{EVENTS, ExternalControllers, OWN, SERVICES},
+        lab::{IP_ADDRESSES, SERVICE_CIDRS, service},
+    },
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -14,9 +16,9 @@ const AUDITS: &str = "--controllers=ip-address-audit-controller,node-port-audit-
 const LEDGER: &str = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 
 /// Starts the ledger's controllers against an API server, with the RBAC permissions of `manifests/ledger`.
-async fn start(more: &[&str]) -> Beside {
+async fn start(more: &[&str]) -> ExternalControllers {
     let arguments = [&["--leader-elect=false"], more].concat();
-    Beside::start(BINARY, Account::Ledger, &[], &arguments).await.unwrap()
+    ExternalControllers::start(BINARY, Account::Ledger, &[], &arguments).await.unwrap()
 }
 
 fn is_of(object: &Value, namespace: &str, name: &str) -> bool {
@@ -42,7 +44,7 @@ fn is_gone(seen: &Value) -> bool {
 }
 
 /// Creates a NodePort Service, and returns its cluster IP and its node port.
-async fn node_port(cluster: &Beside, name: &str) -> (String, String) {
+async fn node_port(cluster: &ExternalControllers, name: &str) -> (String, String) {
     let spec = json!({"type": "NodePort", "ports": [{"name": "http", "port": 80}]});
     let made = cluster.send("POST", SERVICES, &service(name, &spec)).await.unwrap();
     let ip = made["spec"]["clusterIP"].as_str().unwrap().to_owned();
@@ -133,7 +135,7 @@ async fn ranges_and_pools_report_their_status() {
 
 /// Creates the Services and waits for their NodePort objects, then restarts the audit controllers with the flags in `more`. Returns the
 /// controllers and the paths of those objects.
-async fn start_after(services: &[&str], more: &[&str]) -> (Beside, Vec<String>) {
+async fn start_after(services: &[&str], more: &[&str]) -> (ExternalControllers, Vec<String>) {
     let cluster = start(&[AUDITS]).await;
     let namespace = &cluster.server.namespace;
     let mut entries = Vec::new();
@@ -144,7 +146,7 @@ async fn start_after(services: &[&str], more: &[&str]) -> (Beside, Vec<String>) 
     }
     let server = cluster.kill().await.unwrap();
     let arguments = [&["--leader-elect=false", AUDITS], more].concat();
-    (Beside::on(server, BINARY, Account::Ledger, &arguments).await.unwrap(), entries)
+    (ExternalControllers::on(server, BINARY, Account::Ledger, &arguments).await.unwrap(), entries)
 }
 
 #[tokio::test]
@@ -191,8 +193,9 @@ async fn records_that_leaked_during_downtime_are_released() {
     cluster.until("the NodePort", &entry, |entry| is_of(entry, &namespace, "web")).await.unwrap();
     let server = cluster.kill().await.unwrap();
     server.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
-    let cluster =
-        Beside::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS]).await.unwrap();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS])
+        .await
+        .unwrap();
     cluster.until("no NodePort", &entry, is_gone).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
     cluster.stop().await.unwrap();
@@ -220,8 +223,9 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
     let address = format!("{IP_ADDRESSES}/{ip}");
     cluster.until("the finalizer", &address, guarded).await.unwrap();
     let server = cluster.kill().await.unwrap();
-    let cluster =
-        Beside::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS]).await.unwrap();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS])
+        .await
+        .unwrap();
     let bare = |entry: &Value| entry["metadata"]["finalizers"].is_null();
     cluster.until("no finalizer", &address, bare).await.unwrap();
     cluster.stop().await.unwrap();
@@ -266,7 +270,7 @@ async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
 #[tokio::test]
 async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     let more = ["--leader-elect=false", "--controllers=service-cidr-controller"];
-    let cluster = Beside::start(BINARY, Account::Controllers, &[], &more).await.unwrap();
+    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &more).await.unwrap();
     let name = cluster.server.namespace.clone();
     // The range that RFC 2544 reserves for benchmarks does not overlap any cluster's own ranges.
     let cidr = |name: &str, cidr: &str| json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": name}, "spec": {"cidrs": [cidr]}});

@@ -3,12 +3,14 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use service_tests::account::Account;
-use service_tests::api_server::{ASSETS, ApiServer, ranges};
-use service_tests::beside::{Beside, ENDPOINTS, EVENTS, OWN, PODS, SERVICES, SLICES};
-use service_tests::cluster::{IP_ADDRESSES, service};
-use service_tests::http::{Client, Target};
-use service_tests::{require, tls};
+use service_tests::servers::account::Account;
+use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
+use service_tests::servers::external_controllers::{
+    ENDPOINTS, EVENTS, ExternalControllers, OWN, PODS, SERVICES, SLICES,
+};
+use service_tests::servers::http::{Client, Target};
+use service_tests::servers::lab::{IP_ADDRESSES, service};
+use service_tests::{require, servers::tls};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -20,7 +22,7 @@ async fn start_server() -> ApiServer {
     ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap()
 }
 
-async fn start_ledger(server: ApiServer, content_type: &str) -> Beside {
+async fn start_ledger(server: ApiServer, content_type: &str) -> ExternalControllers {
     let flags = [
         "--controllers=ip-address-audit-controller,node-port-audit-controller",
         "--leader-elect=false",
@@ -29,11 +31,11 @@ async fn start_ledger(server: ApiServer, content_type: &str) -> Beside {
         "--service-node-port-range=30010-32767",
         &format!("--kube-api-content-type=application/{content_type}"),
     ];
-    Beside::on(server, &binary(), Account::Ledger, &flags).await.unwrap()
+    ExternalControllers::on(server, &binary(), Account::Ledger, &flags).await.unwrap()
 }
 
 /// Causes a finding with a port below 30010, and returns its Event. All earlier findings are due by then.
-async fn audited(ledger: &Beside, port: u16) -> Value {
+async fn audited(ledger: &ExternalControllers, port: u16) -> Value {
     let name = format!("marker-{port}");
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
     ledger.send("POST", SERVICES, &service(&name, &spec)).await.unwrap();
@@ -42,7 +44,7 @@ async fn audited(ledger: &Beside, port: u16) -> Value {
     events["items"][0].take()
 }
 
-fn address_writes(ledger: &Beside) -> Vec<&'static str> {
+fn address_writes(ledger: &ExternalControllers) -> Vec<&'static str> {
     let requests = ledger.proxy.asked();
     let verbs =
         requests.iter().filter(|request| request.resource == "ipaddresses").map(|request| request.verb);
@@ -99,8 +101,9 @@ async fn a_headless_service_from_before_dual_stack_keeps_its_ipv6_endpoints() {
     server.send("POST", PODS, &pod).await.unwrap();
     let status = json!({"status": {"podIP": "fd00::7", "podIPs": [{"ip": "fd00::7"}]}});
     server.send("PATCH", &format!("{PODS}/web/status"), &status).await.unwrap();
-    let mut run =
-        Beside::on(server, &binary(), Account::Controllers, &["--leader-elect=false"]).await.unwrap();
+    let mut run = ExternalControllers::on(server, &binary(), Account::Controllers, &["--leader-elect=false"])
+        .await
+        .unwrap();
     let object = json!({"apiVersion": "v1", "kind": "Service",
         "metadata": {"namespace": run.server.namespace, "name": "web", "uid": "web"},
         "spec": {"clusterIP": "None", "selector": {"app": "web"}, "ports": [{"port": 80}]}});

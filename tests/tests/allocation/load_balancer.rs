@@ -3,11 +3,11 @@
 
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};
-use service_tests::account::Account;
-use service_tests::api_server::{ApiServer, ranges};
-use service_tests::beside::{Beside, EVENTS, OWN, SERVICES};
 use service_tests::eventually::eventually;
 use service_tests::require;
+use service_tests::servers::account::Account;
+use service_tests::servers::api_server::{ApiServer, ranges};
+use service_tests::servers::external_controllers::{EVENTS, ExternalControllers, OWN, SERVICES};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -25,7 +25,7 @@ async fn prepared(server: ApiServer) -> ApiServer {
     server
 }
 
-async fn start(server: ApiServer, flags: &[&str]) -> Beside {
+async fn start(server: ApiServer, flags: &[&str]) -> ExternalControllers {
     let flags = [
         &[
             "--controllers=load-balancer-controller",
@@ -35,7 +35,7 @@ async fn start(server: ApiServer, flags: &[&str]) -> Beside {
         flags,
     ]
     .concat();
-    Beside::on(server, BINARY, Account::LoadBalancer, &flags).await.unwrap()
+    ExternalControllers::on(server, BINARY, Account::LoadBalancer, &flags).await.unwrap()
 }
 
 fn pool_path(name: &str) -> String {

@@ -14,8 +14,8 @@ use service_controllers::ledger::SERVICE_UID;
 use service_controllers::runtime;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
-use service_tests::beside::OWN;
-use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS, SERVICES, service};
+use service_tests::servers::external_controllers::OWN;
+use service_tests::servers::lab::{IP_ADDRESSES, SERVICE_CIDRS, SERVICES, service};
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -158,7 +158,7 @@ async fn create(client: &Client, path: &str, object: &Value) {
 }
 
 pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
-    service_tests::seeds::seeds_in("ORDER_SEEDS", default)
+    service_tests::faults::seeds::seeds_in("ORDER_SEEDS", default)
 }
 
 /// Delivers each object twice in a random order, with pauses, relists and restarts. A delivery deletes the object, and recreates

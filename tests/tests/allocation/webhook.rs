@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use service_tests::{
-    cluster::Lab,
     eventually::eventually,
-    http::{Client, Target},
-    launch::{kubeconfig_text, start_controllers},
-    process::Process,
-    tls,
+    servers::{
+        http::{Client, Target},
+        lab::Lab,
+        launch::{kubeconfig_text, start_controllers},
+        process::Process,
+        tls,
+    },
 };
 use tokio::{process::Command, time::sleep};
 

@@ -7,15 +7,17 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use service_tests::{
-    account::{self, Account},
-    api_server::ApiServer,
-    beside::{OWN, SERVICES},
-    cluster::{IP_ADDRESSES, service},
     eventually::eventually,
-    launch::start_controllers,
-    permissions::{Asked, written},
-    process::Process,
-    proxy::Proxy,
+    servers::{
+        account::{self, Account},
+        api_server::ApiServer,
+        external_controllers::{OWN, SERVICES},
+        lab::{IP_ADDRESSES, service},
+        launch::start_controllers,
+        permissions::{Asked, written},
+        process::Process,
+        proxy::Proxy,
+    },
 };
 use tempfile::TempDir;
 use tokio::process::Command;

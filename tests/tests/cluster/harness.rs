@@ -8,7 +8,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use service_tests::guide::{self, TIMEOUT};
+use service_tests::cli::guide::{self, TIMEOUT};
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");

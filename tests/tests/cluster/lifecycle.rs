@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use service_tests::guide;
+use service_tests::cli::guide;
 
 use crate::{
     control_plane,

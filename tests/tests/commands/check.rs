@@ -4,9 +4,9 @@ use std::fs;
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
-    beside::{Beside, ENDPOINTS, PODS, SERVICES},
+    external_controllers::{ENDPOINTS, ExternalControllers, PODS, SERVICES},
 };
 use tokio::process::Command;
 
@@ -137,7 +137,9 @@ async fn a_cluster_and_changes_to_it_are_checked() {
     let pod = json!({"metadata": {"name": "p", "labels": {"app": "web"}}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n1"}})), (PODS, pod)];
     let beside =
-        Beside::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false"]).await.unwrap();
+        ExternalControllers::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false"])
+            .await
+            .unwrap();
     let status = json!({"status": {"phase": "Running", "podIP": "10.1.0.1", "conditions": [{"type": "Ready", "status": "True"}]}});
     beside.send("PATCH", &format!("{PODS}/p/status"), &status).await.unwrap();
     let service = |name: &str, app: &str| {

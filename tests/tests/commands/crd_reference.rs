@@ -33,9 +33,9 @@ fn code(value: &Value) -> String {
 
 #[test]
 fn the_page_matches_the_schemas() {
-    let page = service_tests::guide::page("crds.md");
+    let page = service_tests::cli::guide::page("crds.md");
     for definition in crds::definitions().into_iter().chain([crds::load_balancer_definition()]) {
-        let section = service_tests::guide::section(&page, &definition.spec.names.kind);
+        let section = service_tests::cli::guide::section(&page, &definition.spec.names.kind);
         let schema = serde_json::to_value(&definition.spec.versions[0].schema).unwrap();
         let mut fields = BTreeMap::new();
         for part in ["spec", "status"] {

@@ -3,11 +3,10 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use service_tests::{
+    cli::{guide, user::has},
     eventually::eventually,
-    guide,
-    person::has,
-    process::{Process, clear_settings},
     require,
+    servers::process::{Process, clear_settings},
 };
 use tokio::process::Command;
 

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
-    beside::{Beside, ENDPOINTS, OWN, PODS, SERVICES, SLICES},
+    external_controllers::{ENDPOINTS, ExternalControllers, OWN, PODS, SERVICES, SLICES},
 };
 use tokio::process::Command;
 
@@ -42,7 +42,7 @@ fn pod(name: &str, labels: &Value) -> Value {
 const CONTROLLERS: &str = "--controllers=*,node-port-audit-controller";
 
 /// Starts a server with a Service and three pods: one is ready, one has an unmet readiness gate, and one has a wrong label.
-async fn start() -> Beside {
+async fn start() -> ExternalControllers {
     let node = json!({"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z1"}}});
     let mut gated = pod("gated", &json!({"app": "shop", "tier": "front"}));
     gated["spec"]["readinessGates"] = json!([{"conditionType": "example.com/lb"}]);
@@ -52,9 +52,10 @@ async fn start() -> Beside {
         (PODS, gated),
         (PODS, pod("other", &json!({"app": "shop", "tier": "back"}))),
     ];
-    let beside = Beside::start(BINARY, Account::Admin, &objects, &["--leader-elect=false", CONTROLLERS])
-        .await
-        .unwrap();
+    let beside =
+        ExternalControllers::start(BINARY, Account::Admin, &objects, &["--leader-elect=false", CONTROLLERS])
+            .await
+            .unwrap();
     for (number, (name, ready)) in
         [("good", "True"), ("gated", "False"), ("other", "True")].into_iter().enumerate()
     {
@@ -78,13 +79,13 @@ async fn start() -> Beside {
     beside
 }
 
-fn kubeconfig(beside: &Beside, dir: &Path) -> PathBuf {
+fn kubeconfig(beside: &ExternalControllers, dir: &Path) -> PathBuf {
     let file = dir.join("kubeconfig");
     std::fs::write(&file, beside.server.kubeconfig()).unwrap();
     file
 }
 
-async fn dump(beside: &Beside, dir: &Path) -> PathBuf {
+async fn dump(beside: &ExternalControllers, dir: &Path) -> PathBuf {
     let mut text = String::new();
     for path in [
         "/api/v1/services",

@@ -5,7 +5,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use service_tests::{guide, require};
+use service_tests::{cli::guide, require};
 use tempfile::TempDir;
 
 /// A user's terminals. Variables last from one command to the next, and starting a lab stops the previous one.

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
-use service_tests::person::has;
+use service_tests::cli::user::has;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CIDR: &str = "--- {apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, metadata: {name: main}, spec: {cidrs: [10.96.0.0/24]}}\n";

@@ -5,8 +5,11 @@ use std::{fs, process::Stdio};
 use serde_json::json;
 use service_controller_manager::logs::parse;
 use service_tests::{
-    account::Account, api_server::ApiServer, beside::Beside, guide::TIMEOUT, person::has,
-    process::clear_settings,
+    cli::{guide::TIMEOUT, user::has},
+    servers::{
+        account::Account, api_server::ApiServer, external_controllers::ExternalControllers,
+        process::clear_settings,
+    },
 };
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -120,7 +123,7 @@ async fn input_that_is_not_our_log_is_named_with_the_expected_formats() {
 async fn the_fatal_error_of_a_leader_is_a_log_line() {
     let server = ApiServer::lab(BINARY, &["--controllers=none"]).await.unwrap();
     let flags = ["--leader-elect-resource-name=test"];
-    let beside = Beside::on(server, BINARY, Account::Admin, &flags).await.unwrap();
+    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &flags).await.unwrap();
     beside.until_logged(&["leading"]).await.unwrap();
     let takeover = json!({"spec": {"holderIdentity": "successor", "leaseDurationSeconds": 3600}});
     beside

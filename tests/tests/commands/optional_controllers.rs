@@ -2,12 +2,14 @@
 
 use serde_json::{Value, json};
 use service_tests::{
-    account::Account,
-    api_server::ApiServer,
-    beside::{Beside, OWN, SERVICES, SLICES},
-    cluster::service,
+    cli::user::has,
     eventually::eventually,
-    person::has,
+    servers::{
+        account::Account,
+        api_server::ApiServer,
+        external_controllers::{ExternalControllers, OWN, SERVICES, SLICES},
+        lab::service,
+    },
 };
 
 use crate::check::run;
@@ -51,7 +53,7 @@ async fn the_commands_show_what_the_controllers_report() {
     }
 
     // No address is allowed, so nothing is probed.
-    let beside = Beside::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
+    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
     // The reason depends on whether the server has Nodes.
     has(
         &until("explain service web", "No node announces").await,

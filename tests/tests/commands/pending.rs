@@ -1,8 +1,8 @@
 //! `explain`, `check` and `ranges` on a lab whose Services are waiting for an allocator.
 
 use serde_json::json;
-use service_tests::cluster::{Lab, SERVICES, service};
-use service_tests::launch::kubeconfig_text;
+use service_tests::servers::lab::{Lab, SERVICES, service};
+use service_tests::servers::launch::kubeconfig_text;
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");

@@ -1,10 +1,10 @@
 //! Tests that `ranges` gives the same result for an API server and for a dump of it.
 
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     api_server::ApiServer,
-    beside::{OWN, SERVICES},
-    cluster::service,
+    external_controllers::{OWN, SERVICES},
+    lab::service,
 };
 use tokio::process::Command;
 

@@ -3,9 +3,9 @@
 use std::{path::Path, time::Duration};
 
 use service_tests::{
-    guide,
-    process::{Process, clear_settings},
+    cli::guide,
     require,
+    servers::process::{Process, clear_settings},
 };
 use tokio::process::Command;
 

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use service_tests::{person::has, require};
+use service_tests::{cli::user::has, require};
 
 use super::check::WEB;
 

@@ -3,9 +3,9 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
-    beside::{Beside, ENDPOINTS, PODS, SERVICES, SLICES},
+    external_controllers::{ENDPOINTS, ExternalControllers, PODS, SERVICES, SLICES},
 };
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
@@ -101,7 +101,9 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
         {"name": "c", "image": "i"}]}});
     let objects = [("/api/v1/nodes", node), (PODS, pod)];
     let beside =
-        Beside::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false"]).await.unwrap();
+        ExternalControllers::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false"])
+            .await
+            .unwrap();
     let status = json!({"status": {"phase": "Running", "podIP": "10.1.0.1", "podIPs": [{"ip": "10.1.0.1"}], "conditions": [
         {"type": "Ready", "status": "True"}]}});
     beside.send("PATCH", &format!("{PODS}/p/status"), &status).await.unwrap();

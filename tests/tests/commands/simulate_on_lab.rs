@@ -7,7 +7,9 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_tests::{
-    eventually::eventually, http::Client, kubectl::programs, person::Person as Lab, process::clear_settings,
+    cli::{kubectl::program, user::Person as Lab},
+    eventually::eventually,
+    servers::{http::Client, process::clear_settings},
 };
 use tokio::process::Command;
 
@@ -211,7 +213,7 @@ async fn the_lab_does_what_was_predicted(#[case] seeds: std::ops::Range<u64>) {
 }
 
 async fn compare(edits: Vec<Edit>) {
-    let lab = Lab::start(BINARY, programs().await.remove(0), &["--nodes=4", "--zones=a,b"]).await;
+    let lab = Lab::start(BINARY, program().await, &["--nodes=4", "--zones=a,b"]).await;
     let client = Client::new(lab.server.target.clone());
     let list = json!({"apiVersion": "v1", "kind": "List", "items": WORKLOADS.map(objects).concat()});
     lab.ok_with("create --validate=false -f -", &list.to_string()).await;

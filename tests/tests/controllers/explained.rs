@@ -1,10 +1,10 @@
 //! The log explains why a Service has the endpoints that it has.
 
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
-    beside::{Beside, EVENTS, PODS, SERVICES},
-    cluster::service,
+    external_controllers::{EVENTS, ExternalControllers, PODS, SERVICES},
+    lab::service,
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -27,9 +27,14 @@ async fn p12_missing_and_duplicate_target_ports_are_logged() {
         (PODS, pod("without", "n", &json!([container("a", 5001, "http")]))),
         (PODS, pod("lost", "gone", &json!([container("a", 5001, "grpc")]))),
     ];
-    let beside = Beside::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false", "--v=4"])
-        .await
-        .unwrap();
+    let beside = ExternalControllers::start(
+        BINARY,
+        Account::Controllers,
+        &objects,
+        &["--leader-elect=false", "--v=4"],
+    )
+    .await
+    .unwrap();
     for (number, name) in ["twice", "without", "lost"].into_iter().enumerate() {
         let ip = format!("10.1.0.{}", number + 1);
         let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],

@@ -11,14 +11,14 @@ use rustls::server::Acceptor;
 use serde_json::{Value, json};
 use service_controllers::health::annotation::HEALTH_CHECK;
 use service_controllers::keys;
-use service_tests::account::Account;
-use service_tests::api_server::{ASSETS, ApiServer, ranges};
-use service_tests::beside::{Beside, EVENTS, PODS, SERVICES, SLICES};
-use service_tests::cluster::service;
 use service_tests::eventually::eventually;
-use service_tests::http::{Client, request};
-use service_tests::launch::{secure_port, start_controllers};
 use service_tests::require;
+use service_tests::servers::account::Account;
+use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
+use service_tests::servers::external_controllers::{EVENTS, ExternalControllers, PODS, SERVICES, SLICES};
+use service_tests::servers::http::{Client, request};
+use service_tests::servers::lab::service;
+use service_tests::servers::launch::{secure_port, start_controllers};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
@@ -85,8 +85,8 @@ async fn server() -> ApiServer {
     ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap()
 }
 
-async fn start(server: ApiServer) -> Beside {
-    Beside::on(server, BINARY, Account::EndpointHealth, &FLAGS).await.unwrap()
+async fn start(server: ApiServer) -> ExternalControllers {
+    ExternalControllers::on(server, BINARY, Account::EndpointHealth, &FLAGS).await.unwrap()
 }
 
 async fn apply(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> String {

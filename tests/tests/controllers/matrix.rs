@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use futures::TryStreamExt as _;
-use service_tests::api_server::{ASSETS, ApiServer, ranges};
-use service_tests::matrix::{Cell, Matrix, Miss, Outcome};
+use service_tests::faults::matrix::{Cell, Matrix, Miss, Outcome};
 use service_tests::require;
+use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// Short cells, whose counts do not depend on how busy the machine is.

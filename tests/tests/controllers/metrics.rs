@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use service_tests::{
-    account::Account,
-    beside::{Beside, ENDPOINTS, SERVICES, SLICES},
-    cluster::service,
-    http::request,
-    series::{Family, families},
+    measure::series::{Family, families},
+    servers::{
+        account::Account,
+        external_controllers::{ENDPOINTS, ExternalControllers, SERVICES, SLICES},
+        http::request,
+        lab::service,
+    },
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -36,7 +38,7 @@ fn upstream() -> BTreeMap<String, Family> {
 }
 
 /// Starts controllers and gives them some of every kind of work, so that their metrics have samples.
-async fn worked() -> Beside {
+async fn worked() -> ExternalControllers {
     let hello = json!({"selector": {"app": "hello"}, "type": "NodePort", "trafficDistribution": "PreferSameZone",
         "ports": [{"port": 80}]});
     let bare = json!({"ports": [{"port": 80}]});
@@ -45,7 +47,7 @@ async fn worked() -> Beside {
     let objects =
         [(SERVICES, service("hello", &hello)), (SERVICES, service("bare", &bare)), (ENDPOINTS, endpoints)];
     let open = "--authorization-always-allow-paths=/metrics,/readyz";
-    let beside = Beside::start(BINARY, Account::Controllers, &objects, &[open]).await.unwrap();
+    let beside = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[open]).await.unwrap();
     // Cause allocation errors by requesting a cluster IP and a node port that are already allocated.
     let hello = beside.send("GET", &format!("{SERVICES}/hello"), &Value::Null).await.unwrap();
     let services = beside.server.path("", "services");

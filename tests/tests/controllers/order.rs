@@ -5,10 +5,12 @@ use std::time::Duration;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::{Value, json};
 use service_tests::{
-    account::Account,
-    beside::{Beside, ENDPOINTS, OWN, PODS, SERVICES, SLICES},
-    cluster::{SERVICE_CIDRS, service},
     eventually::eventually,
+    servers::{
+        account::Account,
+        external_controllers::{ENDPOINTS, ExternalControllers, OWN, PODS, SERVICES, SLICES},
+        lab::{SERVICE_CIDRS, service},
+    },
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -37,7 +39,7 @@ fn selecting(name: &str) -> Value {
 }
 
 /// Creates an object; a pod also becomes ready.
-async fn create(cluster: &Beside, path: &str, object: &Value) {
+async fn create(cluster: &ExternalControllers, path: &str, object: &Value) {
     cluster.send("POST", path, object).await.unwrap();
     if path == PODS {
         let status = json!({"status": {"phase": "Running", "podIP": POD_IP, "podIPs": [{"ip": POD_IP}],
@@ -52,7 +54,7 @@ pub(crate) fn each(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Waits until the slices and the Endpoints of a Service both have exactly these addresses.
-async fn until_both_list(cluster: &Beside, name: &str, wanted: &[&str]) {
+async fn until_both_list(cluster: &ExternalControllers, name: &str, wanted: &[&str]) {
     let in_endpoints = |object: &Value| {
         let addresses = each(&object["subsets"]).flat_map(|subset| each(&subset["addresses"]));
         addresses.filter_map(|address| address["ip"].as_str()).eq(wanted.iter().copied())
@@ -68,7 +70,9 @@ async fn until_both_list(cluster: &Beside, name: &str, wanted: &[&str]) {
 
 #[tokio::test]
 async fn no_dead_address_survives_a_restore_a_deleted_node_or_an_external_name() {
-    let cluster = Beside::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"]).await.unwrap();
+    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
+        .await
+        .unwrap();
     create(&cluster, NODES, &named("web")).await;
     create(&cluster, PODS, &pod("web")).await;
     create(&cluster, SLICES, &restored_slice("web")).await;
@@ -96,7 +100,7 @@ const ALL: &str = "--controllers=*,ip-address-audit-controller,node-port-audit-c
 #[tokio::test]
 async fn after_a_shuffled_restore_a_fresh_process_has_nothing_to_write() {
     let flags = ["--leader-elect=false", ALL];
-    let mut cluster = Beside::start(BINARY, Account::Admin, &[], &flags).await.unwrap();
+    let mut cluster = ExternalControllers::start(BINARY, Account::Admin, &[], &flags).await.unwrap();
     let (ranges, pools) = (format!("{OWN}/nodeportranges"), format!("{OWN}/servicepools"));
     let names = ["a", "b", "c", "d", "e", "f"];
     let mut objects = Vec::new();
@@ -125,8 +129,9 @@ async fn after_a_shuffled_restore_a_fresh_process_has_nothing_to_write() {
         create(&cluster, path, object).await;
         tokio::time::sleep(Duration::from_millis(rng.random_range(0..80))).await;
         if step == objects.len() / 3 {
-            cluster =
-                Beside::on(cluster.kill().await.unwrap(), BINARY, Account::Admin, &flags).await.unwrap();
+            cluster = ExternalControllers::on(cluster.kill().await.unwrap(), BINARY, Account::Admin, &flags)
+                .await
+                .unwrap();
         }
     }
     for name in names {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
-    beside::{Beside, ENDPOINTS, PODS, SERVICES, SLICES},
-    cluster::{SERVICE_CIDRS, service},
+    external_controllers::{ENDPOINTS, ExternalControllers, PODS, SERVICES, SLICES},
+    lab::{SERVICE_CIDRS, service},
     permissions::{Asked, written},
 };
 
@@ -16,7 +16,7 @@ const OF_WEB: &str = "labelSelector=kubernetes.io%2Fservice-name%3Dweb";
 const ASKED_BY_ADMISSION: [&str; 2] = ["update /endpoints/finalizers", "update /services/finalizers"];
 
 /// Creates a Service and a pod, changes the pod's readiness, removes and restores the selector, and deletes the Service.
-async fn live(beside: &Beside) {
+async fn live(beside: &ExternalControllers) {
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
     beside.send("POST", SERVICES, &web).await.unwrap();
     let pod = json!({"metadata": {"name": "p", "labels": {"app": "web"}},
@@ -57,7 +57,7 @@ async fn live(beside: &Beside) {
 }
 
 /// Creates and deletes a ServiceCIDR.
-async fn range(beside: &Beside) {
+async fn range(beside: &ExternalControllers) {
     let cidr = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
             "metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/24"]}});
     beside.send("POST", SERVICE_CIDRS, &cidr).await.unwrap();
@@ -75,7 +75,7 @@ async fn the_role_allows_exactly_the_requests_of_the_controllers() {
     // The Endpoints of a Service that was deleted while no controller ran. Normally the API server deletes them with the Service.
     let leftover = json!({"metadata": {"name": "left", "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}});
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (ENDPOINTS, leftover)];
-    let beside = Beside::start(BINARY, Account::Controllers, &objects, &[]).await.unwrap();
+    let beside = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[]).await.unwrap();
     live(&beside).await;
     range(&beside).await;
     beside.until_asked("update", "leases").await.unwrap();

@@ -4,11 +4,11 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use service_controller_manager::logs::{Line, parse};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
     api_server::ApiServer,
-    beside::{Beside, EVENTS, PODS, SERVICES, SLICES},
-    cluster::service,
+    external_controllers::{EVENTS, ExternalControllers, PODS, SERVICES, SLICES},
+    lab::service,
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -27,25 +27,26 @@ fn status(ip: &str, ready: bool) -> Value {
 }
 
 /// Controllers that have written the slice of a Service with one ready pod.
-async fn start(more: &[&str]) -> Beside {
+async fn start(more: &[&str]) -> ExternalControllers {
     let hello = service("hello", &json!({"selector": {"app": "hello"}, "ports": [{"port": 80}]}));
     let objects =
         [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (PODS, pod("web-1", "n")), (SERVICES, hello)];
     let arguments = [&["--leader-elect=false"], more].concat();
-    let beside = Beside::start(BINARY, Account::Controllers, &objects, &arguments).await.unwrap();
+    let beside =
+        ExternalControllers::start(BINARY, Account::Controllers, &objects, &arguments).await.unwrap();
     set_ready(&beside, true).await;
     beside
 }
 
 /// Sets the pod's readiness, waits until the slice shows it, and returns the slice.
-async fn set_ready(beside: &Beside, ready: bool) -> Value {
+async fn set_ready(beside: &ExternalControllers, ready: bool) -> Value {
     beside.send("PATCH", &format!("{PODS}/web-1/status"), &status("10.1.0.5", ready)).await.unwrap();
     let says = |list: &Value| list["items"][0]["endpoints"][0]["conditions"]["ready"] == ready;
     beside.until("the slice", SLICES, says).await.unwrap()["items"][0].clone()
 }
 
 /// Returns the last log line of a reconcile that wrote slices.
-async fn last_write(beside: &Beside) -> Line {
+async fn last_write(beside: &ExternalControllers) -> Line {
     beside.until_logged(&["no longer ready"]).await.unwrap();
     let output = beside.output();
     let mut wrote = output.lines().filter_map(parse).filter(|line| line.message == "wrote slices");
@@ -274,7 +275,7 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
         node-port-range-controller,service-pool-controller";
     let more = ["--leader-elect=false", controllers];
     let server = ApiServer::lab(BINARY, &server).await.unwrap();
-    let beside = Beside::on(server, BINARY, Account::Admin, &more).await.unwrap();
+    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     beside.send("POST", SERVICES, &web).await.unwrap();
     let path = format!("{SERVICES}/web");
@@ -339,7 +340,7 @@ async fn an_allocation_event_carries_the_id_of_its_reconcile() {
     let more =
         ["--leader-elect=false", "--controllers=service-allocation-controller,node-port-range-controller"];
     let server = ApiServer::lab(BINARY, &server).await.unwrap();
-    let beside = Beside::on(server, BINARY, Account::Admin, &more).await.unwrap();
+    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
     let excluded = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange", "metadata": {"name": "none"},
         "spec": {"firstPort": 30000, "lastPort": 32767, "role": "Excluded"}});
     let ranges = "/apis/service-control-plane.io/v1alpha1/nodeportranges";

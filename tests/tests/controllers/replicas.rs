@@ -3,8 +3,8 @@
 use std::{path::Path, time::Duration};
 
 use serde_json::{Value, json};
-use service_tests::{
-    api_server::ApiServer, cluster::service, launch::start_controllers, ledger::text, process::Process,
+use service_tests::servers::{
+    api_server::ApiServer, invariants::text, lab::service, launch::start_controllers, process::Process,
 };
 use tokio::{process::Command, time::sleep};
 

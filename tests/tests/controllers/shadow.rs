@@ -1,11 +1,11 @@
 //! `run --shadow` and `diff` write nothing, and report what they would write.
 
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
     api_server::ApiServer,
-    beside::{Beside, SERVICES},
-    cluster::service,
+    external_controllers::{ExternalControllers, SERVICES},
+    lab::service,
 };
 use tokio::process::Command;
 
@@ -27,9 +27,14 @@ async fn diff(server: &ApiServer, more: &[&str]) -> (Option<i32>, String) {
 
 #[tokio::test]
 async fn a_lasting_difference_is_reported_and_nothing_is_written() {
-    let beside = Beside::start(BINARY, Account::Shadow, &[], &[CONTROLLERS, "--shadow", "--shadow-grace=1s"])
-        .await
-        .unwrap();
+    let beside = ExternalControllers::start(
+        BINARY,
+        Account::Shadow,
+        &[],
+        &[CONTROLLERS, "--shadow", "--shadow-grace=1s"],
+    )
+    .await
+    .unwrap();
     let namespace = &beside.server.namespace;
     let slices = format!("{namespace}/endpointslices");
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
@@ -86,7 +91,7 @@ async fn diff_runs_an_optional_controller() {
 #[tokio::test]
 async fn each_missing_slice_is_reported_with_its_service() {
     let flags = [CONTROLLERS, "--shadow", "--shadow-grace=1s"];
-    let beside = Beside::start(BINARY, Account::Shadow, &[], &flags).await.unwrap();
+    let beside = ExternalControllers::start(BINARY, Account::Shadow, &[], &flags).await.unwrap();
     for name in ["frontend", "database"] {
         let object = service(name, &json!({"selector": {"app": name}, "ports": [{"port": 80}]}));
         beside.send("POST", SERVICES, &object).await.unwrap();

@@ -10,10 +10,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use opentelemetry_proto::tonic::{collector::trace::v1::ExportTraceServiceRequest, trace::v1::Span};
 use prost::Message as _;
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
-    beside::{Beside, SERVICES, SLICES},
-    cluster::service,
+    external_controllers::{ExternalControllers, SERVICES, SLICES},
+    lab::service,
 };
 use tokio::{net::TcpListener, sync::mpsc};
 
@@ -80,7 +80,8 @@ async fn trace(rate: u32) -> (String, Vec<Span>) {
     let flag = format!("--tracing-config-file={}", file.display());
     let hello = service("hello", &json!({"selector": {"app": "hello"}, "ports": [{"port": 80}]}));
     let more = ["--leader-elect=false", "--controllers=endpointslice-controller", &flag];
-    let beside = Beside::start(BINARY, Account::Controllers, &[(SERVICES, hello)], &more).await.unwrap();
+    let beside =
+        ExternalControllers::start(BINARY, Account::Controllers, &[(SERVICES, hello)], &more).await.unwrap();
     let there = |list: &Value| list["items"].as_array().is_some_and(|items| !items.is_empty());
     beside.until("the slice", SLICES, there).await.unwrap();
     beside.until_logged(&["wrote slices"]).await.unwrap();
@@ -132,7 +133,8 @@ async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
         &format!("--tracing-config-file={}", file.display()),
     ];
     let web = service("web", &json!({"type": "LoadBalancer", "ports": [{"port": 80}]}));
-    let beside = Beside::start(BINARY, Account::Admin, &[(SERVICES, web)], &flags).await.unwrap();
+    let beside =
+        ExternalControllers::start(BINARY, Account::Admin, &[(SERVICES, web)], &flags).await.unwrap();
     beside.until_logged(&["wrote load balancer status"]).await.unwrap();
     let (_, metrics) = beside.ask_controllers("/metrics", None).await.unwrap();
     for series in [

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use service_tests::kubectl::programs;
-use service_tests::person::{Person, has};
+use service_tests::cli::kubectl::program;
+use service_tests::cli::user::{Person, has};
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -32,7 +32,7 @@ async fn until(lab: &Person, line: &str, expected: &[&str]) {
 #[tokio::test]
 #[ignore = "needs kubectl and helm"]
 async fn a_chart_installs_gets_endpoints_and_can_be_dumped() {
-    let lab = Person::start(BINARY, programs().await.remove(0), &["--nodes", "2"]).await;
+    let lab = Person::start(BINARY, program().await, &["--nodes", "2"]).await;
     let home = tempfile::tempdir().unwrap();
     let helm = || {
         let mut helm = Command::new("helm");

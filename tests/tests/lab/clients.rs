@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use service_tests::case::ServerOptions;
-use service_tests::launch::{Launcher, Server};
+use service_tests::servers::launch::{Launcher, Server};
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -102,7 +102,7 @@ async fn helm_keeps_its_releases_in_the_lab() {
     helm("upgrade --install --atomic other chart --timeout 60s").await;
     let releases = helm("list -A -q").await;
     assert_eq!(releases.split_whitespace().collect::<Vec<_>>(), ["other", "web"]);
-    let client = service_tests::http::Client::new(server.target.clone());
+    let client = service_tests::servers::http::Client::new(server.target.clone());
     let secret = client.get("/api/v1/namespaces/default/secrets/sh.helm.release.v1.web.v3").await.unwrap().1;
     assert_eq!(secret["type"], "helm.sh/release.v1");
     helm("uninstall web other --wait").await;

@@ -12,13 +12,17 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_client::protobuf::ContentType;
 use service_tests::{
-    api_server::ASSETS,
     case::Case,
-    intended::Intended,
-    known,
-    launch::{GARBAGE_COLLECTOR, Launcher},
-    replay::{Options, Servers},
-    suite,
+    replay::{
+        intended_differences::Intended,
+        known_failures,
+        runner::{Options, Servers},
+        suite,
+    },
+    servers::{
+        api_server::ASSETS,
+        launch::{GARBAGE_COLLECTOR, Launcher},
+    },
 };
 
 fn binary() -> PathBuf {
@@ -86,7 +90,8 @@ async fn assert_pass(mut cases: Vec<Case>, at_once: usize, assets: Option<&Path>
 #[test]
 fn each_known_failure_exists_and_states_our_response() {
     let known =
-        known::parse(&std::fs::read_to_string(conformance().join("known-failures.txt")).unwrap()).unwrap();
+        known_failures::parse(&std::fs::read_to_string(conformance().join("known-failures.txt")).unwrap())
+            .unwrap();
     assert_eq!(known.keys().collect::<Vec<_>>(), intended().0.keys().collect::<Vec<_>>());
     let all = [cases("api"), cases("controllers")].concat();
     assert_eq!(all.iter().filter(|case| known.contains_key(&case.name)).count(), known.len());

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use service_tests::{crash, launch::Launcher};
+use service_tests::{faults::crash, servers::launch::Launcher};
 
 const ROUNDS: usize = 10;
 

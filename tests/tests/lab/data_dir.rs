@@ -6,7 +6,10 @@
 use std::{fs, path::Path};
 
 use serde_json::json;
-use service_tests::{beside::OWN, cluster::Lab, eventually::eventually};
+use service_tests::{
+    eventually::eventually,
+    servers::{external_controllers::OWN, lab::Lab},
+};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 

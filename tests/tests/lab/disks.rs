@@ -12,8 +12,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use service_tests::case::ServerOptions;
-use service_tests::http::{Answer, Client, request};
-use service_tests::launch::{Launcher, Server};
+use service_tests::servers::http::{Answer, Client, request};
+use service_tests::servers::launch::{Launcher, Server};
 use tempfile::TempDir;
 use tokio::time::sleep;
 

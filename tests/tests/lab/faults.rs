@@ -4,11 +4,13 @@ use std::{path::Path, process::Stdio};
 
 use serde_json::{Value, json};
 use service_tests::{
-    cluster::{Lab, SERVICES, service},
     eventually::eventually,
-    http::{Client, request},
-    launch::{TOKEN, kubeconfig_text, start_controllers},
-    ledger,
+    servers::{
+        http::{Client, request},
+        invariants,
+        lab::{Lab, SERVICES, service},
+        launch::{TOKEN, kubeconfig_text, start_controllers},
+    },
 };
 use tokio::process::Command;
 
@@ -19,7 +21,7 @@ const PORTS: &str = "30000-32767";
 /// Runs the binary, asserts that it fails with a single error line, and returns that line.
 async fn fails(arguments: &[&str]) -> String {
     let mut command = Command::new(BINARY);
-    service_tests::process::clear_settings(&mut command);
+    service_tests::servers::process::clear_settings(&mut command);
     command.args(arguments).args(["--v", "0"]).stdin(Stdio::null()).kill_on_drop(true);
     let output = command.output().await.unwrap();
     let err = String::from_utf8(output.stderr).unwrap();
@@ -32,7 +34,7 @@ async fn fails(arguments: &[&str]) -> String {
 #[tokio::test]
 async fn the_final_error_is_json_with_the_json_log_format() {
     let mut command = Command::new(BINARY);
-    service_tests::process::clear_settings(&mut command);
+    service_tests::servers::process::clear_settings(&mut command);
     command.args([
         "run",
         "--log-format",
@@ -161,12 +163,12 @@ async fn a_leader_releases_its_lease_on_exit() {
     std::fs::write(&file, kubeconfig_text(&lab.server.target.url())).unwrap();
     let holder = async || {
         let (code, lease) = lab.client.get(LEASE).await.unwrap();
-        (code == 200).then(|| ledger::text(&lease["spec"], "holderIdentity"))
+        (code == 200).then(|| invariants::text(&lease["spec"], "holderIdentity"))
     };
     // The second process becomes the leader as soon as the first releases the Lease, without waiting for it to expire.
     for leader in ["first", "second"] {
         let mut command = Command::new(BINARY);
-        service_tests::process::clear_settings(&mut command);
+        service_tests::servers::process::clear_settings(&mut command);
         command.args(["run", "--leader-elect-lease-duration=1h", "--kubeconfig"]).arg(&file);
         let process = start_controllers(command, &dir.path().join(leader)).await.unwrap();
         while holder().await.is_none_or(|holder| holder.is_empty()) {
@@ -274,7 +276,11 @@ async fn a_wrong_or_missing_token_is_unauthorized() {
         target.token = token.map(ToOwned::to_owned);
         let client = Client::new(target);
         let (code, status) = client.get(SERVICES).await.unwrap();
-        assert_eq!((code, ledger::text(&status, "reason")), (401, "Unauthorized".to_owned()), "{token:?}");
+        assert_eq!(
+            (code, invariants::text(&status, "reason")),
+            (401, "Unauthorized".to_owned()),
+            "{token:?}"
+        );
         assert_eq!(client.call("POST", SERVICES, &service("a", &json!({}))).await.unwrap().0, 401);
     }
     lab.stop().await.unwrap();

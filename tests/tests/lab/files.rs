@@ -9,7 +9,7 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use service_tests::{cluster::Lab, process::clear_settings};
+use service_tests::servers::{lab::Lab, process::clear_settings};
 use tokio::{process::Command, time::timeout};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -103,8 +103,8 @@ async fn generated_files_replace_only_their_earlier_versions() {
 
 /// Starts a lab through `env` with the given option for SIGHUP, and sends it that signal.
 #[cfg(target_os = "linux")]
-async fn hung_up(option: &str) -> service_tests::launch::Server {
-    use service_tests::{case::ServerOptions, launch::Launcher};
+async fn hung_up(option: &str) -> service_tests::servers::launch::Server {
+    use service_tests::{case::ServerOptions, servers::launch::Launcher};
 
     let lab =
         format!("env {option}=HUP {BINARY} lab --secure-port={{port}} --token={{token}} --controllers=none");

@@ -3,13 +3,17 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use service_tests::{
-    api_server::ApiServer,
-    cluster::{Lab, SERVICES, service},
+    cli::{
+        kubectl::program,
+        user::{Person, has},
+    },
     eventually::eventually,
-    http::request,
-    kubectl::programs,
-    person::{Person, has},
-    process::clear_settings,
+    servers::{
+        api_server::ApiServer,
+        http::request,
+        lab::{Lab, SERVICES, service},
+        process::clear_settings,
+    },
 };
 use tokio::process::Command;
 
@@ -265,7 +269,7 @@ async fn each_release_and_rejection_is_logged_once_at_the_default_level() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn kubectl_explains_and_applies_load_balancer_pools() {
-    let lab = Person::start(BINARY, programs().await.remove(0), &[]).await;
+    let lab = Person::start(BINARY, program().await, &[]).await;
     has(&lab.ok("explain lbpool.spec").await, &["LoadBalancerPool", "autoAssign"]);
     // kubectl also computes its patches from the schema.
     for address in ["192.0.2.1", "192.0.2.2"] {

@@ -1,8 +1,7 @@
-//! Runs the real kubectl against the lab and checks its output. Every kubectl that is found is tested, and
-//! `hack/install-kubectl.sh` installs the newest.
+//! Runs the real kubectl against the lab and checks its output.
 
-use service_tests::kubectl::programs;
-use service_tests::person::{Person as Lab, has};
+use service_tests::cli::kubectl::program;
+use service_tests::cli::user::{Person as Lab, has};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// The controllers and nodes that deletions and rollouts need.
@@ -329,23 +328,21 @@ async fn create_of_other_kinds(lab: &Lab) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kubectl"]
 async fn common_kubectl_commands_work() {
-    for program in programs().await {
-        println!("with {}", program.display());
-        let lab = Lab::start(BINARY, program, &CONTROLLERS).await;
-        apply_and_get(&lab).await;
-        describe(&lab).await;
-        change(&lab).await;
-        create_of_each_type(&lab).await;
-        create_of_other_kinds(&lab).await;
-        expose(&lab).await;
-        explain(&lab).await;
-        server_side(&lab).await;
-        dry_run_and_validation(&lab).await;
-        wait_and_watch(&lab).await;
-        workloads(&lab).await;
-        single_pods(&lab).await;
-        questions(&lab).await;
-        namespaces_and_deletion(&lab).await;
-        lab.server.stop().await.unwrap();
-    }
+    let program = program().await;
+    let lab = Lab::start(BINARY, program, &CONTROLLERS).await;
+    apply_and_get(&lab).await;
+    describe(&lab).await;
+    change(&lab).await;
+    create_of_each_type(&lab).await;
+    create_of_other_kinds(&lab).await;
+    expose(&lab).await;
+    explain(&lab).await;
+    server_side(&lab).await;
+    dry_run_and_validation(&lab).await;
+    wait_and_watch(&lab).await;
+    workloads(&lab).await;
+    single_pods(&lab).await;
+    questions(&lab).await;
+    namespaces_and_deletion(&lab).await;
+    lab.server.stop().await.unwrap();
 }

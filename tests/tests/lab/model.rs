@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use service_tests::{launch::Launcher, model};
+use service_tests::{faults::model, servers::launch::Launcher};
 
 const OPERATIONS: usize = 300;
 

@@ -2,7 +2,7 @@
 //! at run time.
 
 use serde_json::{Value, json};
-use service_tests::cluster::Lab;
+use service_tests::servers::lab::Lab;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
@@ -160,7 +160,7 @@ async fn a_pool_allocates_its_values_to_matching_services() {
     let create = async |name: &str, spec: Value| {
         let body = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": name, "labels": {"tier": "gold"}}, "spec": spec});
-        lab.client.call("POST", service_tests::cluster::SERVICES, &body).await.unwrap()
+        lab.client.call("POST", service_tests::servers::lab::SERVICES, &body).await.unwrap()
     };
     let mut given = Vec::new();
     for name in ["a", "b", "c"] {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use service_tests::{account::Account, beside::Beside, cluster::Lab};
+use service_tests::servers::{account::Account, external_controllers::ExternalControllers, lab::Lab};
 use tokio::time::sleep;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -65,7 +65,7 @@ async fn cool_downs_survive_a_restart() {
 #[tokio::test]
 async fn overlapping_and_out_of_range_pools_report_a_condition() {
     let more = ["--leader-elect=false", "--controllers=service-pool-controller"];
-    let beside = Beside::start(BINARY, Account::Ledger, &[], &more).await.unwrap();
+    let beside = ExternalControllers::start(BINARY, Account::Ledger, &[], &more).await.unwrap();
     let outside =
         json!({"addresses": ["198.18.99.0/28"], "nodePorts": [{"firstPort": 20000, "lastPort": 20009}]});
     let partly =

@@ -8,10 +8,10 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use service_tests::{
+use service_tests::replay::{
     bindings::Bindings,
     case::{self, Case, Step},
-    known::{self, Reason},
+    known_failures::{self, Reason},
     matcher::Matcher,
     placeholder::{Kind, Placeholder, PortRange},
 };
@@ -44,7 +44,7 @@ fn no_recording_was_edited(#[case] folder: &str, #[case] extension: &str, #[case
 fn every_known_failure_names_one_row_of_the_differences() {
     let read = |path| std::fs::read_to_string(conformance().join(path)).unwrap();
     let page = read("../../docs/differences.md");
-    for (case, reason) in known::parse(&read("known-failures.txt")).unwrap() {
+    for (case, reason) in known_failures::parse(&read("known-failures.txt")).unwrap() {
         let Reason::Better(place) = reason else { continue };
         let id = place.trim_start_matches("docs/differences.md, ");
         assert_eq!(page.matches(&format!("| {id}: ")).count(), 1, "{case}: {place}");

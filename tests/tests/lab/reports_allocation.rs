@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::{
-    cluster::{IP_ADDRESSES, Lab, SERVICE_CIDRS, SERVICES},
+use service_tests::servers::{
     http::request,
-    ledger,
+    invariants,
+    lab::{IP_ADDRESSES, Lab, SERVICE_CIDRS, SERVICES},
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -46,7 +46,7 @@ async fn p01_a_rejected_create_leaks_no_address(
         assert_eq!(code, 422, "{status}");
         assert_eq!(status["details"]["causes"][0]["field"], "spec.clusterIPs");
         // The error's value is the whole list, and the reason after it names the invalid address.
-        let message = ledger::text(&status, "message");
+        let message = invariants::text(&status, "message");
         let reason = message.rsplit_once("]: ").unwrap().1;
         assert!(reason.contains(blamed) && !reason.contains(bad[0]), "{message}");
     }
@@ -114,7 +114,7 @@ async fn p09_values_are_released_when_the_last_finalizer_is_removed(
     let lab = lab(&["10.96.0.0/16"]).await;
     let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "clusterIP": "10.96.0.99",
         "healthCheckNodePort": 30098, "ports": [{"port": 80, "nodePort": 30099}]});
-    let mut held = service_tests::cluster::service("fin", &spec);
+    let mut held = service_tests::servers::lab::service("fin", &spec);
     held["metadata"]["finalizers"] = json!(["example.test/hold"]);
     assert_eq!(lab.client.call("POST", SERVICES, &held).await.unwrap().0, 201);
     let (code, _) = lab.delete("fin").await.unwrap();
@@ -166,7 +166,7 @@ async fn p13_every_usable_address_is_allocated_once(#[case] cidr: &str, #[case] 
     };
     assert_eq!(code, 500, "{status}");
     let services = lab.items(SERVICES).await.unwrap();
-    let addresses: BTreeSet<String> = services.iter().flat_map(ledger::cluster_ips).collect();
+    let addresses: BTreeSet<String> = services.iter().flat_map(invariants::cluster_ips).collect();
     assert_eq!((services.len(), addresses.len()), (usable, usable));
     let net: ipnet::IpNet = cidr.parse().unwrap();
     assert!(!addresses.contains(&net.network().to_string()));
@@ -180,7 +180,7 @@ async fn p13_the_lower_band_is_used_last() {
     let lab = Lab::start(BINARY, &["10.96.4.0/24"], "30000-30127").await.unwrap();
     let plain = json!({"ports": [{"port": 80}]});
     let low = |service: &Value| {
-        ledger::text(service, "spec.clusterIP").rsplit('.').next().unwrap().parse::<u32>().unwrap() <= 16
+        invariants::text(service, "spec.clusterIP").rsplit('.').next().unwrap().parse::<u32>().unwrap() <= 16
     };
     for number in 0..150 {
         let (code, service) = lab.create(&format!("s{number}"), &plain).await.unwrap();
@@ -232,12 +232,12 @@ async fn p13_a_full_range_grows() {
         (code == 201).then_some(service)
     })
     .await;
-    assert!(ledger::text(&grown, "spec.clusterIP").starts_with("10.97.8."));
+    assert!(invariants::text(&grown, "spec.clusterIP").starts_with("10.97.8."));
     for address in ["10.97.8.0", "10.97.8.63"] {
         let (code, status) =
             lab.create("edge", &json!({"clusterIP": address, "ports": [{"port": 80}]})).await.unwrap();
         assert_eq!(code, 422, "{status}");
-        let message = ledger::text(&status, "message");
+        let message = invariants::text(&status, "message");
         assert!(message.contains("10.97.8.1 ") && message.contains("10.97.8.62"), "{message}");
     }
     // The dynamic allocation used the upper band, so the first address of the range is still free.
@@ -257,7 +257,7 @@ async fn p03_a_watch_sees_nothing_of_a_duplicate_create() {
     let (_, list) = lab.client.get(IP_ADDRESSES).await.unwrap();
     let path = format!(
         "{IP_ADDRESSES}?watch=true&resourceVersion={}",
-        ledger::text(&list, "metadata.resourceVersion")
+        invariants::text(&list, "metadata.resourceVersion")
     );
     let response = lab.client.open(request("GET", &path, bytes::Bytes::new()).unwrap()).await.unwrap();
     for _ in 0..3 {
@@ -290,7 +290,7 @@ async fn a_manually_deleted_ip_address_is_recreated() {
     assert_eq!(lab.create("thief", &spec).await.unwrap().0, 422);
     let (_, events) = lab.client.get("/api/v1/namespaces/default/events").await.unwrap();
     let reasons: Vec<String> =
-        events["items"].as_array().unwrap().iter().map(|event| ledger::text(event, "reason")).collect();
+        events["items"].as_array().unwrap().iter().map(|event| invariants::text(event, "reason")).collect();
     assert!(reasons.is_empty(), "{reasons:?}");
     lab.stop().await.unwrap();
 }

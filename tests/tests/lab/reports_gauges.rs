@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use service_tests::{
-    cluster::{Lab, SERVICE_CIDRS},
+use service_tests::servers::{
     http::request,
+    lab::{Lab, SERVICE_CIDRS},
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");

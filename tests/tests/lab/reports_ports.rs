@@ -3,10 +3,10 @@
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::{
-    cluster::{Lab, SERVICES, service},
+use service_tests::servers::{
     http::request,
-    ledger,
+    invariants,
+    lab::{Lab, SERVICES, service},
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -50,7 +50,7 @@ async fn p05_one_number_for_two_protocols() {
     let single = json!({"type": "NodePort", "ports": [{"port": 5353, "protocol": "UDP", "nodePort": 30053}]});
     let (code, status) = lab.create("d3", &single).await.unwrap();
     assert_eq!(code, 422);
-    let message = ledger::text(&status, "message");
+    let message = invariants::text(&status, "message");
     for part in ["spec.ports[0].nodePort", "provided port is already allocated", "default/d2", "UDP"] {
         assert!(message.contains(part), "{part} is not in {message}");
     }
@@ -105,7 +105,7 @@ async fn p06_a_second_protocol_is_not_lost() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|port| ledger::text(port, "protocol"))
+        .map(|port| invariants::text(port, "protocol"))
         .collect();
     assert!(code >= 400 || protocols == ["TCP", "UDP"], "{code} {answer}, there is {there}");
     lab.stop().await.unwrap();
@@ -130,7 +130,7 @@ async fn p06_server_side_apply_keeps_both_protocols() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|port| (ledger::text(port, "protocol"), port["targetPort"].as_u64().unwrap()))
+        .map(|port| (invariants::text(port, "protocol"), port["targetPort"].as_u64().unwrap()))
         .collect();
     assert_eq!(targets, [("TCP".to_owned(), 80), ("UDP".to_owned(), 8080)]);
     lab.stop().await.unwrap();

@@ -8,10 +8,11 @@ use service_lab_apiserver::{
     registry::verbs::Api,
     server::{self, Bound, Controllers, LabConfig},
 };
-use service_tests::{
-    cluster::{IP_ADDRESSES, Lab, SERVICES, service},
+use service_tests::servers::{
     http::{Client, Target},
-    ledger, tls,
+    invariants,
+    lab::{IP_ADDRESSES, Lab, SERVICES, service},
+    tls,
 };
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -124,5 +125,5 @@ async fn complaints(client: &Client) -> Vec<String> {
         let list = client.get(path).await.unwrap().1;
         lists.push(list["items"].as_array().cloned().unwrap_or_default());
     }
-    ledger::complaints(&lists[0], &lists[1])
+    invariants::complaints(&lists[0], &lists[1])
 }

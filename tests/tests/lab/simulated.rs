@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use service_tests::kubectl::programs;
-use service_tests::person::{Person as Lab, has};
+use service_tests::cli::kubectl::program;
+use service_tests::cli::user::{Person as Lab, has};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long the effect of a command may take to appear.
@@ -36,7 +36,7 @@ async fn ready(lab: &Lab, service: &str, count: usize) -> Vec<String> {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn endpoints_work_with_every_ip_family_configuration() {
-    let program = programs().await.remove(0);
+    let program = program().await;
     let (v4, v6) = ("10.96.0.0/12", "fd00:10:96::/112");
     for (ranges, kind, begin) in [
         (&[v6][..], "IPv6", "fd00:10:244:"),
@@ -230,14 +230,13 @@ async fn a_lost_node(lab: &Lab) {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn the_simulated_cluster_works_with_kubectl() {
-    for program in programs().await {
-        let more = ["--nodes", "3", "--zones", "a,b"];
-        let lab = Lab::start(BINARY, program, &more).await;
-        pods_that_must_not_be_ready(&lab).await;
-        a_relabelled_pod(&lab).await;
-        the_service_kubernetes(&lab).await;
-        namespaces(&lab).await;
-        a_lost_node(&lab).await;
-        lab.server.stop().await.unwrap();
-    }
+    let program = program().await;
+    let more = ["--nodes", "3", "--zones", "a,b"];
+    let lab = Lab::start(BINARY, program, &more).await;
+    pods_that_must_not_be_ready(&lab).await;
+    a_relabelled_pod(&lab).await;
+    the_service_kubernetes(&lab).await;
+    namespaces(&lab).await;
+    a_lost_node(&lab).await;
+    lab.server.stop().await.unwrap();
 }

@@ -15,13 +15,15 @@ use k8s_openapi::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use service_controller_manager::args::{Cli, Command, RunArgs};
-use service_tests::person::{Person, has};
+use service_tests::cli::user::{Person, has};
 use service_tests::{
-    cluster::Lab,
-    http::{Client, Target},
-    kubectl::programs,
-    launch::{kubeconfig_text, start_controllers},
-    tls,
+    cli::kubectl::program,
+    servers::{
+        http::{Client, Target},
+        lab::Lab,
+        launch::{kubeconfig_text, start_controllers},
+        tls,
+    },
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -393,29 +395,24 @@ fn the_cluster_guide_matches_the_manifests() {
 #[ignore = "needs kubectl"]
 async fn kubectl_applies_the_manifests() {
     let manifests = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests");
-    for program in programs().await {
-        let lab = Person::start(BINARY, program, &["--nodes", "2"]).await;
-        let all = lab.ok(&format!("kustomize {manifests}")).await;
-        assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
-        // The lab enforces neither RBAC nor PodDisruptionBudgets.
-        let known = all
-            .split("---\n")
-            .filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));
-        let known = known.collect::<Vec<_>>().join("---\n");
-        let misspelt = known.replace("readOnlyRootFilesystem", "readonlyRootFilesystem");
-        has(&lab.refused("apply --validate=strict -f -", &misspelt).await, &["readonlyRootFilesystem"]);
-        let created = lab.ok_with("apply --validate=strict -f -", &known).await;
-        has(
-            &created,
-            &[
-                "serviceaccount/service-controller-manager ",
-                "deployment.apps/service-controller-manager created",
-            ],
-        );
-        lab.ok("-n kube-system rollout status deployment/service-controller-manager --timeout 60s").await;
-        let accounts =
-            lab.ok("-n kube-system get pods -o jsonpath={.items[*].spec.serviceAccountName}").await;
-        assert_eq!(accounts, ["service-controller-manager"; 2].join(" "));
-        lab.server.stop().await.unwrap();
-    }
+    let program = program().await;
+    let lab = Person::start(BINARY, program, &["--nodes", "2"]).await;
+    let all = lab.ok(&format!("kustomize {manifests}")).await;
+    assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
+    // The lab enforces neither RBAC nor PodDisruptionBudgets.
+    let known = all
+        .split("---\n")
+        .filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));
+    let known = known.collect::<Vec<_>>().join("---\n");
+    let misspelt = known.replace("readOnlyRootFilesystem", "readonlyRootFilesystem");
+    has(&lab.refused("apply --validate=strict -f -", &misspelt).await, &["readonlyRootFilesystem"]);
+    let created = lab.ok_with("apply --validate=strict -f -", &known).await;
+    has(
+        &created,
+        &["serviceaccount/service-controller-manager ", "deployment.apps/service-controller-manager created"],
+    );
+    lab.ok("-n kube-system rollout status deployment/service-controller-manager --timeout 60s").await;
+    let accounts = lab.ok("-n kube-system get pods -o jsonpath={.items[*].spec.serviceAccountName}").await;
+    assert_eq!(accounts, ["service-controller-manager"; 2].join(" "));
+    lab.server.stop().await.unwrap();
 }

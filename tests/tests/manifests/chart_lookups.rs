@@ -1,9 +1,9 @@
 //! Tests the chart's lookups in the cluster. They run on kube-apiserver, which also validates every object.
 
 use service_tests::{
-    api_server::{ApiServer, ranges},
     eventually::eventually,
     require,
+    servers::api_server::{ApiServer, ranges},
 };
 
 use crate::{chart::CHART, files::sh};

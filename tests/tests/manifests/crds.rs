@@ -3,7 +3,10 @@
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use service_api::crds::{NodePortRangeSpec, NodePortSpec, ServicePoolSpec};
-use service_tests::{api_server::ranges, launch::kubeconfig_text, real_server::RealServer, require};
+use service_tests::{
+    require,
+    servers::{api_server::ranges, launch::kubeconfig_text, real_server::RealServer},
+};
 
 use crate::files::{objects, read, sh};
 

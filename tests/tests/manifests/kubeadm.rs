@@ -1,8 +1,9 @@
 //! The guide's move from kube-proxy survives `kubeadm upgrade`, and its way back undoes that.
 
 use service_tests::{
-    api_server::{ApiServer, ranges},
-    guide, require,
+    cli::guide,
+    require,
+    servers::api_server::{ApiServer, ranges},
 };
 
 use crate::chart_lookups::Shell;

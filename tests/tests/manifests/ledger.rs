@@ -8,10 +8,10 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 use service_controller_manager::args::{Cli, Command, RunArgs};
-use service_tests::{
+use service_tests::servers::{
     account::Account,
-    beside::{Beside, OWN, SERVICES},
-    cluster::{IP_ADDRESSES, service},
+    external_controllers::{ExternalControllers, OWN, SERVICES},
+    lab::{IP_ADDRESSES, service},
     permissions::{Asked, written},
 };
 
@@ -65,7 +65,7 @@ fn the_arguments_parse_and_the_port_selectors_and_lease_match() {
 }
 
 /// Triggers the controllers' work: it creates a NodePort Service, renames its port, and creates a NodePortRange and a ServicePool.
-async fn live(beside: &Beside) {
+async fn live(beside: &ExternalControllers) {
     let web =
         service("web", &json!({"type": "NodePort", "ports": [{"name": "a", "port": 80, "nodePort": 30080}]}));
     beside.send("POST", SERVICES, &web).await.unwrap();
@@ -88,7 +88,8 @@ async fn live(beside: &Beside) {
 async fn the_role_matches_the_requests_of_the_controllers() {
     let controllers = arguments().into_iter().find(|argument| argument.starts_with("--controllers")).unwrap();
     let lease = "--leader-elect-resource-name=service-ledger";
-    let beside = Beside::start(BINARY, Account::Ledger, &[], &[&controllers, lease]).await.unwrap();
+    let beside =
+        ExternalControllers::start(BINARY, Account::Ledger, &[], &[&controllers, lease]).await.unwrap();
     live(&beside).await;
     beside.until_asked("update", "leases").await.unwrap();
     for token in [None, Some("a token")] {

@@ -13,12 +13,14 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use service_controller_manager::args::{Cli, Command, RunArgs};
 use service_tests::{
-    account::Account,
-    api_server::ApiServer,
-    beside::{Beside, SERVICES},
-    cluster::service,
-    kubectl::programs,
-    permissions::{Asked, Rules, written},
+    cli::kubectl::program,
+    servers::{
+        account::Account,
+        api_server::ApiServer,
+        external_controllers::{ExternalControllers, SERVICES},
+        lab::service,
+        permissions::{Asked, Rules, written},
+    },
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -37,7 +39,7 @@ fn file(path: &str) -> Vec<Value> {
 
 /// Renders a folder with kustomize.
 async fn rendered(folder: &str) -> Vec<Value> {
-    let program = programs().await.remove(0);
+    let program = program().await;
     let output =
         tokio::process::Command::new(program).arg("kustomize").arg(manifests().join(folder)).output();
     let output = output.await.unwrap();
@@ -184,10 +186,14 @@ async fn the_shadow_role_is_read_only_and_allows_its_requests() {
     let args = run_args(&objects);
     assert!(args.shadow);
     let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
-    let beside =
-        Beside::start(BINARY, Account::Shadow, &[], &[&controllers, "--shadow", "--shadow-grace=1s"])
-            .await
-            .unwrap();
+    let beside = ExternalControllers::start(
+        BINARY,
+        Account::Shadow,
+        &[],
+        &[&controllers, "--shadow", "--shadow-grace=1s"],
+    )
+    .await
+    .unwrap();
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
     beside.send("POST", SERVICES, &web).await.unwrap();
     beside
@@ -218,7 +224,8 @@ async fn the_allocation_role_allows_writing_services() {
     let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
     let server = ApiServer::lab(BINARY, &["--controllers=none", "--allocation=reconcile"]).await.unwrap();
     let lease = "--leader-elect-resource-name=service-ledger";
-    let beside = Beside::on(server, BINARY, Account::Admin, &[&controllers, lease]).await.unwrap();
+    let beside =
+        ExternalControllers::on(server, BINARY, Account::Admin, &[&controllers, lease]).await.unwrap();
     let spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
     beside.send("POST", SERVICES, &service("web", &spec)).await.unwrap();
     let path = format!("{SERVICES}/web");

@@ -6,7 +6,7 @@ use clap::Parser as _;
 use k8s_openapi::api::{apps::v1::DaemonSet, core::v1::Container};
 use serde_json::Value;
 use service_controller_manager::args::{Cli, Command, ProxyArgs};
-use service_tests::permissions::{Rules, written};
+use service_tests::servers::permissions::{Rules, written};
 
 const DAEMON_SET: &str = include_str!("../../../manifests/proxy/daemonset.yaml");
 const RBAC: &str = include_str!("../../../manifests/proxy/rbac.yaml");

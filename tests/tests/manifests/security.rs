@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use service_tests::{
-    api_server::{ApiServer, ranges},
     eventually::eventually,
     require,
+    servers::api_server::{ApiServer, ranges},
 };
 
 use crate::{chart_lookups::Shell, files::read};

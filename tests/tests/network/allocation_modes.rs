@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use rstest::rstest;
 use serde_json::Value;
+use service_tests::cli::user::Person;
 use service_tests::eventually::eventually;
-use service_tests::launch::start_controllers;
-use service_tests::person::Person;
 use service_tests::require;
+use service_tests::servers::launch::start_controllers;
 use tokio::process::Command;
 
 use crate::networked::{curl, prepare, until_answers, until_prints};

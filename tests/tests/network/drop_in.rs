@@ -8,7 +8,7 @@ use std::{
 };
 
 use rstest::rstest;
-use service_tests::{eventually::eventually, person::has, require, series};
+use service_tests::{cli::user::has, eventually::eventually, measure::series, require};
 
 use crate::node::{
     BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, OBJECTS, connect, from_client, get, inside, sh, until,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rstest::rstest;
-use service_tests::{person::has, process::Process};
+use service_tests::{cli::user::has, servers::process::Process};
 
 use crate::node::{
     BINARY, CLUSTER_IP, NODE_PORT, Node, SERVING, WAITING, from_client, get, sh, until, until_logged,

@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use service_tests::cli::kubectl::program;
+use service_tests::cli::user::{Person as Lab, has};
 use service_tests::eventually::eventually;
-use service_tests::kubectl::programs;
-use service_tests::person::{Person as Lab, has};
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -94,7 +94,7 @@ async fn made(id: u32) -> Vec<String> {
 pub(crate) async fn prepare() -> std::path::PathBuf {
     service_tests::require::private_namespaces();
     service_tests::require::programs(&["curl", "setpriv"]);
-    programs().await.remove(0)
+    program().await
 }
 
 #[tokio::test]
@@ -152,7 +152,7 @@ async fn refused(before: &[&str]) -> String {
     let lab = ["lab", "--nodes", "1", "--network", "--secure-port", "0"];
     let words = [before, &[BINARY], &lab].concat();
     let mut command = Command::new(words[0]);
-    service_tests::process::clear_settings(&mut command);
+    service_tests::servers::process::clear_settings(&mut command);
     command.args(&words[1..]).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(PATIENCE, command.output()).await.unwrap().unwrap();
     assert!(!output.status.success());

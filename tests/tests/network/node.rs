@@ -11,7 +11,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use service_tests::{eventually::eventually, kubectl, person::Person, process::Process, require};
+use service_tests::{
+    cli::{kubectl, user::Person},
+    eventually::eventually,
+    require,
+    servers::process::Process,
+};
 use tokio::process::Command;
 
 pub(super) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -122,7 +127,7 @@ impl Node {
         require::private_namespaces();
         require::programs(&["nft", "iptables", "conntrack"]);
         sh(network);
-        let lab = Person::start(BINARY, kubectl::programs().await.remove(0), &[]).await;
+        let lab = Person::start(BINARY, kubectl::program().await, &[]).await;
         lab.ok_with("create -f -", objects).await;
         let node = Self { lab, dir: tempfile::tempdir().unwrap(), configuration: RefCell::default() };
         node.configure("", "");

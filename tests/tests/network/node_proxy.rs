@@ -10,8 +10,8 @@ use std::{
 };
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use service_tests::person::Person;
-use service_tests::{kubectl::programs, process::Process};
+use service_tests::cli::user::Person;
+use service_tests::{cli::kubectl::program, servers::process::Process};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -142,7 +142,7 @@ async fn until_says(process: &mut Process, words: &str) {
 async fn prepare() -> PathBuf {
     service_tests::require::private_namespaces();
     service_tests::require::programs(&["nft", "setpriv"]);
-    programs().await.remove(0)
+    program().await
 }
 
 #[tokio::test]

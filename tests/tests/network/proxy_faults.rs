@@ -3,7 +3,7 @@
 use std::net::{TcpListener, UdpSocket};
 
 use rstest::rstest;
-use service_tests::person::has;
+use service_tests::cli::user::has;
 
 use crate::node::{
     BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, SERVING, connect, from_client, get, inside, sh, until,

@@ -6,8 +6,8 @@ use std::{fs, os::unix::net::UnixListener, process::Stdio, time::Duration};
 
 use serde_json::{Value, json};
 use service_tests::{
+    cli::user::{Person as Lab, has},
     eventually::eventually,
-    person::{Person as Lab, has},
     require,
 };
 use tokio::process::Command;

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 use service_tests::{
+    cli::user::{Person as Lab, has},
     eventually::eventually,
-    person::{Person as Lab, has},
-    process::clear_settings,
+    servers::process::clear_settings,
 };
 use tokio::process::Command;
 

@@ -4,8 +4,8 @@
 //! They need Debian's `chromium` and `chromium-driver` packages, or the same programs from another source.
 
 use serde_json::{Value, json};
-use service_tests::cluster::{SERVICES, service};
 use service_tests::eventually::eventually;
+use service_tests::servers::lab::{SERVICES, service};
 
 use crate::viewer::{Host, Viewer};
 

@@ -4,13 +4,14 @@ use std::process::Command;
 
 use serde_json::json;
 use service_tests::{
-    account::Account,
-    api_server::{ASSETS, ApiServer, ranges},
-    beside::{Beside, PODS},
-    cluster::service,
-    guide,
-    person::has,
+    cli::{guide, user::has},
     require,
+    servers::{
+        account::Account,
+        api_server::{ASSETS, ApiServer, ranges},
+        external_controllers::{ExternalControllers, PODS},
+        lab::service,
+    },
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -19,7 +20,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 async fn a_service_is_shown_and_explained_with_the_default_role() {
     let web = service("web", &json!({"selector": {"app": "none"}, "ports": [{"port": 80}]}));
     let objects = [("/api/v1/namespaces/{namespace}/services", web)];
-    let beside = Beside::start(BINARY, Account::Controllers, &objects, &["--page"]).await.unwrap();
+    let beside =
+        ExternalControllers::start(BINARY, Account::Controllers, &objects, &["--page"]).await.unwrap();
     let token = beside.server.target.token.clone();
     for (path, expected) in [
         ("service/{namespace}/web", r#""app":"none""#),
@@ -43,7 +45,7 @@ async fn the_guide_admits_a_viewer_who_cannot_see_the_variables_of_a_pod() {
     let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
-    let beside = Beside::on(server, BINARY, Account::Controllers, &["--page"]).await.unwrap();
+    let beside = ExternalControllers::on(server, BINARY, Account::Controllers, &["--page"]).await.unwrap();
     beside.until_logged(&["serving the web UI"]).await.unwrap();
     let log = beside.output();
     let url =

@@ -2,7 +2,7 @@
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::cluster::SERVICES;
+use service_tests::servers::lab::SERVICES;
 
 use crate::viewer::{Host, Viewer};
 

@@ -7,9 +7,9 @@ use http::Request;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
-use service_tests::{
-    cluster::{Lab, SERVICES, service},
+use service_tests::servers::{
     http::{Answer, Client, Target},
+    lab::{Lab, SERVICES, service},
     launch::{kubeconfig_text, secure_port, start_controllers},
 };
 use tokio::{

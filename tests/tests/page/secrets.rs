@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use service_tests::{
-    cluster::{Lab, SERVICES},
-    person::has,
+    cli::user::has,
+    servers::lab::{Lab, SERVICES},
 };
 
 use crate::routes::{Events, rows};

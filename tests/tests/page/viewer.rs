@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use serde_json::Value;
 use service_tests::{
-    browser::{self, Browser},
-    cluster::{Lab, SERVICES, service},
-    http::{Client, Target, request},
-    launch::{kubeconfig_text, secure_port, start_controllers},
-    process::Process,
+    cli::browser::{self, Browser},
+    servers::{
+        http::{Client, Target, request},
+        lab::{Lab, SERVICES, service},
+        launch::{kubeconfig_text, secure_port, start_controllers},
+        process::Process,
+    },
 };
 use tokio::process::Command;
 

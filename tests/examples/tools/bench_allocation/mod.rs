@@ -13,12 +13,16 @@ use std::{
 use http_body_util::BodyExt as _;
 use serde_json::Value;
 use service_tests::{
-    cluster::Lab,
-    http::{Client, Target, request},
-    launch::{kubeconfig_text, start_controllers},
-    load::{Gun, Shot, creations, fire_all, percentile},
-    process::Process,
-    usage,
+    measure::{
+        load::{Gun, Shot, creations, fire_all, percentile},
+        usage,
+    },
+    servers::{
+        http::{Client, Target, request},
+        lab::Lab,
+        launch::{kubeconfig_text, start_controllers},
+        process::Process,
+    },
 };
 use tokio::{process::Command, sync::mpsc, task::JoinSet, time::sleep};
 
@@ -76,7 +80,7 @@ async fn send(target: &Target, shots: Vec<Shot>, rate: Option<u32>) -> Outcome<V
                 sent.push(Instant::now());
                 gun.fire(shot).await?;
             }
-            Ok::<_, service_tests::load::LoadError>((c, sent))
+            Ok::<_, service_tests::measure::load::LoadError>((c, sent))
         });
     }
     let mut parts = Vec::new();

@@ -9,12 +9,12 @@ use http::Method;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use service_tests::case::ServerOptions;
-use service_tests::cluster::{Lab, SERVICES, service};
-use service_tests::http::{Client, Target, request};
-use service_tests::load::{Gun, Shot, deletions, fire_all, percentile};
-use service_tests::process::Process;
-use service_tests::real_server::RealServer;
-use service_tests::usage;
+use service_tests::measure::load::{Gun, Shot, deletions, fire_all, percentile};
+use service_tests::measure::usage;
+use service_tests::servers::http::{Client, Target, request};
+use service_tests::servers::lab::{Lab, SERVICES, service};
+use service_tests::servers::process::Process;
+use service_tests::servers::real_server::RealServer;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 

@@ -8,13 +8,12 @@ use std::{
 use http::Method;
 use serde_json::json;
 use service_tests::{
-    api_server::ranges,
-    crowd::Crowd,
-    endpoints_seen::EndpointsSeen,
-    http::Client,
-    launch::kubeconfig_text,
-    load::{Gun, Shot, fire_all},
-    real_server::RealServer,
+    measure::{
+        load::{Gun, Shot, fire_all},
+        readiness::EndpointsSeen,
+        workload::Workload,
+    },
+    servers::{api_server::ranges, http::Client, launch::kubeconfig_text, real_server::RealServer},
 };
 use tokio::time::sleep;
 
@@ -23,7 +22,7 @@ use super::{Outcome, parse, print_medians};
 
 const QUEUED: usize = 600;
 /// The Service whose first pod becomes unready.
-const VICTIM: Crowd = Crowd { name: "victim", services: 1, pods: 2, namespaces: 1 };
+const VICTIM: Workload = Workload { name: "victim", services: 1, pods: 2, namespaces: 1 };
 const NAMESPACE: &str = "/api/v1/namespaces/backlog";
 const PATIENCE: Duration = Duration::from_mins(5);
 

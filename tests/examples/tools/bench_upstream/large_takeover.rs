@@ -6,15 +6,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use service_tests::api_server::ranges;
-use service_tests::crowd::{self, Crowd};
-use service_tests::http::Client;
-use service_tests::launch::kubeconfig_text;
-use service_tests::load::fire_all;
-use service_tests::process::Process;
-use service_tests::published::Published;
-use service_tests::real_server::RealServer;
-use service_tests::usage;
+use service_tests::measure::load::fire_all;
+use service_tests::measure::ready_addresses::Published;
+use service_tests::measure::usage;
+use service_tests::measure::workload::{self, Workload};
+use service_tests::servers::api_server::ranges;
+use service_tests::servers::http::Client;
+use service_tests::servers::launch::kubeconfig_text;
+use service_tests::servers::process::Process;
+use service_tests::servers::real_server::RealServer;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
@@ -37,7 +37,7 @@ type Turn = [f64; MEASURES.len()];
 struct Cluster<'a> {
     server: &'a RealServer,
     client: Client,
-    crowd: Crowd,
+    crowd: Workload,
     slices: Published,
     /// How many pods have been made unready.
     unready: usize,
@@ -45,7 +45,7 @@ struct Cluster<'a> {
 
 pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
     let pods = std::env::var("PODS").map_or(Ok(5000), |pods| pods.parse())?;
-    let crowd = Crowd { name: "large", services: 1, pods, namespaces: 1 };
+    let crowd = Workload { name: "large", services: 1, pods, namespaces: 1 };
     let server = RealServer::start(assets, &ranges()).await?;
     for shots in crowd.setup() {
         fire_all(&server.target, shots, CONNECTIONS).await?;
@@ -166,7 +166,7 @@ impl Cluster<'_> {
 
     async fn address(&self, pod: usize) -> Outcome<String> {
         let (_, pod) =
-            self.client.get(&format!("/api/v1/namespaces/{NAMESPACE}/pods/{}", crowd::name(pod))).await?;
+            self.client.get(&format!("/api/v1/namespaces/{NAMESPACE}/pods/{}", workload::name(pod))).await?;
         Ok(pod["status"]["podIP"].as_str().ok_or("PODS is too small for this many turns")?.to_owned())
     }
 

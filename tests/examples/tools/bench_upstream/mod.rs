@@ -15,7 +15,7 @@ mod takeover;
 use std::{error::Error, process::ExitCode, time::Duration};
 
 use scenario::{CROWD, Cost, MEASURES, PER_SECOND, PHASES, Scenario, UPDATES};
-use service_tests::api_server::ASSETS;
+use service_tests::servers::api_server::ASSETS;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 type Turns = Vec<[Cost; PHASES.len()]>;

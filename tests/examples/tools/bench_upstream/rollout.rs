@@ -13,14 +13,18 @@ use http_body_util::BodyExt as _;
 use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::Value;
 use service_tests::{
-    api_server::ranges,
-    crowd::Crowd,
-    endpoints_seen::EndpointsSeen,
-    http::{Client, request},
-    launch::kubeconfig_text,
-    load::{Shot, fire_all, percentile},
-    real_server::RealServer,
-    usage,
+    measure::{
+        load::{Shot, fire_all, percentile},
+        readiness::EndpointsSeen,
+        usage,
+        workload::Workload,
+    },
+    servers::{
+        api_server::ranges,
+        http::{Client, request},
+        launch::kubeconfig_text,
+        real_server::RealServer,
+    },
 };
 use tokio::time::sleep;
 
@@ -39,7 +43,7 @@ const MEASURES: [&str; 5] =
     ["kB for each watcher", "Slice writes", "Removal p99, ms", "Addition p99, ms", "Own CPU, ms"];
 
 struct Rollout {
-    crowd: Crowd,
+    crowd: Workload,
     client: Client,
     seen: EndpointsSeen,
     per_second: u32,
@@ -52,7 +56,7 @@ fn setting<T: FromStr>(name: &str, default: T) -> Outcome<T> {
 }
 
 pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
-    let crowd = Crowd { name: "rollout", services: 1, pods: setting("PODS", 5000)?, namespaces: 1 };
+    let crowd = Workload { name: "rollout", services: 1, pods: setting("PODS", 5000)?, namespaces: 1 };
     let replaced = setting("REPLACED", 300_usize)?.min(crowd.pods);
     let per_second = setting("RATE", 14_u32)?.max(1);
     let is_graceful = setting("GRACEFUL", true)?;

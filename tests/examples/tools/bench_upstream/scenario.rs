@@ -8,22 +8,22 @@ use std::{
 
 use serde_json::Value;
 use service_tests::{
-    api_server::ranges,
-    crowd::{CROWDS, Crowd},
-    endpoints_seen::EndpointsSeen,
-    http::Client,
-    launch::kubeconfig_text,
-    load::{Shot, fire_all, fire_paced},
-    process::Process,
-    real_server::RealServer,
-    usage,
+    measure::{
+        load::{Shot, fire_all, fire_paced},
+        readiness::EndpointsSeen,
+        usage,
+        workload::{CROWDS, Workload},
+    },
+    servers::{
+        api_server::ranges, http::Client, launch::kubeconfig_text, process::Process, real_server::RealServer,
+    },
 };
 use tempfile::TempDir;
 use tokio::{process::Command, time::sleep};
 
 use super::{Outcome, relay::Relay};
 
-pub(crate) const CROWD: Crowd = CROWDS[0];
+pub(crate) const CROWD: Workload = CROWDS[0];
 pub(crate) const CONNECTIONS: usize = 8;
 /// Pod updates in each phase, and their rate.
 pub(crate) const UPDATES: usize = 500;

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use http::Method;
 use serde_json::{Value, json};
-use service_tests::api_server::ranges;
-use service_tests::crowd::Crowd;
-use service_tests::http::Client;
-use service_tests::launch::kubeconfig_text;
-use service_tests::load::{Shot, fire_all};
-use service_tests::published::Published;
-use service_tests::real_server::RealServer;
-use service_tests::usage;
+use service_tests::measure::load::{Shot, fire_all};
+use service_tests::measure::ready_addresses::Published;
+use service_tests::measure::usage;
+use service_tests::measure::workload::Workload;
+use service_tests::servers::api_server::ranges;
+use service_tests::servers::http::Client;
+use service_tests::servers::launch::kubeconfig_text;
+use service_tests::servers::real_server::RealServer;
 use tokio::time::{sleep, timeout};
 
 use super::scenario::{CONNECTIONS, QUIET, spawn_with};
@@ -21,7 +21,7 @@ use super::{Outcome, parse, print_medians};
 
 const CHANGED: usize = 200;
 /// The other pods of the namespace, which a list of the changed pod has to pass.
-const OTHERS: Crowd = Crowd { name: "others", services: 1, pods: 1000, namespaces: 1 };
+const OTHERS: Workload = Workload { name: "others", services: 1, pods: 1000, namespaces: 1 };
 pub(super) const NAMESPACE: &str = "crowd-0";
 pub(super) const ELECTION: &str =
     "--leader-elect-resource-namespace=default --leader-elect-resource-name=takeover";

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use service_tests::cluster::IP_ADDRESSES;
-use service_tests::http::Target;
-use service_tests::real_server::RealServer;
+use service_tests::servers::http::Target;
+use service_tests::servers::lab::IP_ADDRESSES;
+use service_tests::servers::real_server::RealServer;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Objects that kube-apiserver stores although k8s-openapi's types reject them. Every component must treat them like any other.
 
-use service_tests::cluster::SERVICE_CIDRS;
+use service_tests::servers::lab::SERVICE_CIDRS;
 
 use super::*;
 

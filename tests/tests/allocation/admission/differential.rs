@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use service_allocators::pools::{self, Pools};
 use service_api::crds::ServicePool;
-use service_tests::cluster::{IP_ADDRESSES, Lab};
+use service_tests::servers::lab::{IP_ADDRESSES, Lab};
 
 use super::*;
 

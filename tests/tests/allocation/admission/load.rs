@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use service_tests::cluster::IP_ADDRESSES;
+use service_tests::servers::lab::IP_ADDRESSES;
 
 use super::*;
 

@@ -21,16 +21,18 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_tests::{
-    account::{self, Account},
-    api_server::ApiServer,
-    beside::OWN,
     case::ServerOptions,
-    cluster::service,
     eventually::eventually,
-    http::{Answer, Client, request},
-    launch::start_controllers,
-    process::Process,
     require,
+    servers::{
+        account::{self, Account},
+        api_server::ApiServer,
+        external_controllers::OWN,
+        http::{Answer, Client, request},
+        lab::service,
+        launch::start_controllers,
+        process::Process,
+    },
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;

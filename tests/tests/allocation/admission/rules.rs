@@ -1,8 +1,8 @@
 //! The rules of pools and ranges on kube-apiserver. The scenarios share one server, which is slow to start.
 
 use rstest::rstest;
-use service_tests::cluster::{IP_ADDRESSES, Lab, SERVICE_CIDRS};
-use service_tests::launch::secure_port;
+use service_tests::servers::lab::{IP_ADDRESSES, Lab, SERVICE_CIDRS};
+use service_tests::servers::launch::secure_port;
 
 use super::*;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
-use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS};
+use service_tests::servers::lab::{IP_ADDRESSES, SERVICE_CIDRS};
 
 use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, instructing};
 use super::*;

@@ -5,8 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_controllers::webhook::CLAIM_NOT_WRITTEN;
-use service_tests::account::{self, Account};
-use service_tests::{launch::kubeconfig_as, person::has, process::clear_settings};
+use service_tests::servers::account::{self, Account};
+use service_tests::{
+    cli::user::has,
+    servers::{launch::kubeconfig_as, process::clear_settings},
+};
 use tokio::process::Command;
 
 use super::{

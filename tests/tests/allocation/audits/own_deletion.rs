@@ -4,7 +4,7 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use http::Method;
 use service_tests::eventually::eventually;
-use service_tests::launch::{kubeconfig_text, start_controllers};
+use service_tests::servers::launch::{kubeconfig_text, start_controllers};
 use tokio::net::TcpListener;
 use tokio::process::Command;
 

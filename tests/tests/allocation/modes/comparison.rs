@@ -19,7 +19,7 @@ use service_allocators::PortSharing;
 use service_allocators::pools::{self, values_of};
 use service_controllers::allocation::{self, Settings};
 use service_lab_apiserver::registry::Allocation;
-use service_tests::seeds::seeds_in;
+use service_tests::faults::seeds::seeds_in;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

@@ -1,8 +1,8 @@
 //! The lab's warning that no allocation controller is running.
 
 use serde_json::json;
-use service_tests::cluster::Lab;
 use service_tests::eventually::eventually;
+use service_tests::servers::lab::Lab;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const FLAG: &str = "--controllers '*,service-allocation-controller'";

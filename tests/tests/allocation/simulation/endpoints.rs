@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use service_controllers::controller::Controller;
 use service_controllers::runtime::{self, Settings};
 use service_lab_apiserver::server::LabConfig;
-use service_tests::cluster::{SERVICES, service};
+use service_tests::servers::lab::{SERVICES, service};
 
 use super::faults::Fault;
 use super::published::{ANCHOR, MANAGED_BY, Published, SCRATCH, SERVICE_NAME, ZONE, is_ready, listed};
@@ -29,7 +29,7 @@ pub(super) struct Cluster {
 
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
-    let [backlog_at, crowd_at, rival_at] = [Fault::Backlog, Fault::Crowd, Fault::Rival]
+    let [backlog_at, crowd_at, rival_at] = [Fault::Backlog, Fault::Workload, Fault::Rival]
         .map(|fault| faults.contains(&fault).then(|| rng.random_range(0..STEPS)));
     // With one worker, a slow write in one namespace has to delay the other.
     if backlog_at.is_some() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::Method;
 use rand::RngExt as _;
 use serde_json::json;
-use service_tests::cluster::SERVICES;
+use service_tests::servers::lab::SERVICES;
 use tokio::time::Instant;
 
 use super::endpoints::{Cluster, NAMESPACES};
@@ -46,7 +46,7 @@ impl Cluster {
     /// Retries and the reads of a takeover must not grow with the number of Services.
     pub(super) async fn crowd(&mut self) {
         self.run.wait_until_calm().await;
-        self.run.server.state().trace("fault Crowd");
+        self.run.server.state().trace("fault Workload");
         let pod = self.add_pod("default", "crowd");
         for number in 0..CROWD {
             self.add_service("default", &format!("crowd-{number:02}"), "crowd").await;

@@ -47,7 +47,7 @@ pub(super) enum Fault {
     /// Lease requests are slow, or fail for less than the renew deadline. client-go keeps its Lease through both.
     LeaseTrouble,
     /// Many Services change together, first while writes are throttled and then during a takeover.
-    Crowd,
+    Workload,
     /// Another client keeps undoing a write.
     Rival,
 }
@@ -67,7 +67,7 @@ impl Fault {
         Self::Unreadable,
         Self::SlowNamespace,
         Self::LeaseTrouble,
-        Self::Crowd,
+        Self::Workload,
         Self::Rival,
     ];
 
@@ -79,7 +79,7 @@ impl Fault {
     /// The faults of a seed. Leaving most of them out finds more than always mixing all.
     pub(super) fn choose(rng: &mut StdRng) -> Vec<Self> {
         let chance = |fault| match fault {
-            Self::Crowd => 0.04,
+            Self::Workload => 0.04,
             Self::Backlog | Self::Rival => 0.1,
             Self::Unreadable | Self::SlowNamespace | Self::LeaseTrouble => 0.25,
             _ => 0.35,
@@ -88,7 +88,7 @@ impl Fault {
     }
 
     pub(super) const fn needs_election(self) -> bool {
-        matches!(self, Self::LeaderChange | Self::LeaseTrouble | Self::Crowd)
+        matches!(self, Self::LeaderChange | Self::LeaseTrouble | Self::Workload)
     }
 }
 
@@ -97,7 +97,7 @@ impl Run {
         let length = Duration::from_secs(self.rng.random_range(1..9));
         match fault {
             // The scenario decides when these happen.
-            Fault::Mutate | Fault::Backlog | Fault::Crowd | Fault::Rival => {}
+            Fault::Mutate | Fault::Backlog | Fault::Workload | Fault::Rival => {}
             Fault::Lag => self.lag(process, length * 4),
             Fault::Restore => self.restore(length / 4).await,
             // These three excuse only the backoff of a key whose write they fail.

@@ -22,8 +22,8 @@ use service_controllers::webhook::{self, Replica, Stage, Webhook, WebhookMetrics
 use service_controllers::{allocation, runtime};
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
-use service_tests::beside::OWN;
-use service_tests::cluster::{SERVICE_CIDRS, SERVICES, service};
+use service_tests::servers::external_controllers::OWN;
+use service_tests::servers::lab::{SERVICE_CIDRS, SERVICES, service};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -53,7 +53,7 @@ type Replicas = Arc<Mutex<BTreeMap<&'static str, Replica>>>;
 
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
-    let of_endpoints = [Fault::Mutate, Fault::Backlog, Fault::SlowNamespace, Fault::Crowd, Fault::Rival];
+    let of_endpoints = [Fault::Mutate, Fault::Backlog, Fault::SlowNamespace, Fault::Workload, Fault::Rival];
     faults.retain(|fault| !of_endpoints.contains(fault));
     let (with_webhook, replicas) = (rng.random::<bool>(), Replicas::default());
     let running = Arc::clone(&replicas);

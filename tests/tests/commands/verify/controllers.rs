@@ -1,8 +1,8 @@
 //! A lab that leaves allocation to the controller, and labs in which controllers are missing.
 
 use serde_json::json;
-use service_tests::beside::OWN;
-use service_tests::cluster::service;
+use service_tests::servers::external_controllers::OWN;
+use service_tests::servers::lab::service;
 
 use super::harness::{Lab, NO_FAULT};
 use super::pool;

@@ -12,12 +12,12 @@ use http::{
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use service_tests::beside::OWN;
 use service_tests::case::ServerOptions;
 use service_tests::eventually::eventually;
-use service_tests::http::{Client, request};
-use service_tests::launch::{Launcher, Server, kubeconfig_as};
-use service_tests::process::clear_settings;
+use service_tests::servers::external_controllers::OWN;
+use service_tests::servers::http::{Client, request};
+use service_tests::servers::launch::{Launcher, Server, kubeconfig_as};
+use service_tests::servers::process::clear_settings;
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 
@@ -198,7 +198,7 @@ impl Finished {
     pub(super) fn assert(&self, status: i32, parts: &[&str]) {
         let output = format!("{}{}", self.out, self.err);
         assert_eq!(self.status, Some(status), "{output}");
-        service_tests::person::has(&output, parts);
+        service_tests::cli::user::has(&output, parts);
     }
 
     pub(super) fn json(&self) -> Value {

@@ -8,8 +8,8 @@ mod obstacles;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
-use service_tests::beside::OWN;
 use service_tests::eventually::eventually;
+use service_tests::servers::external_controllers::OWN;
 
 use self::faults::hide_slices;
 use self::harness::{Exchange, Fault, Lab, NO_FAULT};

@@ -1,8 +1,8 @@
 //! Full ranges, policies, and runs that end early.
 
 use serde_json::{Value, json};
-use service_tests::beside::OWN;
-use service_tests::cluster::service;
+use service_tests::servers::external_controllers::OWN;
+use service_tests::servers::lab::service;
 
 use super::faults::hide_slices;
 use super::harness::{Exchange, Fault, Lab, NO_FAULT};

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use service_client::{connect, objects::ObjectKind, protobuf::ContentType};
 use service_tests::{
-    api_server::{ASSETS, ApiServer, ranges},
     require,
+    servers::api_server::{ASSETS, ApiServer, ranges},
 };
 
 const ENCODINGS: [ContentType; 2] = [ContentType::Json, ContentType::Protobuf];

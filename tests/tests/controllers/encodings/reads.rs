@@ -17,7 +17,7 @@ use service_client::{
 };
 use service_controllers::ledger::Lean;
 use service_nodeproxy::objects as proxy;
-use service_tests::api_server::ApiServer;
+use service_tests::servers::api_server::ApiServer;
 
 use super::{ENCODINGS, client, samples, server};
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use axum::{Json, Router, routing::post};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use service_tests::account::Account;
-use service_tests::api_server::ApiServer;
-use service_tests::beside::{Beside, SLICES};
 use service_tests::eventually::eventually;
+use service_tests::servers::account::Account;
+use service_tests::servers::api_server::ApiServer;
+use service_tests::servers::external_controllers::{ExternalControllers, SLICES};
 use service_tls::Authority;
 use service_tls::server::{Options, serve};
 use tokio::net::TcpListener;
@@ -34,9 +34,13 @@ pub(crate) enum Verdict {
 }
 
 /// Starts a webhook, and then the controllers with two workers for slices.
-pub(super) async fn cluster(decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static) -> Beside {
+pub(super) async fn cluster(
+    decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static,
+) -> ExternalControllers {
     let flags = ["--leader-elect=false", "--concurrent-service-endpoint-syncs=2"];
-    Beside::on(server_with_webhook(decide).await, BINARY, Account::Controllers, &flags).await.unwrap()
+    ExternalControllers::on(server_with_webhook(decide).await, BINARY, Account::Controllers, &flags)
+        .await
+        .unwrap()
 }
 
 /// Starts a webhook, and a kube-apiserver that calls it.

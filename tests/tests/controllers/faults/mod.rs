@@ -14,11 +14,11 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use service_tests::api_server::{ASSETS, ApiServer, ranges};
-use service_tests::cluster::service;
 use service_tests::eventually::eventually;
-use service_tests::http::request;
 use service_tests::require;
+use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
+use service_tests::servers::http::request;
+use service_tests::servers::lab::service;
 
 use crate::order::each;
 

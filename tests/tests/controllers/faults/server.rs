@@ -8,14 +8,14 @@ use std::time::Duration;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::account::Account;
-use service_tests::api_server::ApiServer;
-use service_tests::beside::{Beside, ENDPOINTS, EVENTS, SLICES};
 use service_tests::eventually::eventually;
-use service_tests::http::{Client, Target};
-use service_tests::launch::{kubeconfig_text, secure_port};
-use service_tests::process::Process;
-use service_tests::proxy::Proxy;
+use service_tests::servers::account::Account;
+use service_tests::servers::api_server::ApiServer;
+use service_tests::servers::external_controllers::{ENDPOINTS, EVENTS, ExternalControllers, SLICES};
+use service_tests::servers::http::{Client, Target};
+use service_tests::servers::launch::{kubeconfig_text, secure_port};
+use service_tests::servers::process::Process;
+use service_tests::servers::proxy::Proxy;
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -255,7 +255,9 @@ async fn a_writer_that_undoes_repairs_is_named_and_slowed_down(
     #[case] kind: usize,
 ) {
     const LABEL: &str = "example.com/mine";
-    let cluster = Beside::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"]).await.unwrap();
+    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
+        .await
+        .unwrap();
     let server = &cluster.server;
     server.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node"}})).await.unwrap();
     let both = publish_web(server).await;

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use service_tests::api_server::ASSETS;
 use service_tests::eventually::eventually;
-use service_tests::launch::kubeconfig_as;
-use service_tests::process::Process;
-use service_tests::{guide, require};
+use service_tests::servers::api_server::ASSETS;
+use service_tests::servers::launch::kubeconfig_as;
+use service_tests::servers::process::Process;
+use service_tests::{cli::guide, require};
 use tokio::process::Command;
 
 use super::{BINARY, Namespace, follow_both, server, until_both_ready};

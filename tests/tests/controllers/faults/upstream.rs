@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use futures::{StreamExt as _, stream};
 use rstest::rstest;
 use serde_json::json;
-use service_tests::account::Account;
-use service_tests::api_server::{ASSETS, ApiServer, ranges};
-use service_tests::cluster::service;
-use service_tests::process::Process;
 use service_tests::require;
+use service_tests::servers::account::Account;
+use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
+use service_tests::servers::lab::service;
+use service_tests::servers::process::Process;
 use tokio::process::Command;
 
 use super::{BINARY, Namespace, follow_both, server, until_both_ready};

@@ -1,9 +1,9 @@
 //! Incidents about addresses, node ports and their ranges.
 
 use serde_json::json;
-use service_tests::beside::{OWN, SERVICES};
-use service_tests::cluster::{SERVICE_CIDRS, service};
 use service_tests::eventually::eventually;
+use service_tests::servers::external_controllers::{OWN, SERVICES};
+use service_tests::servers::lab::{SERVICE_CIDRS, service};
 
 use super::cluster::Cluster;
 

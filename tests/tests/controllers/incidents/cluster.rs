@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use service_tests::account::Account;
-use service_tests::beside::{Beside, OWN, PODS, SERVICES};
-use service_tests::cluster::service;
+use service_tests::servers::account::Account;
+use service_tests::servers::external_controllers::{ExternalControllers, OWN, PODS, SERVICES};
+use service_tests::servers::lab::service;
 
 use crate::faults::admission::{Verdict, server_with_webhook};
 use crate::faults::service_of;
@@ -20,7 +20,7 @@ const CONTROLLERS: &str = "--controllers=endpointslice-controller,endpoints-cont
 pub(super) const NODE: &str = "node";
 
 pub(super) struct Cluster {
-    pub(super) controllers: Beside,
+    pub(super) controllers: ExternalControllers,
     /// The Services whose slices a webhook denies, and how often it has done so.
     pub(super) denials: Arc<Mutex<BTreeMap<String, usize>>>,
 }
@@ -49,7 +49,10 @@ impl Cluster {
         }
         let binary = std::env::var("SCM_BINARY").unwrap_or_else(|_| BINARY.into());
         let flags = ["--leader-elect=false", CONTROLLERS];
-        Self { controllers: Beside::on(server, &binary, Account::Admin, &flags).await.unwrap(), denials }
+        Self {
+            controllers: ExternalControllers::on(server, &binary, Account::Admin, &flags).await.unwrap(),
+            denials,
+        }
     }
 
     pub(super) async fn create(&self, collection: &str, object: Value) {

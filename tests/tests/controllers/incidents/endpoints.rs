@@ -1,8 +1,8 @@
 //! Incidents in which a Service loses endpoints.
 
 use serde_json::json;
-use service_tests::beside::{PODS, SERVICES};
 use service_tests::eventually::eventually;
+use service_tests::servers::external_controllers::{PODS, SERVICES};
 
 use super::cluster::{Cluster, NODE, readiness};
 

@@ -20,10 +20,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use rstest::rstest;
-use service_tests::api_server::{ASSETS, ApiServer};
-use service_tests::process::Process;
+use service_tests::faults::seeds::seeds_in;
 use service_tests::require;
-use service_tests::seeds::seeds_in;
+use service_tests::servers::api_server::{ASSETS, ApiServer};
+use service_tests::servers::process::Process;
 use tokio::process::Command;
 
 use self::script::Change;

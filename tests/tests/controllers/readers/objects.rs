@@ -1,9 +1,9 @@
 //! Stores the Service and the pods of a workload, in place of their owner and the kubelet.
 
 use serde_json::{Value, json};
-use service_tests::api_server::ApiServer;
-use service_tests::cluster::service;
-use service_tests::http::Client;
+use service_tests::servers::api_server::ApiServer;
+use service_tests::servers::http::Client;
+use service_tests::servers::lab::service;
 
 use super::script::{OTHER_PORT_OFFSET, Phase, Pod, ServicePorts, Workload};
 

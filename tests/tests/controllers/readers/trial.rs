@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde_json::Value;
-use service_tests::api_server::ApiServer;
 use service_tests::eventually::eventually;
+use service_tests::servers::api_server::ApiServer;
 
 use super::objects::{Objects, PORT_NAME};
 use super::rules::{Endpoint, Readers, ready};

@@ -4,7 +4,7 @@
 mod manifests;
 mod session;
 
-use service_tests::kubectl::programs;
+use service_tests::cli::kubectl::program;
 
 use manifests::{DEPLOYMENT, EXTERNAL_NAME, LEGACY, LEGACY_SLICE, service, with_node_port};
 use session::Session;
@@ -429,7 +429,7 @@ NAME        PARENTREF
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kubectl"]
 async fn the_session_matches_its_transcript() {
-    let session = Session::start(programs().await.pop().unwrap()).await;
+    let session = Session::start(program().await).await;
     a_service_and_its_address(&session).await;
     endpoints_behind_it(&session).await;
     configuration_of_the_proxy(&session).await;

@@ -5,12 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use service_tests::{
+use service_tests::cli::{
     kubectl::Output,
     transcript::{Mismatch, compare, compare_unordered},
 };
 
-use service_tests::person::Person;
+use service_tests::cli::user::Person;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods and controllers may take to react to a command.

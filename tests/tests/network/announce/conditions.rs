@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rstest::rstest;
 use serde_json::json;
-use service_tests::{eventually::eventually, person::has};
+use service_tests::{cli::user::has, eventually::eventually};
 use tokio::time::sleep;
 
 use super::lan::{V4, V6, answering, only_answering, reached};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rstest::rstest;
 use serde_json::json;
-use service_tests::{process::Process, require};
+use service_tests::{require, servers::process::Process};
 use tokio::process::Command;
 
 use super::lan::{V4, V6, build, only_answering, reached};

@@ -1,7 +1,11 @@
 //! The check in the guide to migrating from MetalLB.
 
 use serde_json::json;
-use service_tests::{eventually::eventually, guide, person::has, require};
+use service_tests::{
+    cli::{guide, user::has},
+    eventually::eventually,
+    require,
+};
 use tokio::process::Command;
 
 use super::lan::{SIDE, V4, add_side_network, answering, reached};

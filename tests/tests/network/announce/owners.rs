@@ -3,7 +3,7 @@
 use rstest::rstest;
 use serde_json::json;
 use service_allocators::load_balancer::ANNOUNCED_RECORD;
-use service_tests::{eventually::eventually, person::has};
+use service_tests::{cli::user::has, eventually::eventually};
 
 use super::lan::{V4, V6, build, only_answering, socket};
 use super::site::{SERVICES, Server, Site};

@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use service_allocators::load_balancer::ANNOUNCED_CONDITION;
 use service_tests::{
-    api_server::ASSETS,
     case::ServerOptions,
     eventually::eventually,
-    http::Client,
-    launch::{Launcher, kubeconfig_text, start_controllers},
-    process::Process,
-    proxy::Proxy,
-    real_server::RealServer,
     require,
+    servers::{
+        api_server::ASSETS,
+        http::Client,
+        launch::{Launcher, kubeconfig_text, start_controllers},
+        process::Process,
+        proxy::Proxy,
+        real_server::RealServer,
+    },
 };
 use tokio::{net::TcpStream, process::Command, task::JoinSet};
 

@@ -4,12 +4,14 @@ use std::{path::Path, process::Output};
 
 use serde_json::{Value, json};
 use service_tests::{
-    cluster::{SERVICES, service},
     eventually::eventually,
-    http::{Client, Target},
-    launch::{secure_port, start_controllers},
-    process::Process,
-    tls,
+    servers::{
+        http::{Client, Target},
+        lab::{SERVICES, service},
+        launch::{secure_port, start_controllers},
+        process::Process,
+        tls,
+    },
 };
 use tokio::process::Command;
 
@@ -155,7 +157,7 @@ impl Drop for Consumers {
 
 fn program() -> Command {
     let mut command = Command::new(BINARY);
-    service_tests::process::clear_settings(&mut command);
+    service_tests::servers::process::clear_settings(&mut command);
     command
 }
 

@@ -19,7 +19,7 @@ use hyper_util::{
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::json;
-use service_tests::http::{Client, Target, collect};
+use service_tests::servers::http::{Client, Target, collect};
 use service_tls::Authority;
 use tokio::{
     net::{TcpListener, TcpStream},

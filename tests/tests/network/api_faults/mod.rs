@@ -10,10 +10,12 @@ use std::time::{Duration, Instant};
 
 use rstest::rstest;
 use service_tests::{
-    api_server::ApiServer,
     eventually::eventually,
-    http::{Client, Target},
     require,
+    servers::{
+        api_server::ApiServer,
+        http::{Client, Target},
+    },
 };
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -94,7 +96,7 @@ fn add_default_route() {
 
 async fn server(setup: Setup) -> ApiServer {
     if setup.protobuf {
-        require::variable(service_tests::api_server::ASSETS);
+        require::variable(service_tests::servers::api_server::ASSETS);
         return ApiServer::start(BINARY).await.unwrap();
     }
     ApiServer::lab(BINARY, &["--controllers", "none"]).await.unwrap()
@@ -162,7 +164,7 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
     scene.gateway.rotate_ca();
     scene.gateway.reset();
     scene.recovers("CA rotation").await;
-    for log in scene.consumers.processes().map(service_tests::process::Process::output) {
+    for log in scene.consumers.processes().map(service_tests::servers::process::Process::output) {
         assert!(!log.contains(" { ") && !log.contains("\"items\""), "debug output or a response body: {log}");
     }
 }

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use rstest::rstest;
 use service_tests::{
-    api_server::ranges, http::Client, launch::kubeconfig_text, real_server::RealServer, require,
+    require,
+    servers::{api_server::ranges, http::Client, launch::kubeconfig_text, real_server::RealServer},
 };
 
 use super::{

@@ -1,6 +1,6 @@
 //! A node after a reboot, where kube-proxy has loaded no module. This module sorts first, so it gets the fresh kernel.
 
-use service_tests::person::has;
+use service_tests::cli::user::has;
 
 use super::require_guest;
 use crate::node::{BINARY, CLUSTER_IP, NODE_PORT, Node, from_client, sh};

@@ -4,7 +4,7 @@ use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, 
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::{person::has, process::Process};
+use service_tests::{cli::user::has, servers::process::Process};
 
 use super::{
     flows::{

@@ -12,7 +12,7 @@ use std::{
 
 use rstest::rstest;
 use rustix::thread::{Uid, set_thread_uid};
-use service_tests::{person::has, process::Process};
+use service_tests::{cli::user::has, servers::process::Process};
 
 use crate::node::{
     BINARY, METRICS, NODE_PORT, Node, SERVING, WAITING, from_client, get, sh, until, until_logged,

@@ -4,7 +4,7 @@ use std::{io::Write as _, net::TcpListener, sync::mpsc, thread, time::Duration};
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::{process::Process, require};
+use service_tests::{require, servers::process::Process};
 
 use crate::node::{
     BINARY, Node, SERVING, WAITING, connect, exchange, get, inside, sh, until, until_logged, until_status,

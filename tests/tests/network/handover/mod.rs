@@ -5,7 +5,7 @@ mod matrix;
 mod upgrade;
 
 use rstest::rstest;
-use service_tests::{person::has, require};
+use service_tests::{cli::user::has, require};
 
 use crate::node::{
     BINARY, CLUSTER_IP, NODE_PORT, Node, OBJECTS, SERVING, WAITING, from_client, get, sh, until,

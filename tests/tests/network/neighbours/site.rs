@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io::Write as _, net::TcpListener, thread};
 
-use service_tests::{process::Process, require};
+use service_tests::{require, servers::process::Process};
 use tokio::process::Command;
 
 use crate::node::{

@@ -1,6 +1,6 @@
 //! The warnings that the comparison cannot show: those about another mode, missing programs and later changes.
 
-use service_tests::person::has;
+use service_tests::cli::user::has;
 
 use crate::node::{BINARY, NODE_PORT, Node, WAITING, from_client, sh, until, until_logged, until_status};
 

@@ -7,7 +7,7 @@ mod packets;
 mod rules;
 mod terminal;
 
-use service_tests::kubectl::programs;
+use service_tests::cli::kubectl::program;
 use terminal::Terminal;
 
 /// The environment variable with the path of kube-proxy, so that the session also runs against its rules.
@@ -18,7 +18,7 @@ const TOOLS: [&str; 6] = ["ip", "nft", "conntrack", "curl", "xxd", "base32"];
 async fn prepare() -> std::path::PathBuf {
     service_tests::require::private_namespaces();
     service_tests::require::programs(&TOOLS);
-    programs().await.remove(0)
+    program().await
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The steps of the session that check which packets reach which pods, and which are rejected or dropped.
 
-use service_tests::transcript::Mismatch;
+use service_tests::cli::transcript::Mismatch;
 
 use super::{
     manifests::{EXTERNAL_NAME, LEGACY, LEGACY_SLICE, service},

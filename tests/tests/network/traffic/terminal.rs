@@ -6,11 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use service_tests::transcript::{Mismatch, compare, compare_unordered};
+use service_tests::cli::transcript::{Mismatch, compare, compare_unordered};
 use tempfile::TempDir;
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
-use service_tests::person::Person;
+use service_tests::cli::user::Person;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods, controllers and proxies may take to react to a command.

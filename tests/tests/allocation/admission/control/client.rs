@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::Value;
-use service_tests::cluster::service;
-use service_tests::http::{Answer, Client};
+use service_tests::servers::http::{Answer, Client};
+use service_tests::servers::lab::service;
 
 use super::script::{Script, Sequence, Step, Twist, Verb};
 use super::witness::{Attempt, Testimony, Values, Witness, revision_of, values_in};

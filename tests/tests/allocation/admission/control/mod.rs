@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use rstest::rstest;
-use service_tests::cluster::SERVICE_CIDRS;
-use service_tests::seeds::seeds_in;
+use service_tests::faults::seeds::seeds_in;
+use service_tests::servers::lab::SERVICE_CIDRS;
 use tokio::time::sleep;
 
 use self::client::{Clients, Record};

@@ -4,10 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::Value;
-use service_tests::api_server::ApiServer;
-use service_tests::cluster::IP_ADDRESSES;
-use service_tests::http::{Client, Target};
-use service_tests::tls;
+use service_tests::servers::api_server::ApiServer;
+use service_tests::servers::http::{Client, Target};
+use service_tests::servers::lab::IP_ADDRESSES;
+use service_tests::servers::tls;
 
 use super::witness::Values;
 use crate::admission::{PORTS, succeed};

@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::Value;
-use service_tests::api_server::ApiServer;
-use service_tests::http::{Client, Target};
+use service_tests::servers::api_server::ApiServer;
+use service_tests::servers::http::{Client, Target};
 
 use super::script::Twist;
 use crate::admission::{services, test_webhook};

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use service_tests::{process::Process, require};
+use service_tests::{require, servers::process::Process};
 use tempfile::NamedTempFile;
 use tokio::{process::Command, time::sleep};
 

@@ -20,7 +20,7 @@ use std::thread;
 
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use service_tests::seeds::seeds_in;
+use service_tests::faults::seeds::seeds_in;
 
 use self::{report::Report, script::Script, trial::Trial};
 

@@ -1,0 +1,236 @@
+//! A headless Chromium, driven by chromedriver (W3C WebDriver). It opens pages, sends input, runs scripts and takes screenshots.
+
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::{process::Command, time::sleep};
+
+use crate::servers::{
+    http::{Client, HttpError, Target},
+    launch::{LaunchError, STARTS, announced},
+    process::{Process, ProcessError},
+    tls,
+};
+
+/// The text that precedes the port in chromedriver's output.
+const LISTENS: &str = "started successfully on port ";
+const PATIENCE: Duration = Duration::from_mins(1);
+const POLL: Duration = Duration::from_millis(50);
+/// Flags that make Chromium run headless, without background requests and without syncing any state.
+const FLAGS: &[&str] = &[
+    "--headless",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+];
+
+/// A failure of the browser.
+#[derive(Debug, thiserror::Error)]
+pub enum BrowserError {
+    /// It cannot be started.
+    #[error(transparent)]
+    Launch(#[from] LaunchError),
+    /// chromedriver did not respond.
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// chromedriver rejected a command.
+    #[error("{command}: {said}")]
+    Refused {
+        /// The command.
+        command: String,
+        /// The error message.
+        said: String,
+    },
+    /// A script did not become true before the timeout.
+    #[error("{script} is not true: {last}")]
+    Never {
+        /// The script whose value was waited for.
+        script: String,
+        /// Its last value.
+        last: Value,
+    },
+    /// A screenshot cannot be saved.
+    #[error("picture: {0}")]
+    Picture(String),
+}
+
+/// A browser with one window.
+#[derive(Debug)]
+pub struct Browser {
+    client: Client,
+    session: String,
+    process: Process,
+    _profile: TempDir,
+}
+
+/// Whether chromedriver is installed.
+pub async fn is_there() -> bool {
+    let mut command = Command::new("chromedriver");
+    command.arg("--version").stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
+    command.status().await.is_ok_and(|status| status.success())
+}
+
+/// chromedriver picks a free IPv6 port, and exits if the same port is in use for IPv4.
+async fn start_driver(log: &Path) -> Result<(Process, u16), LaunchError> {
+    let mut tries = 1;
+    loop {
+        let mut command = Command::new("chromedriver");
+        command.arg("--port=0");
+        let mut process = Process::start(command, log)?;
+        match announced(&mut process, &[LISTENS]).await {
+            Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
+            result => return Ok((process, result?)),
+        }
+    }
+}
+
+impl Browser {
+    /// Starts a browser that accepts the tests' certificates.
+    pub async fn start() -> Result<Self, BrowserError> {
+        let profile = tempfile::tempdir().map_err(LaunchError::from)?;
+        let (process, port) = start_driver(&profile.path().join("driver.log")).await?;
+        let tls = tls::trusting_anyone().map_err(LaunchError::from)?;
+        let client = Client::new(Target::new(&format!("http://127.0.0.1:{port}"), Arc::clone(&tls), None)?);
+        let data = format!("--user-data-dir={}", profile.path().join("profile").display());
+        // Chromium refuses to start as root with its sandbox on. The profile's owner is the current user.
+        let root =
+            profile.path().metadata().is_ok_and(|meta| std::os::unix::fs::MetadataExt::uid(&meta) == 0);
+        let arguments: Vec<&str> =
+            FLAGS.iter().copied().chain([&*data]).chain(root.then_some("--no-sandbox")).collect();
+        let wanted = json!({"capabilities": {"alwaysMatch": {
+            "browserName": "chrome", "acceptInsecureCerts": true,
+            "goog:chromeOptions": {"args": arguments}, "goog:loggingPrefs": {"browser": "ALL"},
+        }}});
+        let begun = ask(&client, "POST", "/session", &wanted).await?;
+        let session = begun["sessionId"].as_str().unwrap_or_default().to_owned();
+        Ok(Self { client, session, process, _profile: profile })
+    }
+
+    async fn command(&self, method: &str, path: &str, body: &Value) -> Result<Value, BrowserError> {
+        ask(&self.client, method, &format!("/session/{}{path}", self.session), body).await
+    }
+
+    /// Opens a URL.
+    pub async fn open(&self, url: &str) -> Result<(), BrowserError> {
+        self.command("POST", "/url", &json!({"url": url})).await.map(drop)
+    }
+
+    /// Sets the size of the window, and selects the dark or the light theme.
+    pub async fn look(&self, width: u32, height: u32, dark: bool) -> Result<(), BrowserError> {
+        self.command("POST", "/window/rect", &json!({"width": width, "height": height})).await?;
+        let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+        self.devtools("Emulation.setDeviceMetricsOverride", &size).await?;
+        let scheme = if dark { "dark" } else { "light" };
+        let features = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
+        self.devtools("Emulation.setEmulatedMedia", &features).await
+    }
+
+    async fn devtools(&self, command: &str, parameters: &Value) -> Result<(), BrowserError> {
+        self.command("POST", "/goog/cdp/execute", &json!({"cmd": command, "params": parameters}))
+            .await
+            .map(drop)
+    }
+
+    /// Runs a script in the page, and returns the value of its `return` statement.
+    pub async fn run(&self, script: &str) -> Result<Value, BrowserError> {
+        self.command("POST", "/execute/sync", &json!({"script": script, "args": []})).await
+    }
+
+    /// Waits until a script returns a truthy value, and returns that value.
+    pub async fn until(&self, script: &str) -> Result<Value, BrowserError> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let value = self.run(script).await?;
+            if !matches!(value, Value::Null | Value::Bool(false)) && value != 0 && value != "" {
+                return Ok(value);
+            }
+            if Instant::now() > deadline {
+                return Err(BrowserError::Never { script: script.to_owned(), last: value });
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Presses keys in order in the focused element. Each key is a character or a name such as `Tab`.
+    pub async fn press(&self, keys: &[&str]) -> Result<(), BrowserError> {
+        let strokes = keys.iter().flat_map(|key| {
+            let key = key_code(key);
+            [json!({"type": "keyDown", "value": key}), json!({"type": "keyUp", "value": key})]
+        });
+        let keyboard = json!({"type": "key", "id": "keyboard", "actions": strokes.collect::<Vec<_>>()});
+        self.command("POST", "/actions", &json!({"actions": [keyboard]})).await.map(drop)
+    }
+
+    /// Moves the pointer to a position in the window, and clicks there if `click` is set.
+    pub async fn point(&self, x: i64, y: i64, click: bool) -> Result<(), BrowserError> {
+        let mut steps = vec![json!({"type": "pointerMove", "duration": 0, "x": x, "y": y})];
+        if click {
+            steps.extend([
+                json!({"type": "pointerDown", "button": 0}),
+                json!({"type": "pointerUp", "button": 0}),
+            ]);
+        }
+        let pointer = json!({"type": "pointer", "id": "mouse", "actions": steps});
+        self.command("POST", "/actions", &json!({"actions": [pointer]})).await.map(drop)
+    }
+
+    /// Returns the errors in the browser's console since the last call.
+    pub async fn complaints(&self) -> Result<Vec<String>, BrowserError> {
+        let lines = self.command("POST", "/se/log", &json!({"type": "browser"})).await?;
+        let lines = lines.as_array().cloned().unwrap_or_default();
+        let severe = lines.iter().filter(|line| line["level"] == "SEVERE");
+        Ok(severe.map(|line| line["message"].as_str().unwrap_or_default().to_owned()).collect())
+    }
+
+    /// Saves a screenshot of the window as a PNG file.
+    pub async fn picture(&self, file: &Path) -> Result<(), BrowserError> {
+        let picture = self.command("GET", "/screenshot", &Value::Null).await?;
+        let bytes = STANDARD.decode(picture.as_str().unwrap_or_default());
+        let bytes = bytes.map_err(|error| BrowserError::Picture(error.to_string()))?;
+        std::fs::write(file, bytes)
+            .map_err(|error| BrowserError::Picture(format!("{}: {error}", file.display())))
+    }
+
+    /// Closes the browser and stops chromedriver.
+    pub async fn end(self) -> Result<(), BrowserError> {
+        self.command("DELETE", "", &Value::Null).await?;
+        self.process.terminate().await.map_err(LaunchError::from)?;
+        Ok(())
+    }
+}
+
+/// Returns the WebDriver code of a key.
+fn key_code(key: &str) -> &str {
+    match key {
+        "Backspace" => "\u{e003}",
+        "Tab" => "\u{e004}",
+        "Enter" => "\u{e007}",
+        "Escape" => "\u{e00c}",
+        "End" => "\u{e010}",
+        "Home" => "\u{e011}",
+        "ArrowLeft" => "\u{e012}",
+        "ArrowUp" => "\u{e013}",
+        "ArrowRight" => "\u{e014}",
+        "ArrowDown" => "\u{e015}",
+        letter => letter,
+    }
+}
+
+async fn ask(client: &Client, method: &str, path: &str, body: &Value) -> Result<Value, BrowserError> {
+    let (code, answer) = client.call(method, path, body).await?;
+    let value = answer["value"].clone();
+    if code == 200 {
+        return Ok(value);
+    }
+    let said = value["message"].as_str().unwrap_or("no reason is given").to_owned();
+    Err(BrowserError::Refused { command: format!("{method} {path} {body}"), said })
+}

@@ -1,0 +1,258 @@
+//! A plain-HTTP proxy that injects the fault of one cell, and counts and logs the requests of one controller manager.
+//!
+//! It also confines that manager to one namespace, so that many can share a kube-apiserver without seeing each other.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response, Uri, header};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::cell::{ANY, Cell, Fault};
+use super::responses::{expired_event, expired_watch, rejection};
+use crate::servers::http::{Client, HttpError, Target};
+use crate::servers::permissions::Asked;
+
+/// The label that assigns a ServiceCIDR to a namespace.
+pub(super) const OWNER: &str = "matrix-namespace";
+/// The length of [`Fault::Delay`]. Two such round trips fit into the Lease's renew deadline, but three do not.
+const DELAY: Duration = Duration::from_secs(4);
+
+type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
+
+/// Why a connection is closed without a response.
+#[derive(Debug, thiserror::Error)]
+enum Closed {
+    #[error("closed by the fault")]
+    Injected,
+    #[error(transparent)]
+    Http(#[from] HttpError),
+}
+
+/// A running proxy. Dropping it closes its connections.
+pub(super) struct Injector {
+    pub(super) url: String,
+    shared: Arc<Shared>,
+    task: JoinHandle<()>,
+}
+
+struct Shared {
+    cell: Cell,
+    namespace: String,
+    began: CancellationToken,
+    ended: CancellationToken,
+    /// The requests since the fault began.
+    requests: AtomicUsize,
+    /// The requests and open watches that the fault has affected.
+    affected: AtomicUsize,
+    log: File,
+    created: Instant,
+}
+
+impl Injector {
+    pub(super) async fn start(server: &Target, cell: &Cell, namespace: &str, log: &Path) -> io::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let url = format!("http://{}", listener.local_addr()?);
+        let shared = Arc::new(Shared {
+            cell: cell.clone(),
+            namespace: namespace.to_owned(),
+            began: CancellationToken::new(),
+            ended: CancellationToken::new(),
+            requests: AtomicUsize::new(0),
+            affected: AtomicUsize::new(0),
+            log: File::create(log)?,
+            created: Instant::now(),
+        });
+        let task = tokio::spawn(Arc::clone(&shared).serve(listener, server.clone()));
+        Ok(Self { url, shared, task })
+    }
+
+    pub(super) fn begin_fault(&self) {
+        self.shared.log(format_args!("the fault begins"));
+        self.shared.began.cancel();
+    }
+
+    pub(super) fn end_fault(&self) {
+        self.shared.log(format_args!("the fault ends"));
+        self.shared.ended.cancel();
+    }
+
+    pub(super) fn requests(&self) -> usize {
+        self.shared.requests.load(Relaxed)
+    }
+
+    pub(super) fn affected(&self) -> usize {
+        self.shared.affected.load(Relaxed)
+    }
+}
+
+impl Drop for Injector {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Shared {
+    async fn serve(self: Arc<Self>, listener: TcpListener, server: Target) {
+        let mut connections = JoinSet::new();
+        while let Ok((stream, _)) = listener.accept().await {
+            // Nagle's algorithm would add 40 ms to some responses.
+            let _ = stream.set_nodelay(true);
+            let shared = Arc::clone(&self);
+            let client = Arc::new(Client::new(server.clone()));
+            let service = service_fn(move |request| Arc::clone(&shared).handle(Arc::clone(&client), request));
+            connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            while connections.try_join_next().is_some() {}
+        }
+    }
+
+    fn log(&self, line: std::fmt::Arguments<'_>) {
+        // The log is only an aid, so a failure to write it must not change the measurement.
+        let _ = (&self.log)
+            .write_all(format!("{:7.3} {line}\n", self.created.elapsed().as_secs_f64()).as_bytes());
+    }
+
+    fn is_faulty(&self) -> bool {
+        self.began.is_cancelled() && !self.ended.is_cancelled()
+    }
+
+    async fn handle(
+        self: Arc<Self>,
+        client: Arc<Client>,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Closed> {
+        let (mut parts, body) = request.into_parts();
+        let body = body.collect().await.map_err(HttpError::from)?.to_bytes();
+        let asked = Asked::of(&parts.method, &parts.uri);
+        let is_affected = self.is_faulty() && asked.as_ref().is_some_and(|asked| self.cell.affects(asked));
+        let fault = is_affected.then_some(self.cell.fault);
+        self.requests.fetch_add(self.began.is_cancelled().into(), Relaxed);
+        self.affected.fetch_add(is_affected.into(), Relaxed);
+        self.log(format_args!("{} {}{}", parts.method, parts.uri, if is_affected { " (fault)" } else { "" }));
+
+        if let Some(asked) = &asked {
+            parts.uri = confine(&parts.uri, asked, &self.namespace).map_err(HttpError::from)?;
+        }
+        parts.headers.remove(header::TRANSFER_ENCODING);
+        let request = Request::from_parts(parts, body);
+        let watched = asked.filter(|asked| asked.verb == "watch").map(|asked| asked.resource);
+        match fault {
+            Some(Fault::Status(410)) if watched.is_some() => return Ok(whole(expired_watch())),
+            Some(Fault::Status(code)) => return Ok(whole(rejection(code))),
+            Some(Fault::Silence) => {
+                self.ended.cancelled().await;
+                return Err(Closed::Injected);
+            }
+            Some(Fault::Delay) => sleep(DELAY).await,
+            Some(Fault::Lost) | None => {}
+        }
+        let response = if let Some(resource) = watched {
+            self.relay_watch(client.open(request).await?, &resource)
+        } else {
+            let answer = client.send(request).await?;
+            let mut response = Response::new(answer.body);
+            *response.status_mut() = answer.code.try_into().unwrap_or_default();
+            *response.headers_mut() = answer.headers;
+            response.headers_mut().remove(header::TRANSFER_ENCODING);
+            whole(response)
+        };
+        if fault == Some(Fault::Lost) { Err(Closed::Injected) } else { Ok(response) }
+    }
+
+    /// Passes the events of a watch on, each at the time that [`Self::read_watch`] gives it.
+    fn relay_watch(self: Arc<Self>, response: Response<Incoming>, resource: &str) -> Response<Body> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let (parts, body) = response.into_parts();
+        let is_target = resource == self.cell.resource;
+        let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let expired = expired_event(content_type.unwrap_or_default());
+        tokio::spawn(async move {
+            let was_open_before = !self.began.is_cancelled();
+            tokio::select! {
+                () = sender.closed() => {}
+                () = self.read_watch(body, is_target, &sender) => {}
+                is_expired = self.interruption(), if is_target && was_open_before => {
+                    if is_expired {
+                        let _ = sender.send((Instant::now(), expired));
+                    }
+                }
+            }
+        });
+        let frames = futures::stream::unfold(receiver, async |mut receiver| {
+            let (due, data) = receiver.recv().await?;
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            Some((Ok(Frame::data(data)), receiver))
+        });
+        Response::from_parts(parts, StreamBody::new(frames).boxed_unsync())
+    }
+
+    async fn read_watch(
+        &self,
+        mut body: Incoming,
+        is_target: bool,
+        sender: &mpsc::UnboundedSender<(Instant, Bytes)>,
+    ) {
+        let is_affected = is_target && matches!(&*self.cell.verb, "watch" | ANY);
+        while let Some(Ok(frame)) = body.frame().await {
+            let delay = match (is_affected && self.is_faulty()).then_some(self.cell.fault) {
+                Some(Fault::Silence) => return std::future::pending().await,
+                Some(Fault::Delay) => DELAY,
+                _ => Duration::ZERO,
+            };
+            let _ = sender.send((Instant::now() + delay, frame.into_data().unwrap_or_default()));
+        }
+    }
+
+    /// Waits until the fault closes a watch of its resource that was already open. Returns whether that watch expires,
+    /// which makes the client relist.
+    async fn interruption(&self) -> bool {
+        self.began.cancelled().await;
+        match &*self.cell.verb {
+            "list" | ANY => return true,
+            "watch" => self.affected.fetch_add(1, Relaxed),
+            _ => std::future::pending().await,
+        };
+        match self.cell.fault {
+            Fault::Delay => std::future::pending().await,
+            Fault::Silence => self.ended.cancelled().await,
+            Fault::Status(_) | Fault::Lost => {}
+        }
+        self.cell.fault == Fault::Status(410)
+    }
+}
+
+fn whole(response: Response<Bytes>) -> Response<Body> {
+    response.map(|body| Full::new(body).boxed_unsync())
+}
+
+/// Restricts a list or a watch of the whole cluster to a namespace. Nodes and IPAddresses are shared, since no manager writes them.
+fn confine(uri: &Uri, asked: &Asked, namespace: &str) -> Result<Uri, http::Error> {
+    if asked.namespace.is_some() || !matches!(asked.verb, "list" | "watch") {
+        return Ok(uri.clone());
+    }
+    let query = uri.query().unwrap_or_default();
+    let group = uri.path().trim_end_matches(&asked.resource);
+    let confined = match &*asked.resource {
+        "nodes" | "ipaddresses" => return Ok(uri.clone()),
+        "servicecidrs" => format!("{group}servicecidrs?{query}&labelSelector={OWNER}%3D{namespace}"),
+        resource => format!("{group}namespaces/{namespace}/{resource}?{query}"),
+    };
+    Ok(confined.parse()?)
+}

@@ -1,0 +1,148 @@
+//! The fault matrix: our controllers and kube-controller-manager under the same fault of the API server.
+//!
+//! ```text
+//! ours     --> injector --+
+//!                         +--> kube-apiserver <-- changes, and a watch of what is published
+//! upstream --> injector --+
+//! ```
+//!
+//! Each side of a cell has its own process, proxy, namespace and Lease, so cells can run concurrently on one server.
+
+mod cell;
+mod injector;
+mod outcome;
+mod responses;
+mod side;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _};
+use http::Method;
+use serde_json::json;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+pub use self::cell::Cell;
+pub use self::outcome::{Delays, HEADER, Measurement, Miss, Outcome};
+use self::side::Side;
+use crate::measure::load::{Gun, LoadError, Shot};
+use crate::measure::ready_addresses::WatchClosed;
+use crate::servers::http::{HttpError, Target};
+use crate::servers::process::ProcessError;
+
+/// The Node of all pods.
+const NODE: &str = "node";
+/// Lets the start-up end before the fault. client-go treats a watch that closes within a second as a failure.
+const WARM_UP: Duration = Duration::from_secs(3);
+/// The time from the start of the fault to the changes.
+const LEAD: Duration = Duration::from_secs(1);
+/// How long requests and exits still count after the recovery. A leader that has missed its deadline exits by then.
+const TAIL: Duration = Duration::from_secs(4);
+
+/// A failure of the benchmark itself, rather than a result.
+#[derive(Debug, thiserror::Error)]
+pub enum MatrixError {
+    /// The server cannot be reached.
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// The server rejected a change.
+    #[error(transparent)]
+    Change(#[from] LoadError),
+    /// The server closed a watch.
+    #[error(transparent)]
+    Watch(#[from] WatchClosed),
+    /// A controller manager does not start.
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+    /// A log cannot be written, or no port is free.
+    #[error("cannot prepare a cell: {0}")]
+    Io(#[from] std::io::Error),
+}
+
+#[derive(Clone, Debug)]
+struct Program {
+    name: &'static str,
+    path: PathBuf,
+    arguments: &'static [&'static str],
+}
+
+/// Runs cells on one kube-apiserver.
+#[derive(Debug)]
+pub struct Matrix {
+    server: Target,
+    ours: Program,
+    upstream: Program,
+    logs: PathBuf,
+    /// The number of cells that have started. They start one at a time, because only that takes much CPU.
+    started: Mutex<usize>,
+}
+
+impl Matrix {
+    /// Prepares a new server. The logs of each side's processes and requests go to a directory under `logs`.
+    pub async fn new(
+        server: &Target,
+        ours: &Path,
+        upstream: &Path,
+        logs: &Path,
+    ) -> Result<Self, MatrixError> {
+        let node = Shot::json(Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": NODE}}));
+        Gun::connect(server).await?.fire(&node).await?;
+        Ok(Self {
+            server: server.clone(),
+            ours: Program { name: "ours", path: ours.to_owned(), arguments: &["run"] },
+            upstream: Program { name: "upstream", path: upstream.to_owned(), arguments: &[] },
+            logs: logs.to_owned(),
+            started: Mutex::new(0),
+        })
+    }
+
+    /// Runs up to `concurrency` cells at a time, and yields each outcome when its cell ends.
+    pub fn run(
+        &self,
+        cells: Vec<Cell>,
+        concurrency: usize,
+    ) -> impl Stream<Item = Result<Outcome, MatrixError>> {
+        futures::stream::iter(cells).map(|cell| self.run_cell(cell)).buffer_unordered(concurrency)
+    }
+
+    async fn start_sides(&self, cell: &Cell) -> Result<(Side, Side), MatrixError> {
+        let mut started = self.started.lock().await;
+        *started += 1;
+        let start = async |program: &Program| {
+            let namespace = format!("cell-{started}-{}", program.name);
+            let dir = self.logs.join(cell.to_string().replace(['/', ':'], "-")).join(program.name);
+            Side::start(&self.server, cell, program, namespace, dir).await
+        };
+        tokio::try_join!(start(&self.ours), start(&self.upstream))
+    }
+
+    async fn run_cell(&self, cell: Cell) -> Result<Outcome, MatrixError> {
+        let (mut ours, mut upstream) = Box::pin(self.start_sides(&cell)).await?;
+        sleep(WARM_UP).await;
+        ours.injector.begin_fault();
+        upstream.injector.begin_fault();
+        let fault = async {
+            sleep(cell.length()).await;
+            ours.injector.end_fault();
+            upstream.injector.end_fault();
+        };
+        let changes = async {
+            sleep(LEAD).await;
+            tokio::try_join!(ours.workload.change(&cell), upstream.workload.change(&cell))
+        };
+        // Both sides are observed for equally long, so that their requests can be compared.
+        let observation = async {
+            let ((), delays) = tokio::join!(fault, changes);
+            sleep(TAIL).await;
+            delays
+        };
+        let (our_delays, upstream_delays) = tokio::select! {
+            delays = observation => delays?,
+            Err(error) = ours.manager.supervise() => return Err(error),
+            Err(error) = upstream.manager.supervise() => return Err(error),
+        };
+        let (ours, upstream) = tokio::try_join!(ours.finish(our_delays), upstream.finish(upstream_delays))?;
+        Ok(Outcome { cell, ours, upstream })
+    }
+}

@@ -1,0 +1,213 @@
+//! One controller manager in one cell: its namespace, its process, and the changes that it has to publish.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use http::Method;
+use serde_json::{Value, json};
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+
+use super::cell::Cell;
+use super::injector::{Injector, OWNER};
+use super::outcome::{Delays, Measurement};
+use super::{MatrixError, NODE, Program};
+use crate::measure::load::{Gun, Shot};
+use crate::measure::ready_addresses::Published;
+use crate::servers::http::Target;
+use crate::servers::lab::SERVICE_CIDRS;
+use crate::servers::launch::kubeconfig_text;
+use crate::servers::process::Process;
+
+/// Both programs get the same controllers and rate limit. The rest are their defaults.
+const FLAGS: [&str; 6] = [
+    "--controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller,service-cidr-controller",
+    "--kube-api-qps=1000",
+    "--kube-api-burst=2000",
+    "--bind-address=127.0.0.1",
+    "--secure-port=0",
+    "--leader-elect-resource-name=leader",
+];
+/// The pod that stays ready, the one that becomes unready and the one that is added.
+const STAYING: &str = "10.1.0.1";
+const LEAVING: &str = "10.1.0.2";
+const ADDED: &str = "10.1.0.3";
+/// The address in the Endpoints that are mirrored.
+const MIRRORED: &str = "10.1.0.4";
+/// How long a start may take, and how long a change may stay unpublished after the fault.
+const PATIENCE: Duration = Duration::from_mins(2);
+/// How often the process is checked, and restarted if it has exited.
+const SUPERVISION: Duration = Duration::from_millis(500);
+
+pub(super) struct Side {
+    pub(super) injector: Injector,
+    pub(super) manager: Manager,
+    pub(super) workload: Workload,
+}
+
+/// The process, which is restarted when it exits, as a kubelet would.
+pub(super) struct Manager {
+    program: Program,
+    namespace: String,
+    dir: PathBuf,
+    process: Process,
+    exits: usize,
+}
+
+/// The objects in the namespace.
+pub(super) struct Workload {
+    namespace: String,
+    admin: Gun,
+    published: [Published; 2],
+}
+
+impl Side {
+    /// Creates the objects, starts the program with its files in `dir`, and waits until it has published them.
+    pub(super) async fn start(
+        server: &Target,
+        cell: &Cell,
+        program: &Program,
+        namespace: String,
+        dir: PathBuf,
+    ) -> Result<Self, MatrixError> {
+        let workload = Workload::create(server, namespace.clone()).await?;
+        std::fs::create_dir_all(&dir)?;
+        let injector = Injector::start(server, cell, &namespace, &dir.join("requests.log")).await?;
+        std::fs::write(dir.join("kubeconfig"), kubeconfig_text(&injector.url))?;
+        let process = spawn(program, &namespace, &dir, 0)?;
+        let [slices, endpoints] = &workload.published;
+        let expected = [(slices, LEAVING), (endpoints, LEAVING), (slices, MIRRORED)];
+        let published = try_join_all(expected.map(|(resource, address)| resource.until_ready_in(address, 1)));
+        timeout(PATIENCE, published)
+            .await
+            .map_err(|_| process.not_ready("it has not published its Services"))??;
+        let manager = Manager { program: program.clone(), namespace, dir, process, exits: 0 };
+        Ok(Self { injector, manager, workload })
+    }
+
+    pub(super) async fn finish(self, delays: Delays) -> Result<Measurement, MatrixError> {
+        let measurement = Measurement {
+            delays,
+            requests: self.injector.requests(),
+            affected: self.injector.affected(),
+            exits: self.manager.exits,
+        };
+        self.manager.process.kill().await?;
+        Ok(measurement)
+    }
+}
+
+fn spawn(program: &Program, namespace: &str, dir: &Path, exits: usize) -> Result<Process, MatrixError> {
+    let mut command = Command::new(&program.path);
+    command.args(program.arguments).args(FLAGS);
+    command.arg(format!("--leader-elect-resource-namespace={namespace}"));
+    command.arg("--kubeconfig").arg(dir.join("kubeconfig"));
+    Ok(Process::start(command, &dir.join(format!("process-{exits}.log")))?)
+}
+
+impl Manager {
+    /// Counts the exits of the process and restarts it. Returns only if that fails.
+    pub(super) async fn supervise(&mut self) -> Result<Infallible, MatrixError> {
+        loop {
+            sleep(SUPERVISION).await;
+            if self.process.check_running().is_err() {
+                self.exits += 1;
+                self.process = spawn(&self.program, &self.namespace, &self.dir, self.exits)?;
+            }
+        }
+    }
+}
+
+impl Workload {
+    async fn create(server: &Target, namespace: String) -> Result<Self, MatrixError> {
+        let mut admin = Gun::connect(server).await?;
+        admin
+            .fire(&Shot::json(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": namespace}})))
+            .await?;
+        let published = Published::follow_both(server, &namespace).await?;
+        let mut this = Self { namespace, admin, published };
+        this.add_pod("staying", "web", STAYING).await?;
+        this.add_pod("leaving", "web", LEAVING).await?;
+        for name in ["web", "obsolete"] {
+            this.send(Method::POST, "services", &service(name)).await?;
+        }
+        let mut mirrored = service("mirrored");
+        mirrored["spec"]["selector"].take();
+        this.send(Method::POST, "services", &mirrored).await?;
+        let subset = json!({"addresses": [{"ip": MIRRORED}], "ports": [{"port": 80}]});
+        this.send(Method::POST, "endpoints", &json!({"metadata": {"name": "mirrored"}, "subsets": [subset]}))
+            .await?;
+        Ok(this)
+    }
+
+    /// Makes one pod unready, adds another with a Service of its own, and deletes the mirrored Endpoints.
+    pub(super) async fn change(&mut self, cell: &Cell) -> Result<Delays, MatrixError> {
+        self.provoke_other_requests(cell).await?;
+        self.add_pod("added", "new", ADDED).await?;
+        let mut new = service("new");
+        // The Node has no zone, so this causes an Event.
+        new["metadata"]["annotations"] = json!({"service.kubernetes.io/topology-mode": "Auto"});
+        let changed = Instant::now();
+        self.send(Method::POST, "services", &new).await?;
+        self.set_status("leaving", LEAVING, false).await?;
+        self.send(Method::DELETE, "endpoints/mirrored", &json!({})).await?;
+
+        let delay = async |published: &Published, address: &str, objects| {
+            let seen = timeout(cell.length() + PATIENCE, published.until_ready_in(address, objects)).await;
+            seen.ok().transpose().map(|seen| seen.map(|seen| seen - changed))
+        };
+        let [slices, endpoints] = &self.published;
+        let delays = tokio::try_join!(
+            delay(slices, LEAVING, 0),
+            delay(endpoints, LEAVING, 0),
+            delay(slices, ADDED, 1),
+            delay(endpoints, ADDED, 1),
+            delay(slices, MIRRORED, 0),
+        )?;
+        Ok(delays.into())
+    }
+
+    /// Causes the requests that a change of pods does not need: the delete of Endpoints, patches, and those of a leader that finds its
+    /// Lease changed or gone.
+    async fn provoke_other_requests(&mut self, cell: &Cell) -> Result<(), MatrixError> {
+        self.send(Method::DELETE, "services/obsolete", &json!({})).await?;
+        let metadata = json!({"name": self.namespace, "labels": {OWNER: self.namespace}});
+        let range = json!({"metadata": metadata, "spec": {"cidrs": ["10.97.0.0/24"]}});
+        self.admin.fire(&Shot::json(Method::POST, SERVICE_CIDRS, &range)).await?;
+
+        let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases/leader", self.namespace);
+        let request = match (&*cell.resource, &*cell.verb) {
+            ("leases", "create") => Shot::json(Method::DELETE, &lease, &json!({})),
+            ("leases", "get") => {
+                Shot::json(Method::PATCH, &lease, &json!({"metadata": {"labels": {"a": "b"}}}))
+            }
+            _ => return Ok(()),
+        };
+        Ok(self.admin.fire(&request).await?)
+    }
+
+    async fn add_pod(&mut self, name: &str, app: &str, address: &str) -> Result<(), MatrixError> {
+        let pod = json!({"metadata": {"name": name, "labels": {"app": app}},
+            "spec": {"nodeName": NODE, "containers": [{"name": "c", "image": "x"}]}});
+        self.send(Method::POST, "pods", &pod).await?;
+        self.set_status(name, address, true).await
+    }
+
+    async fn set_status(&mut self, pod: &str, address: &str, ready: bool) -> Result<(), MatrixError> {
+        let status = json!({"status": {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}],
+            "conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}]}});
+        self.send(Method::PATCH, &format!("pods/{pod}/status"), &status).await
+    }
+
+    async fn send(&mut self, method: Method, path: &str, body: &Value) -> Result<(), MatrixError> {
+        let path = format!("/api/v1/namespaces/{}/{path}", self.namespace);
+        Ok(self.admin.fire(&Shot::json(method, &path, body)).await?)
+    }
+}
+
+/// A headless Service, so that no IPAddress reaches the other cells.
+fn service(name: &str) -> Value {
+    json!({"metadata": {"name": name}, "spec": {"clusterIP": "None", "selector": {"app": name}, "ports": [{"port": 80}]}})
+}

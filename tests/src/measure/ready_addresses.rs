@@ -1,0 +1,81 @@
+//! Follows which addresses the EndpointSlices or the Endpoints of one namespace list as ready.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::servers::http::{Client, HttpError, Target, request};
+
+/// The ready addresses of each object, by its name.
+type Ready = BTreeMap<String, Vec<Value>>;
+
+/// A watch of one resource. It closes when this is dropped.
+#[derive(Debug)]
+pub struct Published(watch::Receiver<Ready>);
+
+/// A watch that the server closed while a caller was waiting for an event.
+#[derive(Debug, thiserror::Error)]
+#[error("the API server closed the watch of the published endpoints")]
+pub struct WatchClosed;
+
+impl Published {
+    /// Follows the EndpointSlices and the Endpoints of a namespace, and returns them in that order.
+    pub async fn follow_both(target: &Target, namespace: &str) -> Result<[Self; 2], HttpError> {
+        let slices = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices");
+        let endpoints = format!("/api/v1/namespaces/{namespace}/endpoints");
+        Ok([Self::follow(target, &slices).await?, Self::follow(target, &endpoints).await?])
+    }
+
+    async fn follow(target: &Target, collection: &str) -> Result<Self, HttpError> {
+        let watch = request("GET", &format!("{collection}?watch=true&resourceVersion=0"), Bytes::new())?;
+        let response = Client::new(target.clone()).open(watch).await?;
+        let (sender, receiver) = watch::channel(Ready::new());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                () = read(response.into_body(), &sender) => {}
+            }
+        });
+        Ok(Self(receiver))
+    }
+
+    /// Waits until exactly `objects` objects list the address as ready, and returns that time.
+    pub async fn until_ready_in(&self, address: &str, objects: usize) -> Result<Instant, WatchClosed> {
+        let lists = |ready: &&Vec<Value>| ready.iter().any(|listed| listed == address);
+        let mut receiver = self.0.clone();
+        receiver
+            .wait_for(|all| all.values().filter(lists).count() == objects)
+            .await
+            .map_err(|_| WatchClosed)?;
+        Ok(Instant::now())
+    }
+}
+
+async fn read(mut body: Incoming, sender: &watch::Sender<Ready>) {
+    let mut buffer = Vec::new();
+    while let Some(Ok(frame)) = body.frame().await {
+        buffer.extend(frame.into_data().unwrap_or_default());
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let Ok(event) = serde_json::from_slice::<Value>(buffer.drain(..=end).as_slice()) else { return };
+            let Some(name) = event["object"]["metadata"]["name"].as_str() else { return };
+            let ready =
+                if event["type"] == "DELETED" { Vec::new() } else { ready_addresses(&event["object"]) };
+            sender.send_modify(|all| drop(all.insert(name.to_owned(), ready)));
+        }
+    }
+}
+
+fn ready_addresses(object: &Value) -> Vec<Value> {
+    let in_slice = each(&object["endpoints"]).filter(|endpoint| endpoint["conditions"]["ready"] == true);
+    let in_subsets = each(&object["subsets"]).flat_map(|subset| each(&subset["addresses"]));
+    in_slice.map(|one| &one["addresses"][0]).chain(in_subsets.map(|one| &one["ip"])).cloned().collect()
+}
+
+fn each(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}

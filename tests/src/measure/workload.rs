@@ -1,0 +1,241 @@
+//! The benchmark workloads for the controllers: Services with many pods, created and updated only through API requests.
+//!
+//! A pod is as large as one that a Deployment creates (about 5 KB with its managed fields), so decoding it costs as much as in a cluster.
+//! This module builds the requests, but does not send them.
+
+use bytes::Bytes;
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::measure::load::Shot;
+
+/// A workload of numbered Services and pods.
+#[derive(Debug, Clone, Copy)]
+pub struct Workload {
+    /// The name of the workload.
+    pub name: &'static str,
+    /// The number of Services.
+    pub services: usize,
+    /// The number of pods in each Service.
+    pub pods: usize,
+    /// The number of namespaces that the Services are spread over.
+    pub namespaces: usize,
+}
+
+/// The workloads for which benchmark results are reported.
+pub const CROWDS: [Workload; 5] = [
+    Workload { name: "medium", services: 1000, pods: 10, namespaces: 10 },
+    Workload { name: "medium1ns", services: 1000, pods: 10, namespaces: 1 },
+    Workload { name: "large", services: 2000, pods: 20, namespaces: 10 },
+    Workload { name: "huge", services: 1, pods: 5000, namespaces: 1 },
+    // Kubernetes' scalability limits: 5,000 nodes and 150,000 pods, here behind 10,000 Services.
+    Workload { name: "limit", services: 10_000, pods: 15, namespaces: 100 },
+];
+
+/// The number of nodes in a workload with fewer than [`MANY`] pods, and in a larger one.
+const NODES: [usize; 2] = [100, 5000];
+const MANY: usize = 100_000;
+const ZONES: [&str; 3] = ["a", "b", "c"];
+
+impl Workload {
+    /// Returns the total number of pods.
+    pub const fn all_pods(&self) -> usize {
+        self.services * self.pods
+    }
+
+    fn nodes(&self) -> usize {
+        NODES[usize::from(self.all_pods() >= MANY)]
+    }
+
+    fn namespace(&self, service: usize) -> String {
+        format!("crowd-{}", service % self.namespaces)
+    }
+
+    fn namespace_of(&self, pod: usize) -> String {
+        self.namespace(pod % self.services)
+    }
+
+    /// Returns the requests that create the nodes, in three zones, and the namespaces.
+    pub fn ground(&self) -> Vec<Shot> {
+        let node = |number: usize| {
+            let name = format!("node-{number}");
+            let labels = json!({
+                "kubernetes.io/hostname": name, "topology.kubernetes.io/zone": ZONES[number % ZONES.len()]});
+            post("/api/v1/nodes", &json!({"metadata": {"name": name, "labels": labels}}))
+        };
+        let namespace = |number: usize| {
+            post("/api/v1/namespaces", &json!({"metadata": {"name": format!("crowd-{number}")}}))
+        };
+        (0..self.nodes()).map(node).chain((0..self.namespaces).map(namespace)).collect()
+    }
+
+    /// The requests that create everything, with ready pods. Each batch depends on the previous ones.
+    pub fn setup(&self) -> [Vec<Shot>; 4] {
+        let creations = (0..self.all_pods()).map(|pod| self.creation(pod)).collect();
+        let statuses = (0..self.all_pods()).map(|pod| self.status(pod, true)).collect();
+        [self.ground(), self.services(), creations, statuses]
+    }
+
+    /// Returns the requests that create the Services.
+    pub fn services(&self) -> Vec<Shot> {
+        (0..self.services).map(|number| service(&self.namespace(number), number)).collect()
+    }
+
+    /// The creation of a pod, without status.
+    pub fn creation(&self, pod: usize) -> Shot {
+        let path = format!("/api/v1/namespaces/{}/pods", self.namespace_of(pod));
+        post(&path, &body(pod, pod % self.services, pod % self.nodes()))
+    }
+
+    /// The immediate deletion of a pod.
+    pub fn deletion(&self, pod: usize) -> Shot {
+        Shot { method: Method::DELETE, path: self.path(pod, "?gracePeriodSeconds=0"), body: Bytes::new() }
+    }
+
+    /// The graceful deletion of a pod. Without a kubelet, the pod then stays terminating.
+    pub fn termination(&self, pod: usize) -> Shot {
+        Shot { method: Method::DELETE, path: self.path(pod, ""), body: Bytes::new() }
+    }
+
+    /// A status update that makes the pod running, with its IP address and the given readiness.
+    pub fn status(&self, pod: usize, ready: bool) -> Shot {
+        self.patch(pod, &status(pod, ready))
+    }
+
+    /// A change of the pod's status that no endpoint depends on.
+    pub fn beside_the_point(&self, pod: usize, round: usize) -> Shot {
+        let mut status = status(pod, true);
+        status["containerStatuses"][0]["restartCount"] = round.into();
+        status["message"] = format!("round {round}").into();
+        self.patch(pod, &status)
+    }
+
+    fn patch(&self, pod: usize, status: &Value) -> Shot {
+        let body = Bytes::from(json!({ "status": status }).to_string());
+        Shot { method: Method::PATCH, path: self.path(pod, "/status"), body }
+    }
+
+    fn path(&self, pod: usize, rest: &str) -> String {
+        format!("/api/v1/namespaces/{}/pods/{}{rest}", self.namespace_of(pod), name(pod))
+    }
+}
+
+/// The first pod number, and the Service number, of a rollout. The numbers of every workload are lower.
+const ROLL_OUT: usize = 1_000_000;
+
+/// The creation of a rollout's Service.
+pub fn roll_out_service() -> Shot {
+    service("crowd-0", ROLL_OUT)
+}
+
+/// The number of a pod of a roll-out.
+pub const fn roll_out_pod(number: usize) -> usize {
+    ROLL_OUT + number
+}
+
+/// The creation of a pod of a roll-out, without status.
+pub fn roll_out_creation(pod: usize) -> Shot {
+    post("/api/v1/namespaces/crowd-0/pods", &body(pod, ROLL_OUT, pod % NODES[0]))
+}
+
+/// A status update that makes a rollout's pod running, with its IP address and the given readiness.
+pub fn roll_out_status(pod: usize, ready: bool) -> Shot {
+    let body = Bytes::from(json!({ "status": status(pod, ready) }).to_string());
+    Shot {
+        method: Method::PATCH,
+        path: format!("/api/v1/namespaces/crowd-0/pods/{}/status", name(pod)),
+        body,
+    }
+}
+
+fn service(namespace: &str, number: usize) -> Shot {
+    let app = format!("app-{number}");
+    post(
+        &format!("/api/v1/namespaces/{namespace}/services"),
+        &json!({"metadata": {"name": app, "labels": {"app": app}}, "spec": {"selector": {"app": app},
+            "ports": [{"name": "http", "port": 80, "targetPort": "http"}]}}),
+    )
+}
+
+/// The name of a pod.
+pub fn name(pod: usize) -> String {
+    format!("pod-{pod}")
+}
+
+/// Parses the number from a pod's name.
+pub fn number(name: &str) -> Option<usize> {
+    name.strip_prefix("pod-")?.parse().ok()
+}
+
+fn post(path: &str, body: &Value) -> Shot {
+    Shot { method: Method::POST, path: path.to_owned(), body: Bytes::from(body.to_string()) }
+}
+
+fn address(pod: usize) -> String {
+    format!("10.{}.{}.{}", 128 + pod / 62_500, pod / 250 % 250, pod % 250 + 1)
+}
+
+fn body(pod: usize, service: usize, node: usize) -> Value {
+    let app = format!("app-{service}");
+    let container = |name: &str, port: u16| {
+        let variable =
+            |number: u16| json!({"name": format!("SETTING_{number}"), "value": format!("value-of-{number}")});
+        let probe = json!({"httpGet": {"path": "/healthz", "port": port, "scheme": "HTTP"},
+            "initialDelaySeconds": 5, "timeoutSeconds": 1, "periodSeconds": 10, "successThreshold": 1,
+            "failureThreshold": 3});
+        json!({"name": name, "image": format!("registry.example.test/team/{name}:v1.2.3"),
+            "ports": [{"name": "http", "containerPort": port}],
+            "env": (0..2).map(variable).collect::<Vec<_>>(),
+            "resources": {"limits": {"cpu": "1", "memory": "1Gi"}, "requests": {"cpu": "100m", "memory": "128Mi"}},
+            "readinessProbe": probe,
+            "volumeMounts": [{"name": "token", "mountPath": "/var/run/secrets"}]})
+    };
+    json!({
+        "metadata": {"name": name(pod), "labels": {"app": app, "pod-template-hash": "5d59d67564",
+            "app.kubernetes.io/part-of": "crowd"},
+            "annotations": {"example.test/checksum": "0123456789abcdef".repeat(8)}},
+        "spec": {"nodeName": format!("node-{node}"), "serviceAccountName": "default",
+            "containers": [container("main", 8080)],
+            "volumes": [{"name": "token", "emptyDir": {}}],
+            "tolerations": [
+                {"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300},
+                {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}]}
+    })
+}
+
+fn status(pod: usize, ready: bool) -> Value {
+    let word = if ready { "True" } else { "False" };
+    let condition = |kind: &str, status: &str| {
+        json!({"type": kind, "status": status, "lastProbeTime": null,
+            "lastTransitionTime": "2026-11-01T00:00:00Z"})
+    };
+    let container = |name: &str| {
+        json!({"name": name, "ready": ready, "restartCount": 0, "started": true,
+            "image": format!("registry.example.test/team/{name}:v1.2.3"),
+            "imageID": format!("registry.example.test/team/{name}@sha256:{}", "0123456789abcdef".repeat(4)),
+            "containerID": format!("containerd://{}", "fedcba9876543210".repeat(4)),
+            "state": {"running": {"startedAt": "2026-11-01T00:00:00Z"}}})
+    };
+    json!({
+        "phase": "Running", "hostIP": "192.0.2.1", "podIP": address(pod), "podIPs": [{"ip": address(pod)}],
+        "startTime": "2026-11-01T00:00:00Z", "qosClass": "Burstable",
+        "conditions": [condition("Initialized", "True"), condition("PodScheduled", "True"),
+            condition("ContainersReady", word), condition("Ready", word)],
+        "containerStatuses": [container("main")]
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn every_pod_has_its_own_address() {
+        let addresses: HashSet<String> = (0..200_000).map(address).collect();
+        assert_eq!(addresses.len(), 200_000);
+        assert!(addresses.iter().all(|text| text.parse::<std::net::Ipv4Addr>().is_ok()));
+        assert_eq!(number(&name(17)), Some(17));
+    }
+}

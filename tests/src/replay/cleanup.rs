@@ -1,0 +1,84 @@
+//! Deletes the objects that a recorded case left on a server, before the next case uses it. Do not use this on a shared server.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::servers::http::{Client, HttpError};
+
+/// The collections in which cases create objects, in order of deletion. Services come first, because their dependents are deleted with
+/// them.
+const MADE: [&str; 8] = [
+    "/api/v1/namespaces/default/services",
+    "/api/v1/namespaces/default/pods",
+    "/api/v1/namespaces/kube-public/pods",
+    "/api/v1/namespaces/default/endpoints",
+    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices",
+    "/api/v1/nodes",
+    "/apis/networking.k8s.io/v1/servicecidrs",
+    "/apis/networking.k8s.io/v1/ipaddresses",
+];
+/// The name of the server's own Service, and of its slice and its ServiceCIDR.
+const OWN: &str = "kubernetes";
+const PATIENCE: Duration = Duration::from_mins(1);
+const POLL: Duration = Duration::from_millis(50);
+
+/// A failure to delete the objects.
+#[derive(Debug, thiserror::Error)]
+pub enum CleanError {
+    /// A request got no response.
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// The server has not created its own Service.
+    #[error("the Service default/kubernetes does not exist")]
+    NoService,
+    /// An object still exists after the timeout.
+    #[error("{path} of the case before stays: {seen}")]
+    Stays {
+        /// The path of the object.
+        path: String,
+        /// The last list response.
+        seen: Value,
+    },
+}
+
+/// Deletes all objects that cases create, regardless of finalizers and grace periods.
+pub async fn clean(client: &Client) -> Result<(), CleanError> {
+    let address = own_address(client).await?;
+    let own = [OWN, &address];
+    for list in MADE {
+        let start = Instant::now();
+        loop {
+            let (_, seen) = client.get(list).await?;
+            let items = seen["items"].as_array().cloned().unwrap_or_default();
+            let names = items.iter().filter_map(|item| item["metadata"]["name"].as_str());
+            let left: Vec<String> =
+                names.filter(|name| !own.contains(name)).map(|name| format!("{list}/{name}")).collect();
+            let Some(first) = left.first() else { break };
+            if start.elapsed() > PATIENCE {
+                return Err(CleanError::Stays { path: first.clone(), seen });
+            }
+            for path in &left {
+                // There is no kubelet to terminate pods, and the controllers that own the finalizers have stopped.
+                client.call("PATCH", path, &json!({"metadata": {"finalizers": null}})).await?;
+                client.call("DELETE", path, &json!({"gracePeriodSeconds": 0})).await?;
+            }
+            sleep(POLL).await;
+        }
+    }
+    Ok(())
+}
+
+/// The cluster IP of the server's own Service, which it may create only after it reports ready.
+async fn own_address(client: &Client) -> Result<String, CleanError> {
+    let start = Instant::now();
+    while start.elapsed() < PATIENCE {
+        let (_, service) = client.get("/api/v1/namespaces/default/services/kubernetes").await?;
+        if let Some(address) = service["spec"]["clusterIP"].as_str() {
+            return Ok(address.to_owned());
+        }
+        sleep(POLL).await;
+    }
+    Err(CleanError::NoService)
+}

@@ -1,0 +1,376 @@
+//! The API server that a system test runs against. It is the cluster that `SCM_TEST_KUBECONFIG` names, a real kube-apiserver from the
+//! binaries in `KUBEBUILDER_ASSETS` (etcd, kube-apiserver and kubectl in one directory, as in envtest), or otherwise the lab.
+//!
+//! In each case, the test gets all permissions, our CRDs and its own namespace. The programs that it runs against the server have the
+//! permissions of a service account from `manifests/`.
+
+use std::{env, ffi::OsString, fmt, path::PathBuf, time::Duration};
+
+use bytes::Bytes;
+use http::{HeaderValue, header};
+use parking_lot::Mutex;
+use rand::RngExt as _;
+use serde_json::{Value, json};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::{Instant, sleep},
+};
+
+use crate::{
+    case::ServerOptions,
+    servers::{
+        account::{self, Account, UnreadableManifest},
+        http::{Client, HttpError, Target, request},
+        launch::{LaunchError, Launcher, Server, kubeconfig_as},
+        real_server::RealServer,
+    },
+};
+
+/// The environment variable with the path of a cluster's kubeconfig.
+pub const CLUSTER: &str = "SCM_TEST_KUBECONFIG";
+/// The environment variable with the directory of a real API server's binaries.
+pub const ASSETS: &str = "KUBEBUILDER_ASSETS";
+/// The placeholder for the test's namespace in paths.
+const HERE: &str = "{namespace}";
+const RANGE: &str = "10.96.0.0/16";
+const NODE_PORTS: &str = "30000-32767";
+const PATIENCE: Duration = Duration::from_mins(2);
+const POLL: Duration = Duration::from_millis(20);
+const CRDS: [&str; 3] = [
+    include_str!("../../../manifests/crds/nodeportranges.yaml"),
+    include_str!("../../../manifests/crds/nodeports.yaml"),
+    include_str!("../../../manifests/crds/servicepools.yaml"),
+];
+/// A cluster is shared, so one test uses it at a time.
+static TURN: Semaphore = Semaphore::const_new(1);
+/// How many kube-apiservers run at a time.
+static SLOTS: Semaphore = Semaphore::const_new(3);
+
+/// The kind of server to run against.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Choice {
+    /// An existing cluster, identified by its kubeconfig. Its own endpoint controllers must be disabled.
+    Cluster(PathBuf),
+    /// A kube-apiserver that is started from the binaries in this directory.
+    Assets(PathBuf),
+    /// The lab.
+    Lab,
+}
+
+impl Choice {
+    /// Returns the server that the environment variables select.
+    pub fn of_environment() -> Self {
+        Self::of(|name| env::var_os(name))
+    }
+
+    fn of(variable: impl Fn(&str) -> Option<OsString>) -> Self {
+        let named = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        named(CLUSTER).map(Self::Cluster).or(named(ASSETS).map(Self::Assets)).unwrap_or(Self::Lab)
+    }
+}
+
+impl fmt::Display for Choice {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster(file) => write!(formatter, "the cluster of {CLUSTER}={}", file.display()),
+            Self::Assets(dir) => write!(formatter, "the kube-apiserver in {ASSETS}={}", dir.display()),
+            Self::Lab => write!(formatter, "the lab (neither {CLUSTER} nor {ASSETS} is set)"),
+        }
+    }
+}
+
+/// A failure of a server, or a timeout while waiting for a state on it.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerError {
+    /// The server failed to start or to stop.
+    #[error(transparent)]
+    Launch(#[from] LaunchError),
+    /// A request got no response.
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// A manifest that should be installed on the server cannot be read.
+    #[error(transparent)]
+    Manifest(#[from] UnreadableManifest),
+    /// The server rejected a request.
+    #[error("{method} {path}: {said}")]
+    Refused {
+        /// The method of the request.
+        method: String,
+        /// The path of the request.
+        path: String,
+        /// The body of the response.
+        said: Value,
+    },
+    /// A wait timed out.
+    #[error("{what} did not come to pass; the last that was seen: {seen}")]
+    Overdue {
+        /// A description of the expected state.
+        what: String,
+        /// The last state that was observed.
+        seen: String,
+    },
+}
+
+impl From<std::io::Error> for ServerError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Launch(error.into())
+    }
+}
+
+/// The processes that keep the server available.
+#[derive(Debug)]
+enum Held {
+    Lab(Box<Server>),
+    Real(Box<RealServer>),
+}
+
+/// A server to run against.
+#[derive(Debug)]
+pub struct ApiServer {
+    /// A client with all rights.
+    pub client: Client,
+    /// The server's address and credentials.
+    pub target: Target,
+    /// The namespace of this test.
+    pub namespace: String,
+    choice: Choice,
+    /// The paths of the objects that the test created outside its namespace.
+    made: Mutex<Vec<String>>,
+    held: Held,
+    /// This is the last field, so the permit is released after everything else is dropped.
+    _turn: Option<SemaphorePermit<'static>>,
+}
+
+/// Returns the Service CIDR and the node port range of the servers that this module starts.
+pub fn ranges() -> ServerOptions {
+    ServerOptions { service_cidrs: vec![RANGE.to_owned()], node_port_range: NODE_PORTS.to_owned() }
+}
+
+impl ApiServer {
+    /// Starts the server that the environment selects, and prints which one it is. The default is the lab from the product's binary,
+    /// without controllers.
+    pub async fn start(binary: &str) -> Result<Self, ServerError> {
+        let choice = Choice::of_environment();
+        println!("this test runs against {choice}");
+        let (turn, real) = match &choice {
+            Choice::Lab => return Self::started(Self::lab(binary, &["--controllers", "none"]).await?).await,
+            // The semaphores are never closed.
+            Choice::Cluster(file) => (TURN.acquire().await.ok(), RealServer::reach(file).await?),
+            Choice::Assets(dir) => (SLOTS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?),
+        };
+        let target = real.target.clone();
+        Self::started(Self { _turn: turn, ..Self::new(choice, target, Held::Real(Box::new(real))) }).await
+    }
+
+    /// Starts the kube-apiserver in the directory `assets`, with these ranges.
+    pub async fn real(assets: PathBuf, options: &ServerOptions) -> Result<Self, ServerError> {
+        let (turn, real) = (SLOTS.acquire().await.ok(), RealServer::start(&assets, options).await?);
+        let target = real.target.clone();
+        Self::started(Self {
+            _turn: turn,
+            ..Self::new(Choice::Assets(assets), target, Held::Real(Box::new(real)))
+        })
+        .await
+    }
+
+    /// Starts a lab with these arguments, to test behaviour that only the lab has. The namespace is `default`.
+    pub async fn lab(binary: &str, more: &[&str]) -> Result<Self, ServerError> {
+        let server = Launcher::Binary(binary.into()).start(&ranges(), more).await?;
+        Ok(Self::new(Choice::Lab, server.target.clone(), Held::Lab(Box::new(server))))
+    }
+
+    fn new(choice: Choice, target: Target, held: Held) -> Self {
+        let client = Client::new(target.clone());
+        let (namespace, made) = ("default".to_owned(), Mutex::default());
+        Self { client, target, namespace, choice, made, held, _turn: None }
+    }
+
+    /// Creates what every test expects on a started server: its namespace and our CRDs.
+    async fn started(mut self) -> Result<Self, ServerError> {
+        self.namespace = format!("scm-test-{:08x}", rand::rng().random::<u32>());
+        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}});
+        self.send("POST", "/api/v1/namespaces", &object).await?;
+        if matches!(self.choice, Choice::Cluster(_)) {
+            // Pods need the default service account, which a controller creates in a cluster.
+            let account = "/api/v1/namespaces/{namespace}/serviceaccounts/default";
+            self.until("the account of pods", account, |object| object["metadata"].is_object()).await?;
+        }
+        if !self.is_lab() {
+            self.install_kinds().await?;
+        }
+        Ok(self)
+    }
+
+    async fn install_kinds(&self) -> Result<(), ServerError> {
+        for manifest in CRDS {
+            for object in account::documents(manifest)? {
+                self.apply(&object).await?;
+                let spec = &object["spec"];
+                let [group, version, plural] =
+                    [&spec["group"], &spec["versions"][0]["name"], &spec["names"]["plural"]]
+                        .map(|value| value.as_str().unwrap_or_default());
+                let path = format!("/apis/{group}/{version}/{plural}");
+                self.until("our kind", &path, |list| list["items"].is_array()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the server is the lab, which has no RBAC and has our CRDs built in.
+    pub fn is_lab(&self) -> bool {
+        self.choice == Choice::Lab
+    }
+
+    /// Returns the reason why the server cannot call an admission webhook on this machine, or `None` if it can.
+    pub fn asks_no_webhook(&self) -> Option<&'static str> {
+        match self.choice {
+            Choice::Lab => Some("the lab asks no admission webhooks"),
+            Choice::Cluster(_) => {
+                Some("the API server of a cluster does not reach a webhook on this machine")
+            }
+            Choice::Assets(_) => None,
+        }
+    }
+
+    /// Replaces `{namespace}` in a path with the test's namespace.
+    pub fn at(&self, path: &str) -> String {
+        path.replace(HERE, &self.namespace)
+    }
+
+    /// Returns the path of a resource in the test's namespace. An empty `group` means the core group.
+    pub fn path(&self, group: &str, resource: &str) -> String {
+        let prefix = if group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{group}") };
+        format!("{prefix}/namespaces/{}/{resource}", self.namespace)
+    }
+
+    /// Sends a request that must succeed, and returns the response.
+    pub async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, ServerError> {
+        let path = self.at(path);
+        let (code, said) = self.client.call(method, &path, body).await?;
+        if !(200..300).contains(&code) {
+            return Err(ServerError::Refused { method: method.to_owned(), path, said });
+        }
+        if method == "POST" && !path.contains("/namespaces") {
+            let name = said["metadata"]["name"].as_str().unwrap_or_default();
+            self.made.lock().push(format!("{path}/{name}"));
+        }
+        Ok(said)
+    }
+
+    /// Applies an object from a manifest, and returns its path.
+    pub async fn apply(&self, object: &Value) -> Result<String, ServerError> {
+        let path = account::path(object);
+        let query = "?fieldManager=service-tests&force=true";
+        let mut patch = request("PATCH", &format!("{path}{query}"), Bytes::from(object.to_string()))?;
+        let kind = HeaderValue::from_static("application/apply-patch+yaml");
+        patch.headers_mut().insert(header::CONTENT_TYPE, kind);
+        let answer = self.client.send(patch).await?;
+        if (200..300).contains(&answer.code) {
+            return Ok(path);
+        }
+        Err(ServerError::Refused { method: "PATCH".to_owned(), path, said: answer.json() })
+    }
+
+    /// Polls a path until the response satisfies `holds`.
+    pub async fn until(
+        &self,
+        what: &str,
+        path: &str,
+        holds: impl Fn(&Value) -> bool,
+    ) -> Result<Value, ServerError> {
+        let (start, path) = (Instant::now(), self.at(path));
+        loop {
+            let (_, seen) = self.client.get(&path).await?;
+            if holds(&seen) {
+                return Ok(seen);
+            }
+            overdue(start, what, || seen.to_string())?;
+            sleep(POLL).await;
+        }
+    }
+
+    /// Returns a kubeconfig for the server, with all permissions.
+    pub fn kubeconfig(&self) -> String {
+        kubeconfig_as(&self.target.url(), None)
+    }
+
+    /// Creates a service account and its roles, unless the server is the lab, and returns a kubeconfig that impersonates the account. `url`
+    /// is that of the server, or of a proxy in front of it.
+    pub async fn kubeconfig_of(&self, account: Account, url: &str) -> Result<String, ServerError> {
+        if self.is_lab() {
+            return Ok(kubeconfig_as(url, None));
+        }
+        for object in account.objects()? {
+            self.apply(&object).await?;
+        }
+        Ok(kubeconfig_as(url, account.user()?.as_deref()))
+    }
+
+    /// Saves a snapshot of a kube-apiserver's etcd.
+    pub async fn snapshot(&mut self) -> Result<(), ServerError> {
+        Ok(self.real_server()?.snapshot().await?)
+    }
+
+    /// Restores that snapshot with a revision bump; see [`RealServer::restore`].
+    pub async fn restore(&mut self) -> Result<(), ServerError> {
+        Ok(self.real_server()?.restore().await?)
+    }
+
+    /// The processes of a server other than the lab.
+    pub fn real_server(&mut self) -> std::io::Result<&mut RealServer> {
+        match &mut self.held {
+            Held::Real(server) => Ok(server),
+            Held::Lab(_) => Err(std::io::Error::other("the lab has no etcd")),
+        }
+    }
+
+    /// Deletes the objects that the test created, and stops the server's processes.
+    pub async fn stop(self) -> Result<(), ServerError> {
+        let mut made = self.made.into_inner();
+        if self.namespace != "default" {
+            let namespace = format!("/api/v1/namespaces/{}", self.namespace);
+            // The next test may need the same IP address or port, and deleting a namespace is slow, so delete the Services first.
+            let services = format!("{namespace}/services");
+            let (_, list) = self.client.get(&services).await?;
+            let items = list["items"].as_array().into_iter().flatten();
+            let names = items.filter_map(|service| service["metadata"]["name"].as_str());
+            made.extend(names.map(|name| format!("{services}/{name}")));
+            made.push(namespace);
+        }
+        for path in &made {
+            // An object that is already deleted is not an error.
+            self.client.call("DELETE", path, &Value::Null).await?;
+        }
+        match self.held {
+            Held::Lab(server) => server.stop().await?,
+            Held::Real(server) => server.stop().await?,
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the timeout has expired since `start`.
+pub(crate) fn overdue(start: Instant, what: &str, seen: impl FnOnce() -> String) -> Result<(), ServerError> {
+    if start.elapsed() < PATIENCE {
+        Ok(())
+    } else {
+        Err(ServerError::Overdue { what: what.to_owned(), seen: seen() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_environment_selects_the_server_and_a_cluster_takes_precedence() {
+        let of = |set: &[(&str, &str)]| {
+            Choice::of(|name| set.iter().find(|(key, _)| *key == name).map(|(_, value)| value.into()))
+        };
+        assert_eq!(of(&[]), Choice::Lab);
+        assert_eq!(of(&[(ASSETS, "")]), Choice::Lab);
+        assert_eq!(of(&[(ASSETS, "/bin")]), Choice::Assets("/bin".into()));
+        assert_eq!(of(&[(ASSETS, "/bin"), (CLUSTER, "/kc")]), Choice::Cluster("/kc".into()));
+        assert!(of(&[]).to_string().contains(CLUSTER), "a test says why it runs against the lab");
+    }
+}

@@ -1,0 +1,153 @@
+//! Runs the controllers as a separate process against a server, through a proxy that records their requests.
+
+use bytes::Bytes;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::{
+    process::Command,
+    time::{Duration, Instant, sleep},
+};
+
+use crate::servers::{
+    account::Account,
+    api_server::{ApiServer, ServerError, overdue},
+    http::{Client, Target, request},
+    launch::{LaunchError, secure_port, start_controllers},
+    process::Process,
+    proxy::Proxy,
+};
+
+/// The path of the Services in the test's namespace.
+pub const SERVICES: &str = "/api/v1/namespaces/{namespace}/services";
+/// The path of the Pods in the test's namespace.
+pub const PODS: &str = "/api/v1/namespaces/{namespace}/pods";
+/// The path of the Endpoints in the test's namespace.
+pub const ENDPOINTS: &str = "/api/v1/namespaces/{namespace}/endpoints";
+/// The path of the Events in the test's namespace.
+pub const EVENTS: &str = "/api/v1/namespaces/{namespace}/events";
+/// The path of the EndpointSlices in the test's namespace.
+pub const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices";
+/// The path of the API group of our CRDs.
+pub const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
+
+const POLL: Duration = Duration::from_millis(20);
+
+/// A server, and controllers that run against it. In paths, `{namespace}` stands for the test's namespace.
+#[derive(Debug)]
+pub struct ExternalControllers {
+    /// The server.
+    pub server: ApiServer,
+    /// The proxy that records the controllers' requests.
+    pub proxy: Proxy,
+    controllers: Process,
+    _dir: TempDir,
+}
+
+impl ExternalControllers {
+    /// Starts a server, creates each of `objects` at its path, and then starts the controllers. They run from `binary` as `account`, with
+    /// `more` as additional arguments of `run`.
+    pub async fn start(
+        binary: &str,
+        account: Account,
+        objects: &[(&str, Value)],
+        more: &[&str],
+    ) -> Result<Self, ServerError> {
+        let server = ApiServer::start(binary).await?;
+        for (path, object) in objects {
+            server.send("POST", path, object).await?;
+        }
+        Self::on(server, binary, account, more).await
+    }
+
+    /// Starts controllers against a running server.
+    pub async fn on(
+        server: ApiServer,
+        binary: &str,
+        account: Account,
+        more: &[&str],
+    ) -> Result<Self, ServerError> {
+        let proxy = Proxy::start(server.target.clone()).await?;
+        let dir = tempfile::tempdir()?;
+        let kubeconfig = dir.path().join("kubeconfig");
+        std::fs::write(&kubeconfig, server.kubeconfig_of(account, &proxy.url()).await?)?;
+        let mut command = Command::new(binary);
+        command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display())).args(more);
+        let controllers = start_controllers(command, &dir.path().join("log")).await?;
+        Ok(Self { server, proxy, controllers, _dir: dir })
+    }
+
+    /// Sends the server a request that must succeed, and returns the response.
+    pub async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, ServerError> {
+        self.server.send(method, path, body).await
+    }
+
+    /// Polls a path until the response satisfies `holds`.
+    pub async fn until(
+        &self,
+        what: &str,
+        path: &str,
+        holds: impl Fn(&Value) -> bool,
+    ) -> Result<Value, ServerError> {
+        self.server.until(what, path, holds).await
+    }
+
+    /// Waits until the controllers have sent a request with this verb and resource.
+    pub async fn until_asked(&self, verb: &str, resource: &str) -> Result<(), ServerError> {
+        let start = Instant::now();
+        while !self.proxy.asked().iter().any(|asked| asked.verb == verb && asked.resource == resource) {
+            overdue(start, &format!("{verb} {resource}"), || self.controllers.output())?;
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until a line of the controllers' log has all of `words`.
+    pub async fn until_logged(&self, words: &[&str]) -> Result<(), ServerError> {
+        let start = Instant::now();
+        let says = |line: &str| words.iter().all(|word| line.contains(word));
+        while !self.controllers.output().lines().any(says) {
+            overdue(start, &format!("a line with {words:?}"), || self.controllers.output())?;
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// What the controllers have logged.
+    pub fn output(&self) -> String {
+        self.controllers.output()
+    }
+
+    /// Sends a GET request to the controllers' secure port, with an optional token.
+    pub async fn ask_controllers(
+        &self,
+        path: &str,
+        token: Option<&str>,
+    ) -> Result<(u16, String), LaunchError> {
+        self.ask_controllers_to("GET", path, "", token).await
+    }
+
+    /// Sends a request with any method and body to the controllers' secure port.
+    pub async fn ask_controllers_to(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+        token: Option<&str>,
+    ) -> Result<(u16, String), LaunchError> {
+        let target = Target { token: token.map(ToOwned::to_owned), ..secure_port(&self.controllers)? };
+        let answer = Client::new(target).send(request(method, path, Bytes::from(body.to_owned()))?).await?;
+        Ok((answer.code, String::from_utf8_lossy(&answer.body).into_owned()))
+    }
+
+    /// Kills the controllers, and returns the server.
+    pub async fn kill(self) -> Result<ApiServer, ServerError> {
+        self.controllers.kill().await.map_err(LaunchError::from)?;
+        Ok(self.server)
+    }
+
+    /// Stops the controllers gracefully, and then the server.
+    pub async fn stop(self) -> Result<(), ServerError> {
+        self.controllers.terminate().await.map_err(LaunchError::from)?;
+        self.server.stop().await
+    }
+}

@@ -1,0 +1,210 @@
+//! Upstream API servers: etcd and kube-apiserver as processes on this machine, or `kubectl proxy` in front of a cluster.
+//!
+//! This module starts and stops them, independently of what is tested.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use service_tls::Authority;
+use tempfile::TempDir;
+use tokio::{process::Command, sync::Mutex};
+
+use crate::{
+    case::ServerOptions,
+    eventually::eventually,
+    servers::{
+        http::{Client, Target},
+        launch::{LaunchError, STARTS, TOKEN, announced, free_port, wait_ready},
+        process::{Process, ProcessError},
+        tls,
+    },
+};
+
+/// The text that precedes the port in the output of `kubectl proxy`.
+const PROXIES: &str = "Starting to serve on 127.0.0.1:";
+/// A start keeps a core busy for seconds, so concurrent starts could miss their deadline.
+static STARTING: Mutex<()> = Mutex::const_new(());
+
+/// The processes that a server consists of; killed when dropped.
+#[derive(Debug)]
+pub struct RealServer {
+    /// The server's address, with an administrator's credentials.
+    pub target: Target,
+    /// The processes, in the order in which they are stopped.
+    processes: Vec<Process>,
+    setup: Option<Setup>,
+    _dir: TempDir,
+}
+
+/// How etcd and kube-apiserver are started.
+#[derive(Debug, Clone)]
+struct Setup {
+    assets: PathBuf,
+    options: ServerOptions,
+    dir: PathBuf,
+    etcd_url: String,
+    port: u16,
+}
+
+impl Setup {
+    fn etcd(&self) -> Result<Process, ProcessError> {
+        let mut etcd = Command::new(self.assets.join("etcd"));
+        etcd.arg("--data-dir").arg(self.dir.join("etcd")).arg("--unsafe-no-fsync");
+        etcd.args(["--listen-client-urls", &self.etcd_url, "--advertise-client-urls", &self.etcd_url]);
+        // As envtest starts it.
+        etcd.args(["--listen-peer-urls", "http://127.0.0.1:0"]);
+        // A benchmark turns kube-apiserver's garbage collection off. etcd 3.4 ignores GOMEMLIMIT and would grow without bound.
+        etcd.env_remove("GOGC");
+        Process::start(etcd, &self.dir.join("etcd.log"))
+    }
+
+    fn api_server(&self) -> Result<Process, ProcessError> {
+        let at = |name: &str| self.dir.join(name);
+        let mut server = Command::new(self.assets.join("kube-apiserver"));
+        server.args(["--etcd-servers", &self.etcd_url, "--bind-address", "127.0.0.1", "--secure-port"]);
+        server.arg(self.port.to_string()).arg("--cert-dir").arg(at("certs"));
+        server.args(["--authorization-mode", "RBAC", "--service-cluster-ip-range"]);
+        server.arg(self.options.service_cidrs.join(","));
+        server.args(["--service-node-port-range", &self.options.node_port_range]);
+        server.arg("--token-auth-file").arg(at("tokens.csv"));
+        server.arg("--client-ca-file").arg(at("ca.crt"));
+        server.arg("--service-account-key-file").arg(at("ca.crt"));
+        server.arg("--service-account-signing-key-file").arg(at("ca.key"));
+        server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
+        server.arg("--allow-privileged");
+        // No controller creates service accounts here, so their admission plugin is disabled. The other plugin checks whether a client has
+        // permission to block the deletion of an owner.
+        server.args(["--disable-admission-plugins", "ServiceAccount"]);
+        server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);
+        Process::start(server, &at("kube-apiserver.log"))
+    }
+
+    async fn etcdctl(&self, args: &[&str]) -> Result<(), LaunchError> {
+        let mut command = Command::new(self.assets.join("etcdctl"));
+        let output =
+            command.args(["--endpoints", &self.etcd_url]).args(args).current_dir(&self.dir).output().await?;
+        if output.status.success() {
+            return Ok(());
+        }
+        Err(std::io::Error::other(format!("etcdctl {args:?}: {output:?}")).into())
+    }
+}
+
+impl RealServer {
+    /// Starts a kube-apiserver with RBAC and an administrator's token, from a directory with `etcd` and `kube-apiserver`.
+    pub async fn start(assets: &Path, options: &ServerOptions) -> Result<Self, LaunchError> {
+        let _starting = STARTING.lock().await;
+        let mut tries = 1;
+        loop {
+            match Self::try_start(assets, options).await {
+                // Another process may have taken a port in between.
+                Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_start(assets: &Path, options: &ServerOptions) -> Result<Self, LaunchError> {
+        let dir = tempfile::tempdir()?;
+        let setup = Setup {
+            assets: assets.to_owned(),
+            options: options.clone(),
+            dir: dir.path().to_owned(),
+            etcd_url: format!("http://127.0.0.1:{}", free_port()?),
+            port: free_port()?,
+        };
+        let etcd = setup.etcd()?;
+        // Any key and certificate can sign and verify service account tokens, so the CA's are reused.
+        Authority::load_or_generate(dir.path()).map_err(|error| std::io::Error::other(error.to_string()))?;
+        std::fs::write(dir.path().join("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
+        let mut server = setup.api_server()?;
+        let url = format!("https://127.0.0.1:{}", setup.port);
+        let target = Target::new(&url, tls::trusting_anyone()?, Some(TOKEN.to_owned()))?;
+        wait_ready(&mut server, &target).await?;
+        Ok(Self { target, processes: vec![server, etcd], setup: Some(setup), _dir: dir })
+    }
+
+    fn setup(&self) -> Result<Setup, LaunchError> {
+        Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is out of reach"))?)
+    }
+
+    /// The directory with `ca.crt` and `ca.key`, which sign client certificates, and with the server's own `certs`.
+    pub fn directory(&self) -> Result<PathBuf, LaunchError> {
+        Ok(self.setup()?.dir)
+    }
+
+    /// The host and port of its etcd.
+    pub fn etcd_address(&self) -> Result<String, LaunchError> {
+        Ok(self.setup()?.etcd_url.replace("http://", ""))
+    }
+
+    /// Starts a second kube-apiserver with the same credentials, which reaches the same etcd at `etcd_url`.
+    pub async fn start_another(&self, etcd_url: String) -> Result<Self, LaunchError> {
+        let (first, dir) = (self.setup()?, tempfile::tempdir()?);
+        for name in ["tokens.csv", "ca.crt", "ca.key"] {
+            std::fs::copy(first.dir.join(name), dir.path().join(name))?;
+        }
+        let setup = Setup { dir: dir.path().to_owned(), etcd_url, port: free_port()?, ..first };
+        let mut server = setup.api_server()?;
+        let target = Target { authority: format!("127.0.0.1:{}", setup.port), ..self.target.clone() };
+        wait_ready(&mut server, &target).await?;
+        Ok(Self { target, processes: vec![server], setup: None, _dir: dir })
+    }
+
+    /// Saves a snapshot of etcd for [`Self::restore`].
+    pub async fn snapshot(&self) -> Result<(), LaunchError> {
+        self.setup()?.etcdctl(&["snapshot", "save", "snapshot"]).await
+    }
+
+    /// Kills the server and restores the snapshot as etcd recommends for Kubernetes: with the revision raised past the old one,
+    /// and compacted. The server returns on the same port.
+    pub async fn restore(&mut self) -> Result<(), LaunchError> {
+        let setup = self.setup()?;
+        let etcd = Client::new(Target::new(&setup.etcd_url, tls::trusting_anyone()?, None)?);
+        // etcd 3.4 has no --bump-revision, so writes raise it.
+        let write = async || {
+            let (_, written) = etcd.call("POST", "/v3/kv/put", &json!({"key": "YnVtcA=="})).await.ok()?;
+            written["header"]["revision"].as_str()?.parse::<u64>().ok()
+        };
+        self.processes.remove(0).kill().await?;
+        let before = eventually("etcd's revision", write).await;
+        self.processes.remove(0).kill().await?;
+        std::fs::remove_dir_all(setup.dir.join("etcd"))?;
+        setup.etcdctl(&["snapshot", "restore", "snapshot", "--data-dir=etcd"]).await?;
+        self.processes.push(setup.etcd()?);
+        let after = eventually("a higher revision", async || write().await.filter(|now| *now > before)).await;
+        setup.etcdctl(&["compact", &after.to_string()]).await?;
+        self.processes.insert(0, setup.api_server()?);
+        wait_ready(&mut self.processes[0], &self.target).await
+    }
+
+    /// Connects to a cluster through `kubectl proxy`, because kubectl supports every kind of credentials.
+    pub async fn reach(kubeconfig: &Path) -> Result<Self, LaunchError> {
+        let dir = tempfile::tempdir()?;
+        let mut command = Command::new("kubectl");
+        command.arg("proxy").arg("--port=0").arg("--kubeconfig").arg(kubeconfig);
+        let mut process = Process::start(command, &dir.path().join("kubectl.log"))?;
+        let port = announced(&mut process, &[PROXIES]).await?;
+        let target = Target::new(&format!("http://127.0.0.1:{port}"), tls::trusting_anyone()?, None)?;
+        wait_ready(&mut process, &target).await?;
+        Ok(Self { target, processes: vec![process], setup: None, _dir: dir })
+    }
+
+    /// The process ID of kube-apiserver, or of `kubectl proxy`.
+    pub fn pid(&self) -> Option<u32> {
+        self.processes.first()?.id()
+    }
+
+    /// The IDs of all its processes, including etcd.
+    pub fn pids(&self) -> impl Iterator<Item = u32> {
+        self.processes.iter().filter_map(Process::id)
+    }
+
+    /// Kills the processes. Their data is discarded, so a graceful shutdown would only cost time.
+    pub async fn stop(self) -> Result<(), LaunchError> {
+        for process in self.processes {
+            process.kill().await?;
+        }
+        Ok(())
+    }
+}
