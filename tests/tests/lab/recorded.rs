@@ -8,12 +8,14 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use service_tests::replay::{
-    bindings::Bindings,
+use service_tests::{
     case::{self, Case, Step},
-    known_failures::{self, Reason},
-    matcher::Matcher,
-    placeholder::{Kind, Placeholder, PortRange},
+    replay::{
+        bindings::Bindings,
+        known_failures::{self, Reason},
+        matcher::Matcher,
+        placeholder::{Kind, Placeholder, PortRange},
+    },
 };
 
 fn conformance() -> PathBuf {
