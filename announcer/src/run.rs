@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use service_client::leadership::Leadership;
 use service_controllers_runtime::client::KubeApi;
 use service_controllers_runtime::readiness::Readiness;
-use service_controllers_runtime::report::{metrics::Metrics, reconcile::Told};
+use service_controllers_runtime::report::{metrics::Metrics, reconcile::Listeners};
 use service_controllers_runtime::startup::Runtime;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -88,7 +88,8 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     let api = KubeApi::new(client, API_QPS, API_BURST, Leadership::without_election());
     let metrics = &settings.runtime_metrics;
     let failures = Arc::default();
-    let mut runtime = Runtime::new(api, metrics, &Told::default(), &failures, &settings.readiness, &stop);
+    let mut runtime =
+        Runtime::new(api, metrics, &Listeners::default(), &failures, &settings.readiness, &stop);
     runtime.retry_on_new_credentials(settings.renewed);
     let scope = Scope {
         node_name: settings.node_name,

@@ -296,9 +296,13 @@ mod tests {
         };
         let client = kube::Client::new(service, "default");
         let api = KubeApi::new(client, 0.0, 0, Leadership::without_election());
-        let ids = look::LookIds::default();
-        let look =
-            |traced| look::Look { id: ids.next(), traced, begun: Instant::now(), planning: Duration::ZERO };
+        let ids = look::ReconcileIds::default();
+        let look = |traced| look::ReconcileClock {
+            id: ids.next(),
+            traced,
+            begun: Instant::now(),
+            planning: Duration::ZERO,
+        };
         let (kept, other, write) = (look(true), look(false), update());
         kept.trace(look::WRITES, api.write(&write)).await.unwrap();
         other.trace(0, api.write(&write)).await.unwrap();

@@ -30,7 +30,7 @@ use crate::reconcile::{self, Patcher, Reconciler, Reports, WorkQueue};
 use crate::report::events::Reporter;
 use crate::report::log::FailureLog;
 use crate::report::metrics::Metrics;
-use crate::report::reconcile::Told;
+use crate::report::reconcile::Listeners;
 use crate::report::watch::WatchReport;
 
 /// How long a shutdown waits for writes in flight. The next leader sees their results.
@@ -86,7 +86,7 @@ impl Runtime {
     pub fn new(
         api: KubeApi,
         metrics: &Metrics,
-        listeners: &Told,
+        listeners: &Listeners,
         failures: &Arc<FailureLog>,
         readiness: &Readiness,
         shutdown: &CancellationToken,

@@ -13,7 +13,7 @@ use crate::lease::Candidate;
 use crate::readiness::Readiness;
 use crate::report::log::FailureLog;
 use crate::report::metrics::Metrics;
-use crate::report::reconcile::Told;
+use crate::report::reconcile::Listeners;
 
 /// The settings, by the names of upstream's flags.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub struct Settings {
     /// The metrics of the process.
     pub metrics: Metrics,
     /// The listeners that get each reconcile, in addition to the log.
-    pub told: Told,
+    pub told: Listeners,
     /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
     /// How long allocators have to notice that a ServiceCIDR is being deleted.
@@ -79,7 +79,7 @@ impl Default for Settings {
             leader_election: None,
             leadership: Leadership::without_election(),
             metrics: Metrics::default(),
-            told: Told::default(),
+            told: Listeners::default(),
             failures: Arc::default(),
             service_cidr_grace: crate::servicecidr::plan::GRACE,
             ready: CancellationToken::new(),

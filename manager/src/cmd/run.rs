@@ -11,7 +11,7 @@ use service_controllers::{
     lease::Candidate,
     report::{
         metrics::Metrics,
-        reconcile::{Listener, Told},
+        reconcile::{Listener, Listeners},
     },
 };
 use service_page::{Page, Reconciles};
@@ -68,7 +68,7 @@ pub(super) async fn run(
     settings.kube_api_qps = args.rate.kube_api_qps;
     settings.kube_api_burst = args.rate.kube_api_burst;
     let listeners = traces.into_iter().map(|traces| Arc::new(traces) as Arc<dyn Listener>);
-    settings.told = Told::new(listeners);
+    settings.told = Listeners::new(listeners);
     let elects = args.lease.leader_elect && !args.shadow;
     settings.leader_election = elects.then(|| election(&args.lease));
     if elects {

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
-use service_controllers_runtime::report::look::{LookId, Times, WRITES};
+use service_controllers_runtime::report::look::{ReconcileId, Times, WRITES};
 use service_controllers_runtime::report::reconcile::{Listener, Reconcile, Report, Written};
 
 use super::{Spans, TracingConfig};
@@ -32,7 +32,7 @@ impl Reconciles {
 }
 
 impl Listener for Reconciles {
-    fn wants(&self, id: LookId) -> bool {
+    fn wants(&self, id: ReconcileId) -> bool {
         self.config.keeps(id.number())
     }
 
@@ -88,7 +88,7 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
 
 /// What the spans of a trace have in common.
 struct Trace<'a> {
-    id: LookId,
+    id: ReconcileId,
     scope: &'a InstrumentationScope,
 }
 
@@ -155,7 +155,7 @@ fn about_write(reconcile: &Report<'_>, written: &Written) -> Vec<KeyValue> {
 mod tests {
     use service_client::api::{Resource, Verb};
     use service_controllers_runtime::controller::{Controller, Key};
-    use service_controllers_runtime::report::reconcile::{Decision, Told};
+    use service_controllers_runtime::report::reconcile::{Decision, Listeners};
     use service_controllers_runtime::report::trigger::{Event, Trigger};
 
     use super::*;
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn a_reconcile_is_one_trace_with_its_phases_in_order() {
         let key = Key::new(Controller::Slices, &"demo".into(), &"hello".into());
-        let (trigger, id) = (Trigger::of(Event::ServiceAdded), Told::default().begin().id);
+        let (trigger, id) = (Trigger::of(Event::ServiceAdded), Listeners::default().begin().id);
         let written = Written {
             verb: Verb::Create,
             resource: Resource::Slices,

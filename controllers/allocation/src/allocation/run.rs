@@ -14,7 +14,7 @@ use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::readiness::Readiness;
 use service_controllers_runtime::report::log::FailureLog;
 use service_controllers_runtime::report::metrics::Metrics;
-use service_controllers_runtime::report::reconcile::Told;
+use service_controllers_runtime::report::reconcile::Listeners;
 use service_controllers_runtime::startup::Runtime;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
@@ -57,7 +57,7 @@ pub struct Settings {
     /// The metrics of the ledger's usage.
     pub gauges: Gauges,
     /// The listeners that get each reconcile, in addition to the log.
-    pub told: Told,
+    pub told: Listeners,
     /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
 }

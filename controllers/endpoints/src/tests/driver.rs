@@ -16,7 +16,7 @@ use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, Reconciler, WorkItem};
 use service_controllers_runtime::report::metrics::Metrics;
-use service_controllers_runtime::report::reconcile::Told;
+use service_controllers_runtime::report::reconcile::Listeners;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
 
 use super::server::Sim;
@@ -130,8 +130,8 @@ impl Sim {
     /// Reconciles a key, and enqueues it again if that fails. Returns the time after which it wants another reconcile.
     pub(crate) fn reconcile(&mut self, key: &Key) -> Option<Duration> {
         thread_local!(static METRICS: Metrics = Metrics::default());
-        let attempt =
-            METRICS.with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Told::default()));
+        let attempt = METRICS
+            .with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Listeners::default()));
         // No time passes in these tests, so a series of manual edits would be mistaken for a conflicting controller.
         if let Some(state) = self.context.state.lock().keys.get_mut(key) {
             state.repairs = Repairs::default();

@@ -15,10 +15,10 @@ use crate::report::delay::Delay;
 use crate::report::events::Reporter;
 use crate::report::failures::Origin;
 use crate::report::log::{About, Failure, FailureLog};
-use crate::report::look::{Look, LookId, Times, WRITES};
+use crate::report::look::{ReconcileClock, ReconcileId, Times, WRITES};
 use crate::report::metrics::{Metrics, Planned};
 use crate::report::note::{Note, ObjectEvent};
-use crate::report::reconcile::{Decision, EndpointChanges, Report, Told, Written};
+use crate::report::reconcile::{Decision, EndpointChanges, Listeners, Report, Written};
 use crate::report::trigger::{Event, Trigger};
 use crate::report::words;
 
@@ -31,12 +31,12 @@ pub struct Attempt<K = Key> {
     key: K,
     controller: ControllerId,
     object: ObjectName,
-    look: Look,
+    look: ReconcileClock,
     waited: Times,
     retries: u32,
     delay: Option<Arc<Delay>>,
     metrics: Metrics,
-    listeners: Told,
+    listeners: Listeners,
     record: Mutex<Record>,
 }
 
@@ -82,7 +82,7 @@ impl<'a> WriteTarget<'a> {
 impl Attempt {
     /// Begins a reconcile.
     #[must_use]
-    pub fn new(key: Key, trigger: Trigger, metrics: &Metrics, listeners: &Told) -> Self {
+    pub fn new(key: Key, trigger: Trigger, metrics: &Metrics, listeners: &Listeners) -> Self {
         let (controller, object) = (key.controller.into(), key.clone().into());
         let attempt = Self::begin(key, controller, object, metrics, listeners);
         attempt.record.lock().trigger = trigger;
@@ -96,7 +96,7 @@ impl<K> Attempt<K> {
         controller: ControllerId,
         object: ObjectName,
         metrics: &Metrics,
-        listeners: &Told,
+        listeners: &Listeners,
     ) -> Self {
         Self {
             key,
@@ -128,7 +128,7 @@ impl<K> Attempt<K> {
     }
 
     /// The reconcile ID.
-    pub const fn id(&self) -> LookId {
+    pub const fn id(&self) -> ReconcileId {
         self.look.id
     }
 

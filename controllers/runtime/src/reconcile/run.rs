@@ -19,7 +19,7 @@ use crate::report::events::{REPEAT_WARNINGS, Reporter};
 use crate::report::failures::Origin;
 use crate::report::log::FailureLog;
 use crate::report::metrics::{Metrics, SyncResult};
-use crate::report::reconcile::Told;
+use crate::report::reconcile::Listeners;
 
 /// How long after a patch its key is reconciled again if the watch shows no change.
 const RECHECK: Duration = Duration::from_secs(30);
@@ -85,7 +85,7 @@ fn shadow(api: &KubeApi) -> Option<&Arc<dyn Shadow>> {
 pub(crate) struct Reports {
     pub(crate) api: Arc<KubeApi>,
     pub(crate) metrics: Metrics,
-    pub(crate) listeners: Told,
+    pub(crate) listeners: Listeners,
     pub(crate) failures: Arc<FailureLog>,
     pub(crate) events: Reporter,
 }

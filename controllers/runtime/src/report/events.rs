@@ -14,7 +14,7 @@ use super::cause::Cause;
 use super::failures::Subject;
 use super::lines::line_of;
 use super::log::{About, Failure, FailureLog};
-use super::look::LookId;
+use super::look::ReconcileId;
 use super::note::{Note, ObjectEvent};
 use crate::api::{ApiServer, RequestError, Resource, Verb, Write};
 use crate::controller::ControllerId;
@@ -40,14 +40,19 @@ const PERIOD: Duration = Duration::from_mins(1);
 struct Series {
     controller: ControllerId,
     note: ObjectEvent,
-    look: Option<LookId>,
+    look: Option<ReconcileId>,
     first: Timestamp,
     last: Timestamp,
     count: u32,
 }
 
 impl Series {
-    const fn new(controller: ControllerId, note: ObjectEvent, look: Option<LookId>, now: Timestamp) -> Self {
+    const fn new(
+        controller: ControllerId,
+        note: ObjectEvent,
+        look: Option<ReconcileId>,
+        now: Timestamp,
+    ) -> Self {
         Self { controller, note, look, first: now, last: now, count: 1 }
     }
 }
@@ -90,7 +95,7 @@ impl Budgets {
 /// Queues Events for the API server.
 #[derive(Clone, Debug)]
 pub struct Reporter {
-    notes: mpsc::Sender<(ControllerId, ObjectEvent, Option<LookId>)>,
+    notes: mpsc::Sender<(ControllerId, ObjectEvent, Option<ReconcileId>)>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -128,7 +133,7 @@ impl Reporter {
     }
 
     /// Like [`tell`](Self::tell), with the ID of the reconcile that caused it.
-    pub fn tell_of(&self, note: Note, look: Option<LookId>) {
+    pub fn tell_of(&self, note: Note, look: Option<ReconcileId>) {
         self.emit(note.controller.into(), note.into(), look, None);
     }
 
@@ -137,7 +142,7 @@ impl Reporter {
         &self,
         controller: ControllerId,
         note: ObjectEvent,
-        look: Option<LookId>,
+        look: Option<ReconcileId>,
         reconciled: Option<&str>,
     ) {
         if note.warning {
@@ -164,11 +169,11 @@ impl Reporter {
     }
 
     /// Queues an Event without logging it.
-    pub fn send(&self, note: Note, look: Option<LookId>) {
+    pub fn send(&self, note: Note, look: Option<ReconcileId>) {
         self.enqueue(note.controller.into(), note.into(), look);
     }
 
-    fn enqueue(&self, controller: ControllerId, note: ObjectEvent, look: Option<LookId>) {
+    fn enqueue(&self, controller: ControllerId, note: ObjectEvent, look: Option<ReconcileId>) {
         if self.notes.try_send((controller, note, look)).is_err() {
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
             // Logged ever more rarely.
@@ -208,7 +213,7 @@ fn event_name(object: &str, now: Timestamp) -> String {
 
 /// The request that creates an Event at the time `now`.
 #[must_use]
-pub fn event(note: &Note, look: Option<LookId>, now: Timestamp) -> Write {
+pub fn event(note: &Note, look: Option<ReconcileId>, now: Timestamp) -> Write {
     request(&Series::new(note.controller.into(), note.clone().into(), look, now))
 }
 

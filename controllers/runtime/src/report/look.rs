@@ -11,11 +11,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+// These are the names in releases up to 0.5.0.
+pub use self::{ReconcileClock as Look, ReconcileId as LookId, ReconcileIds as LookIds};
+
 /// A reconcile ID. The IDs of a process are unique and uniformly distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct LookId(NonZeroU64);
+pub struct ReconcileId(NonZeroU64);
 
-impl LookId {
+impl ReconcileId {
     /// The ID as a number.
     #[must_use]
     pub const fn number(self) -> u64 {
@@ -38,7 +41,7 @@ pub const WRITES: u64 = 16;
 
 tokio::task_local! {
     /// The current span, if the reconcile is traced.
-    static SPAN: (LookId, u64);
+    static SPAN: (ReconcileId, u64);
 }
 
 /// The `traceparent` header for a request of the current task, if its reconcile is traced.
@@ -49,7 +52,7 @@ pub(crate) fn traceparent() -> Option<String> {
     Some(format!("00-{:032x}-{:016x}-01", look.number(), look.span(place)))
 }
 
-impl fmt::Display for LookId {
+impl fmt::Display for ReconcileId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
@@ -57,33 +60,33 @@ impl fmt::Display for LookId {
 
 /// Generates reconcile IDs.
 #[derive(Clone, Debug)]
-pub struct LookIds(Arc<AtomicU64>);
+pub struct ReconcileIds(Arc<AtomicU64>);
 
-impl Default for LookIds {
+impl Default for ReconcileIds {
     /// Starts at a random value.
     fn default() -> Self {
         Self(Arc::new(AtomicU64::new(rand::random())))
     }
 }
 
-impl LookIds {
+impl ReconcileIds {
     /// The next ID (Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
     #[must_use]
-    pub fn next(&self) -> LookId {
+    pub fn next(&self) -> ReconcileId {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut bits = self.0.fetch_add(STEP, Ordering::Relaxed);
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         // One of the 2^64 values is 0, which is not a valid trace ID.
-        LookId(NonZeroU64::new(bits ^ (bits >> 31)).unwrap_or(NonZeroU64::MIN))
+        ReconcileId(NonZeroU64::new(bits ^ (bits >> 31)).unwrap_or(NonZeroU64::MIN))
     }
 }
 
-/// A running reconcile.
+/// The ID and the timing of a running reconcile.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct ReconcileClock {
     /// Its ID.
-    pub id: LookId,
+    pub id: ReconcileId,
     /// Whether it is traced.
     pub traced: bool,
     /// When it began.
@@ -92,7 +95,7 @@ pub struct Look {
     pub planning: Duration,
 }
 
-impl Look {
+impl ReconcileClock {
     /// Runs `work`, whose requests belong to the span at this place.
     pub async fn trace<F: Future>(&self, place: u64, work: F) -> F::Output {
         if self.traced { SPAN.scope((self.id, place), work).await } else { work.await }
@@ -134,7 +137,7 @@ mod tests {
 
     #[test]
     fn ids_are_unique_and_uniformly_distributed() {
-        let ids = LookIds::default();
+        let ids = ReconcileIds::default();
         let numbers: HashSet<u64> = (0..10_000).map(|_| ids.next().number()).collect();
         assert_eq!(numbers.len(), 10_000);
         let low = numbers.iter().filter(|number| **number < u64::MAX / 4).count();
@@ -143,14 +146,15 @@ mod tests {
 
     #[test]
     fn an_id_is_printed_with_sixteen_digits() {
-        assert_eq!(LookId(NonZeroU64::MIN).to_string(), "0000000000000001");
+        assert_eq!(ReconcileId(NonZeroU64::MIN).to_string(), "0000000000000001");
     }
 
     #[tokio::test]
     async fn requests_of_a_traced_reconcile_name_their_span() {
-        let id = LookId(NonZeroU64::new(0x00c0_ffee).unwrap());
-        let look = |traced| Look { id, traced, begun: Instant::now(), planning: Duration::ZERO };
-        let header = |look: Look, place| async move { look.trace(place, async { traceparent() }).await };
+        let id = ReconcileId(NonZeroU64::new(0x00c0_ffee).unwrap());
+        let look = |traced| ReconcileClock { id, traced, begun: Instant::now(), planning: Duration::ZERO };
+        let header =
+            |look: ReconcileClock, place| async move { look.trace(place, async { traceparent() }).await };
         assert_eq!(header(look(false), 0).await, None);
         let whole = "00-00000000000000000000000000c0ffee-0000000000c0ffee-01";
         assert_eq!(header(look(true), 0).await.as_deref(), Some(whole));
@@ -161,7 +165,7 @@ mod tests {
 
     #[test]
     fn no_span_id_is_zero() {
-        let last = LookId(NonZeroU64::MAX);
+        let last = ReconcileId(NonZeroU64::MAX);
         assert!((0..100).all(|place| last.span(place) != 0));
     }
 }

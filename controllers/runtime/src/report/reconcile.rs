@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::delay::Delay;
 use super::lines::{self, Named, enabled_of, line_of};
-use super::look::{Look, LookId, LookIds, Times};
+use super::look::{ReconcileClock, ReconcileId, ReconcileIds, Times};
 use super::metrics::Planned;
 use super::trigger::Trigger;
 use super::words;
@@ -91,7 +91,7 @@ impl Decision<'_> {
 #[derive(Clone, Debug)]
 pub struct Reconcile<'a> {
     /// The reconcile ID.
-    pub id: LookId,
+    pub id: ReconcileId,
     /// What was reconciled, and by which controller.
     pub key: &'a Key,
     /// What triggered it.
@@ -158,7 +158,7 @@ fn objects(controller: ControllerId, written: &[Written]) -> String {
 #[non_exhaustive]
 pub struct Report<'a> {
     /// The reconcile ID.
-    pub id: LookId,
+    pub id: ReconcileId,
     /// The controller.
     pub controller: ControllerId,
     /// What was reconciled.
@@ -272,7 +272,7 @@ const fn subject_of(controller: ControllerId) -> (&'static str, Objects) {
 /// Receives reconciles, as the exporter of traces does. It is called during the reconcile, so it must not block.
 pub trait Listener: Send + Sync + fmt::Debug {
     /// Whether it wants the reconcile with this ID.
-    fn wants(&self, id: LookId) -> bool;
+    fn wants(&self, id: ReconcileId) -> bool;
 
     /// A reconcile of an original controller has changed something, or tried to.
     fn reconciled(&self, reconcile: &Reconcile<'_>);
@@ -297,37 +297,45 @@ pub trait Listener: Send + Sync + fmt::Debug {
 
 /// Assigns reconcile IDs, and passes reports to the log and the listeners.
 #[derive(Clone, Debug, Default)]
-pub struct Told {
-    ids: LookIds,
+pub struct Listeners {
+    ids: ReconcileIds,
     listeners: Arc<[Arc<dyn Listener>]>,
 }
 
-impl Told {
+// This is the name in releases up to 0.5.0.
+pub use self::Listeners as Told;
+
+impl Listeners {
     /// Reports to these listeners, in addition to the log.
     #[must_use]
     pub fn new(listeners: impl IntoIterator<Item = Arc<dyn Listener>>) -> Self {
-        Self { ids: LookIds::default(), listeners: listeners.into_iter().collect() }
+        Self { ids: ReconcileIds::default(), listeners: listeners.into_iter().collect() }
     }
 
     /// Begins a reconcile.
     #[must_use]
-    pub fn begin(&self) -> Look {
+    pub fn begin(&self) -> ReconcileClock {
         let id = self.ids.next();
         let traced = self.listeners.iter().any(|listener| listener.wants(id));
-        Look { id, traced, begun: Instant::now(), planning: Duration::ZERO }
+        ReconcileClock { id, traced, begun: Instant::now(), planning: Duration::ZERO }
     }
 
     /// Whether the log or a listener wants the report of this reconcile.
-    pub fn is_heard(&self, controller: Controller, id: LookId) -> bool {
+    pub fn is_heard(&self, controller: Controller, id: ReconcileId) -> bool {
         self.is_reported(controller.into(), id)
     }
 
-    pub(crate) fn is_reported(&self, controller: ControllerId, id: LookId) -> bool {
+    pub(crate) fn is_reported(&self, controller: ControllerId, id: ReconcileId) -> bool {
         enabled_of!(controller, INFO) || self.listeners.iter().any(|listener| listener.wants(id))
     }
 
     /// Builds the report of a reconcile and passes it on, if the log or a listener wants it.
-    pub fn tell<'a>(&self, controller: Controller, id: LookId, reconcile: impl FnOnce() -> Reconcile<'a>) {
+    pub fn tell<'a>(
+        &self,
+        controller: Controller,
+        id: ReconcileId,
+        reconcile: impl FnOnce() -> Reconcile<'a>,
+    ) {
         if self.is_heard(controller, id) {
             reconcile().as_report(|report| self.report(report));
         }
