@@ -139,7 +139,12 @@ impl<'a> Inventory<'a> {
             } else {
                 self.port_range_blockers(name, ports)
             },
-            clashes: overlap::of_ports(ports, self.options.ephemeral),
+            // Excluding the ephemeral ports is a way to avoid that overlap.
+            clashes: if role == Role::Excluded {
+                Vec::new()
+            } else {
+                overlap::of_ports(ports, self.options.ephemeral)
+            },
         }
     }
 

@@ -16,7 +16,7 @@ use crate::explain::finding::Finding;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{API_VERSION, Severity, Unknown};
 use crate::explain::unseen::Unseen;
-use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose, health, service_pools};
+use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose, health, overlaps, service_pools};
 use crate::words::{counted, listed};
 
 /// Which Services to check. The default is all of them.
@@ -268,7 +268,7 @@ impl CheckReport {
                 self.add(snapshot, scope, id, findings);
             }
         }
-        for (id, finding) in service_pools::check(lookup) {
+        for (id, finding) in service_pools::check(lookup).into_iter().chain(overlaps::check(snapshot)) {
             if scope.selector.is_none() && (is_whole || snapshot.related.is_from_file(&id)) {
                 self.add(snapshot, scope, &id, vec![finding]);
             }

@@ -22,6 +22,8 @@ pub(super) struct PodDetail {
     pub gates: Vec<String>,
     /// Whether the pod has a Ready condition, with any status.
     pub has_ready: bool,
+    /// Whether the condition ContainersReady is True.
+    pub has_ready_containers: bool,
     /// The state of the container that keeps the pod from being ready.
     pub container: Option<FailingContainer>,
 }
@@ -31,6 +33,8 @@ pub(super) struct FailingContainer {
     pub state: String,
     /// The kubelet's own text, which can quote the container's command.
     pub message: Option<String>,
+    /// Whether it is running, but has not passed its readiness or startup probe.
+    pub fails_probe: bool,
 }
 
 impl fmt::Display for FailingContainer {
@@ -44,7 +48,7 @@ impl fmt::Display for FailingContainer {
 
 impl From<String> for FailingContainer {
     fn from(state: String) -> Self {
-        Self { state, message: None }
+        Self { state, message: None, fails_probe: false }
     }
 }
 
@@ -58,6 +62,7 @@ impl From<PodDetailWire> for PodDetail {
                 .or_else(|| failing_container(&wire.status.container_statuses.unwrap_or_default(), false)),
             gates: gates.filter(|gate| !is_true(gate)).collect(),
             has_ready: conditions.iter().any(|c| c.type_ == "Ready"),
+            has_ready_containers: is_true("ContainersReady"),
             phase: wire.status.phase.unwrap_or_default(),
             reason: wire.status.reason.unwrap_or_default(),
             not_true: conditions.into_iter().filter(|own| own.status != "True").collect(),
@@ -74,14 +79,14 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<Failing
     let (status, state) = failing.min_by_key(|(_, state)| !init && state.running.is_some())?;
     let container = format!("{}container {}", if init { "init " } else { "" }, status.name);
     let exit = |end: &ContainerStateTerminated| {
-        format!("{}, exit code {}", end.reason.as_deref().unwrap_or_default(), end.exit_code)
+        format!("{}, exit code {}", end.reason.as_deref().unwrap_or("Terminated"), end.exit_code)
     };
     if let Some(waiting) = &state.waiting {
         let last = status.last_state.as_ref().and_then(|last| last.terminated.as_ref());
-        let state = format!("{} in {container}", waiting.reason.as_deref().unwrap_or_default());
+        let state = format!("{} in {container}", waiting.reason.as_deref().unwrap_or("Waiting"));
         return Some(match last {
             Some(end) => format!("{state} ({})", exit(end)).into(),
-            None => FailingContainer { state, message: waiting.message.clone() },
+            None => FailingContainer { state, message: waiting.message.clone(), fails_probe: false },
         });
     }
     if let Some(end) = &state.terminated {
@@ -92,7 +97,11 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<Failing
     } else {
         "is running but has not passed its readiness or startup probe"
     };
-    state.running.as_ref().map(|_| format!("{container} {why}").into())
+    state.running.as_ref().map(|_| FailingContainer {
+        state: format!("{container} {why}"),
+        message: None,
+        fails_probe: !init,
+    })
 }
 
 /// A slice that none of our controllers manages.
@@ -101,6 +110,8 @@ pub(super) struct ForeignSlice {
     pub service: String,
     pub facts: SliceFacts,
     pub is_labeled_headless: bool,
+    /// The address and the Node of each ready endpoint that names its Node.
+    pub ready_on_nodes: Vec<(String, String)>,
 }
 
 impl ForeignSlice {
@@ -111,13 +122,14 @@ impl ForeignSlice {
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
             spelt(name, &number, protocol)
         };
+        let ready = || wire.endpoints.iter().filter(|endpoint| endpoint.conditions.ready != Some(false));
         let facts = SliceFacts {
             name: wire.metadata.name.clone(),
             managed_by: label(&wire.metadata, keys::MANAGED_BY).map(ToOwned::to_owned),
             family: wire.address_type.clone(),
             ports: wire.ports.iter().map(port).collect(),
             endpoints: wire.endpoints.len(),
-            ready: wire.endpoints.iter().filter(|e| e.conditions.ready != Some(false)).count(),
+            ready: ready().count(),
             capacity: None,
             state: SliceState::NotOurs,
             change: None,
@@ -127,6 +139,11 @@ impl ForeignSlice {
             service: label(&wire.metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned(),
             facts,
             is_labeled_headless: label(&wire.metadata, keys::HEADLESS).is_some(),
+            ready_on_nodes: ready()
+                .filter_map(|endpoint| {
+                    Some((endpoint.addresses.first()?.clone(), endpoint.node_name.clone()?))
+                })
+                .collect(),
         }
     }
 }

@@ -10,6 +10,9 @@ pub(crate) enum Fix {
     Recreate,
     ScaleUp,
     InspectWorkload,
+    InspectNode,
+    PortOnSomePods,
+    ReservePorts,
     SameNamespace,
     CheckOnCluster,
     AnnotateSlice,
@@ -42,6 +45,13 @@ impl Fix {
             Self::ScaleUp => "Scale the workload up. The selector is correct.",
             Self::InspectWorkload => {
                 "See the workload's conditions and Events in `kubectl describe`. The selector is correct."
+            }
+            Self::InspectNode => Code::NodeNotReady.fix(),
+            Self::PortOnSomePods => {
+                "Keep targetPort, which other selected pods have. Name the port in the remaining pods, or narrow spec.selector if they are not meant to serve it."
+            }
+            Self::ReservePorts => {
+                "Keep node ports outside the nodes' ephemeral range, or list them in net.ipv4.ip_local_reserved_ports on every node."
             }
             Self::SameNamespace => {
                 "Put the Service and its pods in the same namespace, or correct spec.selector."

@@ -106,7 +106,7 @@ impl Kind {
         match self {
             Self::Service => "Services are not checked",
             Self::Pod => "selectors, target ports and readiness are not checked",
-            Self::Node => "the nodes that pods and slices name are assumed to exist",
+            Self::Node => "nodes are assumed to exist and to be ready, and their networks are not checked",
             Self::EndpointSlice => "published slices are not compared with pods",
             Self::Endpoints => "Endpoints objects are not checked",
             Self::Event => "probe failures and load balancer errors are not shown",

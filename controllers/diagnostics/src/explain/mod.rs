@@ -20,6 +20,7 @@ mod hinted;
 pub mod kind;
 mod legacy;
 mod near;
+pub(crate) mod nodes;
 pub(crate) mod operators;
 mod origin;
 mod others;
@@ -43,7 +44,7 @@ pub(crate) mod wire;
 
 pub use code::IGNORE_ANNOTATION;
 pub(crate) use findings::names::words as name_words;
-pub(crate) use findings::{Lookup, absence, health, service_pools};
+pub(crate) use findings::{Lookup, absence, health, overlaps, service_pools};
 pub use kind::Kind;
 pub use others::{of_pod, of_slice};
 pub use reason::Reason;

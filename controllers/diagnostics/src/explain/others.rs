@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::code::Code;
 use super::explanation::{PodExplanation, SliceExplanation};
 use super::finding::Finding;
-use super::findings::{headless_label, health};
+use super::findings::{headless_label, health, nodes};
+use super::fix::Fix;
 use super::kind::Kind;
 use super::near::{self, label_off};
 use super::planned::{conditions_of, hints_of};
@@ -16,6 +17,7 @@ use super::snapshot::Snapshot;
 use super::{Question, details, legacy, pods};
 use crate::cache::{Endpoint, Pod, Service, Slice, SliceManager};
 use crate::index::Namespace;
+use crate::target_ports;
 use crate::text::Labels;
 
 /// Explains a pod, if it exists.
@@ -43,7 +45,7 @@ pub fn of_pod(
     Some(PodExplanation {
         api_version: API_VERSION,
         kind: "PodExplanation",
-        findings: pod_findings(snapshot, namespace, &services_of),
+        findings: pod_findings(snapshot, namespace, pod, &services_of),
         pod: facts(namespace, pod, labels),
         services: services_of,
         near_services,
@@ -72,7 +74,8 @@ fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
     }
 }
 
-fn pod_findings(snapshot: &Snapshot, namespace: &str, services: &[PodInService]) -> Vec<Finding> {
+fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[PodInService]) -> Vec<Finding> {
+    let has_failed_node = snapshot.node_failure_of(&namespace.into(), pod).is_some();
     let mut found = Vec::new();
     if services.is_empty() && snapshot.knows(Kind::Service) {
         found.push(Code::NoService.note("No Service selects this pod."));
@@ -82,16 +85,28 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, services: &[PodInService])
             found.extend(headless_label::of_slice(snapshot, &(namespace.to_owned(), service.clone()), slice));
         }
         let message = format!("Service {service}: {}.", verdict.message);
-        match verdict.state {
-            PodState::LeftOut => found.push(Code::LeftOut.problem(message)),
-            PodState::NotReady => found.push(Code::NotReady.warning(message)),
-            PodState::Ready if !verdict.missing_ports.is_empty() => {
-                found.push(Code::NamedPortMissing.warning(message));
+        let finding = match verdict.state {
+            PodState::LeftOut => Code::LeftOut.problem(message),
+            PodState::NotReady => Code::NotReady.warning(message),
+            PodState::Ready if has_failed_node => Code::NodeNotReady.warning(message),
+            PodState::Ready if verdict.missing_ports.is_empty() => continue,
+            PodState::Ready if has_every_port(snapshot, namespace, service) => {
+                Code::NamedPortMissing.warning(message).with_fix(Fix::PortOnSomePods)
             }
-            PodState::Ready => {}
-        }
+            PodState::Ready => Code::NamedPortMissing.warning(message),
+        };
+        found.push(if has_failed_node { finding.with_fix(Fix::InspectNode) } else { finding });
     }
     found
+}
+
+/// Whether each target port of a Service is on at least one of the pods that it selects.
+fn has_every_port(snapshot: &Snapshot, namespace: &str, name: &str) -> bool {
+    snapshot.index.service(namespace, name).is_some_and(|service| {
+        service.ports.iter().all(|port| {
+            snapshot.selected_pods(service).any(|pod| target_ports::number(port, &pod.named_ports).is_some())
+        })
+    })
 }
 
 /// Explains a slice, if it exists.
@@ -138,7 +153,7 @@ fn of_ours(
 ) -> Parts {
     let name = slice.service().map(ToString::to_string).unwrap_or_default();
     let mut facts = SliceFacts { state: SliceState::Right, ..slice_facts(slice) };
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(nodes::of_slice(snapshot, slice));
     let service = space.services.get(name.as_str());
     let Some(service) = service else {
         if snapshot.knows(Kind::Service) {
@@ -176,7 +191,8 @@ fn of_ours(
 fn of_others(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Parts> {
     let slice = snapshot.foreign.get(&(namespace.to_owned(), name.to_owned()))?;
     let by = slice.facts.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
-    let mut findings = vec![Code::Foreign.note(format!("The slice is managed {by}."))];
+    let mut findings = Vec::from_iter(nodes::of_foreign_slice(snapshot, slice));
+    findings.push(Code::Foreign.note(format!("The slice is managed {by}.")));
     if slice.service.is_empty() {
         findings.push(
             Code::NoService.note("The slice has no kubernetes.io/service-name label, so it is unused."),

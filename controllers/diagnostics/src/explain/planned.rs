@@ -80,7 +80,7 @@ impl Pair {
         let mut parts: Vec<_> = counts.map(|(count, what)| format!("{} {what}", endpoints(count))).collect();
         parts.extend((old.labels != new.labels).then(|| "labels changed".to_owned()));
         parts.extend((old.ports != new.ports).then(|| "ports changed".to_owned()));
-        Some(parts.join(", "))
+        Some(if parts.is_empty() { "metadata changed".to_owned() } else { parts.join(", ") })
     }
 }
 

@@ -48,7 +48,8 @@ pub(super) fn verdict(snapshot: &Snapshot, places: &Places<'_>, service: &Servic
         (Reason::Terminating, Delivery::Ignored) => "terminating",
         _ => return verdict,
     };
-    message.clone_into(&mut verdict.message);
+    let node_failure = snapshot.node_failure_of(&service.namespace, pod);
+    verdict.message = with_node_failure(message.to_owned(), pod, node_failure.as_deref());
     verdict
 }
 
@@ -125,12 +126,14 @@ pub(super) fn brief_verdict(
     let best = families.iter().min_by_key(|verdict| verdict.state);
     let (state, reason) =
         best.map_or((PodState::LeftOut, Reason::NoAddressOfFamily), |best| (best.state, best.reason));
+    let node_failure = snapshot.node_failure_of(&service.namespace, pod);
+    let message = message(reason, service, pod, detail, &missing, node_failure.as_deref());
     PodVerdict {
         name: pod.name.to_string(),
         node: None,
         zone: None,
         addresses: Vec::new(),
-        message: message(reason, service, pod, detail, &missing),
+        message: with_node_failure(message, pod, node_failure.as_deref()),
         state,
         reason,
         families,
@@ -196,14 +199,23 @@ fn message(
     pod: &Pod,
     detail: Option<&PodDetail>,
     missing: &[String],
+    node_failure: Option<&str>,
 ) -> String {
     let node = pod.node.as_deref().unwrap_or_default();
+    // A failed Node comes first, because the rest of the pod's status may be stale.
+    let node_failure = node_failure.filter(|_| !pod.ready && !pod.terminating);
+    let cause = || match (node_failure, detail.and_then(|detail| detail.container.as_ref())) {
+        (Some(failure), Some(container)) => format!("its {failure}; last reported: {container}"),
+        (Some(failure), None) => format!("its {failure}"),
+        (None, _) => condition(detail),
+    };
     match reason {
         Reason::Published => {
-            let why = if pod.terminating { "terminating".to_owned() } else { condition(detail) };
+            let why = if pod.terminating { "terminating".to_owned() } else { cause() };
             format!("{why}, but the Service sets publishNotReadyAddresses")
         }
-        Reason::ConditionNotTrue => condition(detail),
+        Reason::ConditionNotTrue => cause(),
+        Reason::ReadinessGate if node_failure.is_some() => cause(),
         Reason::ReadinessGate => {
             let gates = detail.map(|detail| detail.gates.join(", ")).unwrap_or_default();
             format!("readiness gate {gates} is not True")
@@ -218,9 +230,10 @@ fn message(
             None => "phase is Succeeded or Failed".to_owned(),
         },
         Reason::NoAddress
-            if detail.is_some_and(|detail| detail.container.is_some() || !detail.not_true.is_empty()) =>
+            if node_failure.is_some()
+                || detail.is_some_and(|detail| detail.container.is_some() || !detail.not_true.is_empty()) =>
         {
-            format!("no IP address yet; {}", condition(detail))
+            format!("no IP address yet; {}", cause())
         }
         Reason::NoAddress => match detail.map(|detail| detail.phase.as_str()) {
             Some(phase) if !phase.is_empty() => format!("no IP address yet; phase is {phase}"),
@@ -234,7 +247,7 @@ fn message(
         Reason::NoNode => "not scheduled yet".to_owned(),
         Reason::NodeUnknown => format!("its node {node} does not exist"),
         Reason::NamedPortMissing if !pod.ready => {
-            format!("{}; no container has the port {}", condition(detail), missing.join(", "))
+            format!("{}; no container has the port {}", cause(), missing.join(", "))
         }
         Reason::NamedPortMissing => {
             format!("no container has the port {}", missing.join(", "))
@@ -243,24 +256,39 @@ fn message(
     }
 }
 
+/// Appends the failure of its Node to the message about a ready or terminating pod. The message about any other pod has it as the cause.
+fn with_node_failure(message: String, pod: &Pod, node_failure: Option<&str>) -> String {
+    match node_failure.filter(|_| pod.ready || pod.terminating) {
+        Some(failure) if message.is_empty() => format!("its {failure}"),
+        Some(failure) => format!("{message}; its {failure}"),
+        None => message,
+    }
+}
+
 /// Describes the condition that keeps a pod from being ready.
 fn condition(detail: Option<&PodDetail>) -> String {
     let Some(detail) = detail else { return "condition Ready is not True".to_owned() };
     let named = |name: &str| detail.not_true.iter().find(|condition| condition.type_ == name);
-    // The loss of a node shows only in Ready. Otherwise the conditions that Ready depends on are more specific.
-    let lost = named("Ready").filter(|condition| condition.status == "Unknown");
-    let first = ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(named);
-    if let (None, Some(container)) = (lost, &detail.container) {
+    if let Some(container) = &detail.container {
         return container.to_string();
     }
-    let Some(condition) = lost.or(first) else {
+    // The conditions that Ready depends on are more specific than Ready itself.
+    let Some(condition) =
+        ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(named)
+    else {
         return if detail.has_ready { "condition Ready is not True" } else { "no Ready condition" }
             .to_owned();
     };
     let parts = [condition.reason.as_deref(), condition.message.as_deref()].into_iter().flatten();
     let why = parts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": ");
     match condition.type_.as_str() {
+        "PodScheduled" if why.is_empty() => "not scheduled".to_owned(),
         "PodScheduled" => format!("not scheduled ({why})"),
+        // The kubelet gives a reason. The node lifecycle controller does not, and it changes no other condition.
+        "Ready" if why.is_empty() && detail.has_ready_containers && detail.gates.is_empty() => format!(
+            "condition Ready is {} although its containers are ready, so its node probably is or was not ready",
+            condition.status
+        ),
         name if why.is_empty() => format!("condition {name} is {}", condition.status),
         name => format!("condition {name} is {} ({why})", condition.status),
     }

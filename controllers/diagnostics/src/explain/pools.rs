@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Namespace, NodeAddress, NodeSpec, Service, Taint};
+use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
-use serde::{Deserialize, Serialize};
 use serde_json::{Error, Value, json};
 use service_allocators::load_balancer::{
-    Exclusion, Labels, LoadBalancers, Pool, PoolKind, ingress, is_load_balancer, is_served,
+    Exclusion, LoadBalancers, Pool, PoolKind, ingress, is_load_balancer, is_served,
 };
 use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
 use service_api::crds::{self, Fill, LoadBalancerPool};
+
+use super::nodes::Node;
 
 /// The API group, version, kind and resource of everything that [`PoolObjects::add`] reads.
 pub const KINDS: [[&str; 4]; 4] = [
@@ -36,57 +38,6 @@ pub struct PoolObjects {
     pub(crate) has_bgp: bool,
     /// Whether a pool or an advertisement could not be read. If so, the absence of one proves nothing.
     pub(crate) is_incomplete: bool,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Node {
-    pub metadata: NodeMeta,
-    spec: NodeSpec,
-    status: NodeStatus,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct NodeMeta {
-    name: String,
-    pub labels: Labels,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct NodeStatus {
-    addresses: Vec<NodeAddress>,
-    node_info: NodeInfo,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct NodeInfo {
-    os_image: String,
-}
-
-impl Node {
-    /// Whether it is neither cordoned nor tainted by Kubernetes itself, as unready nodes and control plane nodes are.
-    pub(crate) fn is_schedulable(&self) -> bool {
-        let repels = |taint: &Taint| {
-            taint.effect != "PreferNoSchedule"
-                && matches!(
-                    taint.key.split_once('/'),
-                    Some(("node.kubernetes.io" | "node-role.kubernetes.io", _))
-                )
-        };
-        self.spec.unschedulable != Some(true) && !self.spec.taints.iter().flatten().any(repels)
-    }
-
-    /// Whether it is a node of the lab.
-    pub(crate) fn is_simulated(&self) -> bool {
-        self.status.node_info.os_image == "simulated"
-    }
-
-    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
-        self.status.addresses.iter().any(|own| own.address.parse() == Ok(address))
-    }
 }
 
 /// The usage and faults of one pool.
@@ -139,7 +90,8 @@ impl PoolObjects {
 
     /// Adds a Node, whose addresses no pool assigns.
     pub fn add_node(&mut self, json: &[u8]) {
-        self.nodes.extend(serde_json::from_slice(json).map(|node: Node| (node.metadata.name.clone(), node)));
+        let node = crate::objects::stored::from_slice::<Node>(json);
+        self.nodes.extend(node.map(|node| (node.metadata.name.clone(), node)));
     }
 
     /// Whether there is no pool.
@@ -173,8 +125,7 @@ impl PoolObjects {
     pub(crate) fn exclusions(&self, cidrs: &[ServiceCIDR]) -> Vec<Exclusion> {
         let mut exclusions = Vec::new();
         for (name, node) in &self.nodes {
-            let addresses = node.status.addresses.iter().filter_map(|one| one.address.parse().ok());
-            exclusions.extend(addresses.map(|address| Exclusion::node(name, address)));
+            exclusions.extend(node.addresses().map(|address| Exclusion::node(name, address)));
         }
         for cidr in cidrs {
             let name = cidr.metadata.name.as_deref().unwrap_or_default();

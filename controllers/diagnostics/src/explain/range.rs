@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::Question;
 use super::capacity::Usage;
 use super::finding::Finding;
-use super::findings::{Lookup, service_pools};
+use super::findings::{Lookup, overlaps, service_pools};
 use super::kind::Kind;
 use super::report::{API_VERSION, Unknown};
 use super::snapshot::Snapshot;
@@ -67,10 +67,11 @@ pub fn of_range(
     let mut usage = lookup.capacity().usage.clone();
     usage.retain(|own| own.kind == kind.name() && own.name == name && snapshot.knows(Kind::Service));
 
-    let not_ready = service_pools::check(&lookup)
+    let faults = service_pools::check(&lookup)
         .into_iter()
+        .chain(overlaps::check(snapshot))
         .filter(|(id, _)| id.kind == kind.name() && id.key.1 == name);
-    let mut findings: Vec<Finding> = not_ready.map(|(_, finding)| finding).collect();
+    let mut findings: Vec<Finding> = faults.map(|(_, finding)| finding).collect();
     findings.extend(usage.iter().filter_map(Usage::finding));
     findings.sort_by_cached_key(Finding::rank);
 

@@ -374,6 +374,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
     let objects = Objects {
         services: snapshot.services.values().cloned().collect(),
         cidrs: snapshot.cidrs.clone(),
+        nodes: snapshot.node_objects(),
         addresses: snapshot.knows(Kind::IpAddress).then(|| snapshot.addresses.values().cloned().collect()),
         ..Objects::default()
     };

@@ -12,7 +12,7 @@ use super::workload::{MAX_PODS, Workload, node, place};
 use crate::cache::{Pod, label};
 use crate::explain::absence::{Absent, weigh};
 use crate::explain::code::Code;
-use crate::explain::pools::Node;
+use crate::explain::nodes::Node;
 use crate::explain::related::{Key, ObjectId, selects};
 use crate::explain::{Kind, Snapshot, claims};
 use crate::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};

@@ -257,6 +257,10 @@ impl Input {
         {
             self.report_replaced(object, &strict::parse(object.json)?, change);
         }
+        if matches!(kind, Kind::ServiceCidr | Kind::NodePortRange) {
+            // Findings name these objects, so they need a location and the ignore annotation.
+            self.locate(object, &strict::parse(object.json)?);
+        }
         let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
         if change && !namespaced {
             Snapshot::new(Subject::All).add(kind, object.json)?;

@@ -124,7 +124,9 @@ fn wanted(subject: &Subject, kind: Kind) -> bool {
         Subject::NodePort(_) => {
             matches!(kind, Kind::Service | Kind::NodePort | Kind::NodePortRange | Kind::ServicePool)
         }
-        Subject::Cidr(_) => matches!(kind, Kind::Service | Kind::IpAddress | Kind::ServiceCidr | Kind::Event),
+        Subject::Cidr(_) => {
+            matches!(kind, Kind::Service | Kind::Node | Kind::IpAddress | Kind::ServiceCidr | Kind::Event)
+        }
         Subject::All => kind != Kind::Event,
     }
 }
@@ -456,6 +458,7 @@ fn requests(subject: &Subject) -> Vec<Want> {
             Want::all(Kind::ServiceCidr, None),
             Want::all(Kind::IpAddress, None),
             Want::all(Kind::Service, None),
+            Want::all(Kind::Node, None),
             Want::all(Kind::Event, None).selected("fieldSelector", &named("ServiceCIDR", name)),
         ],
         Subject::All => [cluster_scoped(), namespaced(None)].concat(),

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::check::{Scope, check};
 use crate::explain::{self, Question, Subject};
+use crate::simulate::{Asked, Simulator};
 
 fn server(container: &str) -> String {
     format!("{SERVICE}\n{}", DEPLOYMENT.replace("name: c", container))
@@ -292,4 +293,55 @@ fn messages_about_pods_can_be_omitted(#[case] backend: String) {
     assert!(reveals(&snapshot));
     snapshot.omit_pod_messages();
     assert!(!reveals(&snapshot));
+}
+
+/// The Deployment `web` has the port `db`, and a second Deployment has `other_port` instead.
+#[rstest]
+#[case::exporter("{name: metrics, containerPort: 9187}", "", "MixedBackends", "Add a label to spec.selector")]
+#[case::unnamed_port("{containerPort: 80}", "", "NamedPortMissing", "Keep targetPort")]
+#[case::one_port_each(
+    "{name: metrics, containerPort: 9187}",
+    ", {name: m, port: 81, targetPort: metrics}",
+    "NamedPortMissing",
+    "Keep targetPort"
+)]
+fn a_named_port_on_some_pods_is_not_blamed_on_the_target_port(
+    #[case] other_port: &str,
+    #[case] second_service_port: &str,
+    #[case] code: &str,
+    #[case] fix: &str,
+) {
+    let service = SERVICE
+        .replace("{port: 80}", &format!("{{name: db, port: 80, targetPort: db}}{second_service_port}"));
+    let database = DEPLOYMENT.replace("{containerPort", "{name: db, containerPort");
+    let other = DEPLOYMENT.replace("name: web", "name: other").replace("{containerPort: 80}", other_port);
+    let objects = [service, database, other].join("\n");
+    let first = report(&objects, "").findings.remove(0);
+    assert!(first.code == code && first.fix.starts_with(fix), "{first:?}");
+
+    let snapshot = input(Subject::All, &objects, "").finish(0);
+    let pod = explain::of_pod(&snapshot, "default", "other-0", &Question::default()).unwrap();
+    assert!(pod.findings[0].fix.unwrap().starts_with("Keep targetPort"), "{:?}", pod.findings);
+}
+
+#[test]
+fn a_selector_without_a_near_match_is_compared_with_a_workload() {
+    let service = SERVICE.replace("app: web", "app: shop-web-pod");
+    let workload = DEPLOYMENT.replace("name: web", "name: shop").replace("app: web", "app: shop-web-app");
+    let expected = "Problem NoPods: matches no pods. For comparison, Deployment shop has app=shop-web-app.";
+    assert_first(&[service, workload].join("\n"), "", expected);
+}
+
+/// A mirrored slice inherits the annotations of its Endpoints object, so this one differs in nothing else.
+#[test]
+fn a_write_of_metadata_alone_is_described() {
+    let endpoints =
+        ENDPOINTS.replace("name: web", "name: web, namespace: default, uid: e, annotations: {a: b}");
+    let slice = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: web-1, namespace: default, \
+        uid: m, ownerReferences: [{apiVersion: v1, kind: Endpoints, name: web, uid: e, controller: true}], labels: {\
+        kubernetes.io/service-name: web, endpointslice.kubernetes.io/managed-by: endpointslicemirroring-controller.k8s.io}}, \
+        ports: [{name: '', port: 80, protocol: TCP}], endpoints: [{addresses: [192.0.2.1], conditions: {ready: true}}]}";
+    let objects = [STORED.replace(SELECTOR, ""), endpoints, slice.to_owned()].join("\n");
+    let simulator = Simulator::with_input(input(Subject::All, &objects, ""), Vec::new(), 100);
+    assert_eq!(simulator.run(&Asked::default(), &|| {}).steps[0].writes[0].message, "metadata changed");
 }

@@ -7,6 +7,7 @@ mod codes;
 mod evidence;
 mod health;
 mod layout;
+mod nodes;
 mod pools;
 mod rearranged;
 

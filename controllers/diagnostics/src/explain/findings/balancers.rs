@@ -15,7 +15,8 @@ use service_allocators::load_balancer::{
 use super::absence::{Absent, weigh};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
-use crate::explain::pools::{ANNOUNCER_LABEL, Node, has_variable};
+use crate::explain::nodes::Node;
+use crate::explain::pools::{ANNOUNCER_LABEL, has_variable};
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{AddressFacts, Origin};
 use crate::explain::snapshot::Snapshot;

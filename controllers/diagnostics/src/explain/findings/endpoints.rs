@@ -253,7 +253,7 @@ fn drift(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         |state: SliceState| case.explanation.slices.iter().filter(|slice| slice.state == state).count();
     let changes = listed(case.explanation.slices.iter().filter_map(|slice| {
         let change = slice.change.as_deref()?;
-        Some(format!("{} ({})", slice.name, if change.is_empty() { "metadata changed" } else { change }))
+        Some(format!("{} ({change})", slice.name))
     }));
     if !changes.is_empty() {
         let message = format!("The EndpointSlices are out of date. Pending: {changes}.{effect}");

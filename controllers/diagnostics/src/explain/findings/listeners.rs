@@ -1,7 +1,7 @@
 //! Target ports and probes compared with where the application listens, as far as its pod spec shows.
 
 use super::{Application, Case};
-use crate::cache::{Protocol, ServicePort};
+use crate::cache::{Pod, Protocol, ServicePort};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::profile::{Container, Meaning, Program, Setting, bare, image_ports};
@@ -117,6 +117,15 @@ fn elsewhere(
     })
 }
 
+/// Whether a probe is what keeps a pod from being ready.
+fn fails_probe(case: &Case<'_, '_>, pod: &Pod) -> bool {
+    let detail = case.snapshot.pods.get(&(case.key.0.clone(), pod.name.to_string()));
+    let container = detail.and_then(|detail| detail.container.as_ref());
+    !pod.terminating
+        && container.is_some_and(|container| container.fails_probe)
+        && case.snapshot.node_failure_of(&case.service.namespace, pod).is_none()
+}
+
 /// The first probe whose port nothing else in the pod refers to.
 fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
     let containers = &app.profile.containers;
@@ -159,10 +168,10 @@ fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
         if plausible {
             return case.lookup.advice.then(|| code.note(message()));
         }
-        let fails_probe = case.explanation.counts.ready == 0
+        let is_cause = case.explanation.counts.ready == 0
             && probe.field != "livenessProbe"
-            && case.explanation.pods.iter().any(|pod| pod.message.contains("probe"));
-        Some(if fails_probe {
+            && case.pods.iter().any(|pod| fails_probe(case, pod));
+        Some(if is_cause {
             code.problem(message())
         } else if suspect && container.ports.len() == 1 {
             code.warning(message())

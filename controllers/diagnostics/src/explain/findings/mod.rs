@@ -19,6 +19,8 @@ pub(crate) mod health;
 mod isolation;
 mod listeners;
 pub(super) mod names;
+pub(super) mod nodes;
+pub(crate) mod overlaps;
 mod pending;
 mod pods;
 mod ports;
@@ -260,6 +262,7 @@ pub(super) fn of_service(
         workloads::check(&case, &mut found);
         isolation::check(&case, &mut found);
     }
+    found.extend(nodes::check(&case));
     endpoints::check(&case, &mut found);
     found.extend(headless_label::of_service(snapshot, key));
     let slices = health::of_service(snapshot, key).into_iter();

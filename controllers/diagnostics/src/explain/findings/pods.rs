@@ -3,6 +3,7 @@
 use super::Case;
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
+use crate::explain::fix::Fix;
 use crate::explain::reason::Reason;
 use crate::explain::related::ObjectId;
 use crate::explain::report::{PodState, PodVerdict};
@@ -38,19 +39,22 @@ fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
         pod.state != PodState::Ready && !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase)
     };
     let failing = pods.iter().find(is_failing);
-    if counts.ready > 0 {
-        let (pod, count) = (failing?, pods.iter().filter(is_failing).count());
-        let (all, cause) = (counted(counts.selected, "pod"), cause(case, pod));
-        let verb = if count == 1 { "is" } else { "are" };
-        return Some(
-            Code::PodsNotReady.warning(format!("{count} of {all} {verb} not ready. {}: {cause}.", pod.name)),
-        );
-    }
-    let pod = failing.or(pods.first())?;
-    Some(Code::NoReadyEndpoint.problem(match counts.selected {
-        1 => format!("The only pod, {}, is not ready: {}.", pod.name, cause(case, pod)),
-        all => format!("None of the {all} pods is ready. {}: {}.", pod.name, cause(case, pod)),
-    }))
+    let pod = if counts.ready > 0 { failing } else { failing.or(pods.first()) }?;
+    let (name, cause) = (&pod.name, cause(case, pod));
+    let finding = match (counts.ready, counts.selected) {
+        (0, 1) => Code::NoReadyEndpoint.problem(format!("The only pod, {name}, is not ready: {cause}.")),
+        (0, all) => {
+            Code::NoReadyEndpoint.problem(format!("None of the {all} pods is ready. {name}: {cause}."))
+        }
+        (_, all) => {
+            let (count, all) = (pods.iter().filter(is_failing).count(), counted(all, "pod"));
+            let verb = if count == 1 { "is" } else { "are" };
+            Code::PodsNotReady.warning(format!("{count} of {all} {verb} not ready. {name}: {cause}."))
+        }
+    };
+    let cached = case.pods.iter().find(|cached| *cached.name == **name);
+    let node_failure = cached.and_then(|pod| case.snapshot.node_failure_of(&case.service.namespace, pod));
+    Some(if node_failure.is_some() { finding.with_fix(Fix::InspectNode) } else { finding })
 }
 
 /// Returns the reason from the pod's status and its latest warning Event, because only an Event explains why a probe or a mount fails.

@@ -3,11 +3,12 @@
 //! A missing named port is a problem, because no endpoint gets the port. A missing number is a warning, because a
 //! container may listen on a port that it does not declare.
 
-use super::{Backends, Case, listeners};
+use super::{Application, Backends, Case, listeners};
 use crate::cache::{NamedPort, ServicePort, TargetPort};
 use crate::explain::code::Code;
 use crate::explain::details::{describe_port, spelt};
 use crate::explain::finding::Finding;
+use crate::explain::fix::Fix;
 use crate::target_ports;
 use crate::words::{counted, listed};
 
@@ -71,9 +72,16 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
         (TargetPort::Name(name), true, None) => Code::NamedPortMissing.problem(format!(
             "Port {number} targets the {protocol} port named \"{name}\", but {pod} declares {declared}."
         )),
-        (TargetPort::Name(name), false, _) => Code::NamedPortMissing.warning(format!(
-            "Port {number} targets the {protocol} port named \"{name}\", which is missing on {share}: {pod} declares {declared}."
-        )),
+        (TargetPort::Name(name), false, _) => {
+            let message = format!(
+                "Port {number} targets the {protocol} port named \"{name}\", which is missing on {share}: {pod} declares {declared}."
+            );
+            if is_selected_by_mistake(case, port, group, &having) {
+                Code::MixedBackends.warning(message)
+            } else {
+                Code::NamedPortMissing.warning(message).with_fix(Fix::PortOnSomePods)
+            }
+        }
         (TargetPort::Number(target), false, _) => Code::MixedBackends.warning(format!(
             "Port {number} also sends traffic to pods that do not declare {target}/{protocol} ({share}): {pod} declares {declared}."
         )),
@@ -100,6 +108,27 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
             }
         }
     })
+}
+
+/// Whether pods that lack a named port are another application, such as an exporter, rather than backends that do not name their port.
+fn is_selected_by_mistake(
+    case: &Case<'_, '_>,
+    port: &ServicePort,
+    group: &Backends<'_>,
+    having: &[&Backends<'_>],
+) -> bool {
+    let workload = |group: &Backends<'_>| {
+        Application::of(case.snapshot, &case.service.namespace, &group.example.name).map(|app| app.workload())
+    };
+    let is_variant_of = |other: &&Backends<'_>| {
+        let number = target_ports::number(port, other.ports);
+        workload(other) == workload(group)
+            || group.ports.iter().any(|declared| Some(declared.number) == number)
+    };
+    // A Service may lead each of its ports to other pods.
+    let has_any_port =
+        case.service.ports.iter().any(|port| group.ports.iter().any(|declared| is_target(port, declared)));
+    !has_any_port && !having.iter().any(is_variant_of)
 }
 
 /// A name that two containers of one pod give to different ports.
@@ -148,7 +177,7 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
     // One Service for each container port, all with a port named `http`, is a common pattern.
     let is_dedicated = case.service.ports.len() == 1
         && (is_auxiliary(&case.key.1) || !(is_auxiliary(&reached.name) || is_auxiliary(&port.name)));
-    let same_container = |app: &super::Application<'_>| {
+    let same_container = |app: &Application<'_>| {
         app.profile.containers.iter().any(|container| {
             [meant, reached]
                 .iter()

@@ -185,7 +185,7 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     let hint = match intended.or(nearby.first()) {
         Some((0, other)) => {
             let labels = if other.labels.is_empty() { "no labels".to_owned() } else { pairs(other.labels) };
-            format!("No labels in the namespace are similar; for example, {} has {labels}.", describe(other))
+            format!("For comparison, {} has {labels}.", describe(other))
         }
         Some((_, other)) => {
             format!("The closest is {}, which {}.", describe(other), differences(selector, other.labels))

@@ -14,6 +14,7 @@ use crate::cache::{NamedPort, Pod, Service, SliceManager};
 use crate::explain::claims;
 use crate::explain::code::IGNORE_ANNOTATION;
 use crate::explain::kind::Kind;
+use crate::explain::nodes::Node;
 use crate::explain::profile::Profile;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Unknown;
@@ -78,6 +79,24 @@ impl Snapshot {
         self.knows(Kind::Node) && !self.related.predicted_nodes
     }
 
+    /// Describes the failure of a Node. Returns `None` if the Node is ready or was not read.
+    pub(crate) fn node_failure(&self, node: &str) -> Option<String> {
+        self.related.pools.nodes.get(node)?.failure()
+    }
+
+    /// Describes the failure of a pod's Node. A finished pod no longer depends on its Node, and the Node of a pod that is predicted from a
+    /// manifest is only an example.
+    pub(crate) fn node_failure_of(&self, namespace: &Text, pod: &Pod) -> Option<String> {
+        let failure = self.node_failure(pod.node.as_deref()?)?;
+        let key = (Arc::clone(namespace), Arc::clone(&pod.name));
+        (!pod.finished && !self.related.predicted_pods.contains_key(&key)).then_some(failure)
+    }
+
+    /// The known Nodes, for the report on ranges.
+    pub(crate) fn node_objects(&self) -> Vec<core::Node> {
+        self.related.pools.nodes.values().map(Node::to_object).collect()
+    }
+
     /// Whether the objects come from a cluster that is known to have no Nodes.
     pub(crate) fn lacks_nodes(&self) -> bool {
         self.of_server && self.knows(Kind::Node) && self.related.pools.nodes.is_empty()
@@ -86,8 +105,7 @@ impl Snapshot {
     /// Whether `probe` may be able to start pods. It cannot without nodes, or on the simulated nodes of the lab.
     #[must_use]
     pub fn may_run_pods(&self) -> bool {
-        !self.lacks_nodes()
-            && !self.related.pools.nodes.values().any(crate::explain::pools::Node::is_simulated)
+        !self.lacks_nodes() && !self.related.pools.nodes.values().any(Node::is_simulated)
     }
 
     pub(crate) fn knows_all_cidrs(&self) -> bool {

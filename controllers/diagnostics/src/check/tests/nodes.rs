@@ -1,0 +1,112 @@
+//! Nodes that are not ready, and ranges that overlap the networks of Nodes.
+
+use rstest::rstest;
+
+use super::codes::edited;
+use super::{CIDR, DEPLOYMENT, POD, SELECTOR, SERVICE, STORED, assert_first, input, ours, report};
+use crate::check::{Scope, check};
+use crate::explain::code::Code;
+use crate::explain::{self, Question, Subject};
+
+const NODE: &str = "{apiVersion: v1, kind: Node, metadata: {name: n1}, spec: {podCIDR: 10.1.0.0/24}, status: {\
+    addresses: [{type: InternalIP, address: 192.0.2.5}], conditions: [{type: Ready, reason: KubeletReady, status: \"True\"}]}}";
+const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: web-1, namespace: default, \
+    uid: e, labels: {kubernetes.io/service-name: web, endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}, \
+    ports: [{port: 80}], endpoints: [{addresses: [10.1.0.1], nodeName: n1}]}";
+const UNREACHABLE: &str = "KubeletReady, status: \"True\" => NodeStatusUnknown, status: Unknown";
+const NOT_READY: &str = "KubeletReady, status: \"True\" => KubeletNotReady, status: 'False'";
+/// What the node lifecycle controller leaves of a ready pod.
+const MARKED: &str = "'True'}] => 'False'}, {type: ContainersReady, status: 'True'}]";
+const CRASHING: &str =
+    "'True'}] => 'False'}], containerStatuses: [{name: c, state: {waiting: {reason: Error}}}]";
+const EVICTED: &str = "uid: p => uid: p, deletionTimestamp: '2026-01-01T00:00:00Z'";
+const PUBLISHED: &str = "type: NodePort => type: NodePort, publishNotReadyAddresses: true";
+
+#[rstest]
+#[case(&[UNREACHABLE, MARKED], "Problem NoReadyEndpoint: not ready: its node n1 is not ready (Ready is Unknown: NodeStatusUnknown).")]
+#[case(&[NOT_READY, CRASHING], "Problem NoReadyEndpoint: (Ready is False: KubeletNotReady); last reported: Error in container c.")]
+#[case(&[UNREACHABLE, MARKED, EVICTED], "Problem NoReadyEndpoint: terminating; its node n1 is not ready")]
+#[case(&[UNREACHABLE, MARKED, "podIP: 10.1.0.1,  => "], "Problem NoReadyEndpoint: no IP address yet; its node n1")]
+#[case(&[UNREACHABLE, MARKED, "{nodeName => {readinessGates: [{conditionType: a}], nodeName"], "Problem NoReadyEndpoint: its node n1")]
+#[case(&[UNREACHABLE], "Warning NodeNotReady: 1 ready endpoint (web-5d-x) may be lost: node n1 is not ready")]
+#[case(&[NOT_READY], "Warning NodeNotReady: Ready is False")]
+#[case(&[UNREACHABLE, MARKED, PUBLISHED], "Warning NodeNotReady: web-5d-x")]
+fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected: &str) {
+    let objects = edited(&[STORED, POD, NODE], edits);
+    assert_first(&objects, "", expected);
+    assert_eq!(report(&objects, "").findings[0].fix, Code::NodeNotReady.fix());
+
+    let snapshot = input(Subject::All, &objects, "").finish(0);
+    let finding =
+        explain::of_pod(&snapshot, "default", "web-5d-x", &Question::default()).unwrap().findings.remove(0);
+    assert_eq!(finding.message.matches("its node n1 is not ready").count(), 1, "{finding:?}");
+    assert_eq!(finding.fix, Some(Code::NodeNotReady.fix()));
+}
+
+#[rstest]
+#[case::ready(&[STORED, POD, NODE], &[], "")]
+#[case::without_a_condition(&[STORED, POD, NODE], &[UNREACHABLE, "Ready, reason => DiskPressure, reason"], "")]
+#[case::recovered(&[STORED, POD, NODE], &[MARKED], "Problem NoReadyEndpoint: its node probably is or was not ready")]
+#[case::not_read(&[STORED, POD], &[MARKED], "Problem NoReadyEndpoint: its node probably is or was not ready")]
+#[case::predicted_pods(&[SERVICE, DEPLOYMENT, NODE], &[UNREACHABLE, "Deployment => DaemonSet"], "")]
+fn a_node_is_not_named_without_evidence(
+    #[case] objects: &[&str],
+    #[case] edits: &[&str],
+    #[case] expected: &str,
+) {
+    assert_first(&edited(objects, edits), "", expected);
+}
+
+#[rstest]
+#[case::pods_not_read(&[UNREACHABLE])]
+#[case::manually_managed(&[UNREACHABLE, &format!("{SELECTOR} => "), "endpointslice-controller.k8s.io => admin"])]
+fn a_published_endpoint_on_a_failed_node_is_reported(#[case] edits: &[&str]) {
+    let objects = edited(&[STORED, SLICE, NODE], edits);
+    assert_first(&objects, "", "Warning NodeNotReady: (10.1.0.1)");
+    let snapshot = input(Subject::All, &objects, "").finish(0);
+    let slice = explain::of_slice(&snapshot, "default", "web-1", &Question::default()).unwrap();
+    assert_eq!(slice.findings[0].reason, "NodeNotReady");
+}
+
+const IN_RANGE: &str = "10.1.0.0/24 => 10.96.7.0/24";
+
+#[rstest]
+#[case(&[], "")]
+#[case(&[IN_RANGE], "Warning RangeOverlaps: kubernetes (10.96.0.0/16) overlaps the pod network 10.96.7.0/24.")]
+#[case(&["10.1.0.0/24 => 10.0.0.0/8"], "Warning RangeOverlaps: the pod network 10.0.0.0/8")]
+#[case(&["192.0.2.5 => 10.96.9.5"], "Warning RangeOverlaps: contains the address 10.96.9.5 of Node n1")]
+#[case(&["podCIDR: 10.1.0.0/24 => podCIDRs: ['fd00::/64']", "0/16 => 0/16, 'fd00::/112'"], "Warning RangeOverlaps: (fd00::/112)")]
+fn an_overlapping_service_cidr_is_reported(#[case] edits: &[&str], #[case] expected: &str) {
+    let objects = edited(&[STORED, POD, NODE, CIDR], edits);
+    assert_first(&objects, "", expected);
+    let snapshot = input(Subject::All, &objects, "").finish(0);
+    let parts = explain::cidr(&snapshot, "kubernetes", &Question::default()).unwrap().parts;
+    assert_eq!(parts.iter().flat_map(|part| &part.clashes).count(), usize::from(!expected.is_empty()));
+}
+
+#[test]
+fn an_overlap_is_reported_in_one_namespace_only_for_a_manifest() {
+    let cluster = edited(&[STORED, POD, NODE], &[IN_RANGE]);
+    let scope = Scope { namespace: Some("default".to_owned()), ..Scope::default() };
+    let findings = |objects: &str, changes: &str| {
+        check(&input(Subject::All, objects, changes).finish(0), &scope, &Question::default()).findings
+    };
+    assert!(findings(&format!("{cluster}\n{CIDR}"), "").is_empty());
+    assert_eq!(findings(&cluster, CIDR)[0].file.as_deref(), Some("change.yaml"));
+}
+
+#[test]
+fn an_annotation_on_the_service_cidr_silences_its_overlap() {
+    let ignored =
+        "name: kubernetes => name: kubernetes, annotations: {service-control-plane.io/ignore: RangeOverlaps}";
+    let report = report(&edited(&[STORED, POD, NODE, CIDR], &[IN_RANGE, ignored]), "");
+    assert_eq!((report.findings.len(), report.silenced), (0, 1));
+}
+
+#[rstest]
+#[case("Dynamic", "Note RangeOverlaps: (40000-40009) overlaps the ephemeral ports")]
+#[case("Excluded", "")]
+fn a_node_port_range_among_the_ephemeral_ports_is_noted(#[case] role: &str, #[case] expected: &str) {
+    let range = ours("NodePortRange", &format!("{{firstPort: 40000, lastPort: 40009, role: {role}}}"));
+    assert_first(&[STORED, POD, &range].join("\n"), "", expected);
+}

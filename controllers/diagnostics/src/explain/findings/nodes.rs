@@ -1,0 +1,94 @@
+//! Ready endpoints on Nodes that are not ready.
+//!
+//! The node lifecycle controller marks the pods of a Node as unready only when it sees the Node's condition Ready change from True to
+//! another status. If the kubelet has reported False itself and then stops, the pods stay ready until they are evicted. A Service with
+//! `publishNotReadyAddresses` and a manually managed EndpointSlice keep their endpoints ready in any case.
+
+use std::collections::BTreeSet;
+
+use super::Case;
+use crate::cache::{Slice, SliceManager};
+use crate::explain::code::Code;
+use crate::explain::details::ForeignSlice;
+use crate::explain::finding::Finding;
+use crate::explain::report::PodState;
+use crate::explain::snapshot::Snapshot;
+use crate::words::{counted, listed};
+
+/// A ready endpoint on a Node that is not ready.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Affected {
+    /// The name of its pod, or else its address.
+    endpoint: String,
+    node_failure: String,
+}
+
+/// The finding for a Service. Its endpoints are taken from its pods if they are known, and otherwise from its slices.
+pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
+    let (snapshot, (namespace, name)) = (case.snapshot, case.key);
+    let space = snapshot.index.namespace(namespace).filter(|_| !case.service.external_name)?;
+    let mut affected = Vec::new();
+    if case.service.selects_pods() && snapshot.knows_state_of_pods(case.service) {
+        let ready = case.explanation.pods.iter().filter(|pod| pod.state == PodState::Ready);
+        affected.extend(ready.filter_map(|verdict| {
+            let (pod, _) = space.pods.get(&verdict.name)?;
+            let node_failure = snapshot.node_failure_of(&case.service.namespace, pod)?;
+            Some(Affected { endpoint: verdict.name.clone(), node_failure })
+        }));
+    } else {
+        for manager in [SliceManager::Slices, SliceManager::Mirrors] {
+            affected
+                .extend(space.slices_of(manager, name).iter().flat_map(|slice| in_slice(snapshot, slice)));
+        }
+    }
+    let names = snapshot.foreign_of.get(case.key).into_iter().flatten();
+    let foreign = names.filter_map(|slice| snapshot.foreign.get(&(namespace.clone(), slice.clone())));
+    affected.extend(
+        foreign.filter(|slice| slice.service == *name).flat_map(|slice| in_foreign_slice(snapshot, slice)),
+    );
+    finding(affected)
+}
+
+/// The finding for a slice of the EndpointSlice controller or of the mirroring controller.
+pub(in crate::explain) fn of_slice(snapshot: &Snapshot, slice: &Slice) -> Option<Finding> {
+    finding(in_slice(snapshot, slice))
+}
+
+/// The finding for a slice that a user or another controller wrote.
+pub(in crate::explain) fn of_foreign_slice(snapshot: &Snapshot, slice: &ForeignSlice) -> Option<Finding> {
+    finding(in_foreign_slice(snapshot, slice))
+}
+
+fn in_slice(snapshot: &Snapshot, slice: &Slice) -> Vec<Affected> {
+    let ready = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready());
+    let affected = ready.filter_map(|endpoint| {
+        let node_failure = snapshot.node_failure(endpoint.node.as_deref()?)?;
+        let address = endpoint.addresses.first()?;
+        Some(Affected {
+            endpoint: endpoint.pod().map_or_else(|| address.to_string(), ToString::to_string),
+            node_failure,
+        })
+    });
+    affected.collect()
+}
+
+fn in_foreign_slice(snapshot: &Snapshot, slice: &ForeignSlice) -> Vec<Affected> {
+    let affected = slice.ready_on_nodes.iter().filter_map(|(address, node)| {
+        Some(Affected { endpoint: address.clone(), node_failure: snapshot.node_failure(node)? })
+    });
+    affected.collect()
+}
+
+/// It is only a warning, because the containers of a Node often keep running when its kubelet fails.
+fn finding(affected: Vec<Affected>) -> Option<Finding> {
+    // A dual-stack pod is in two slices.
+    let affected = BTreeSet::from_iter(affected);
+    (!affected.is_empty()).then(|| {
+        Code::NodeNotReady.warning(format!(
+            "Traffic to {} ({}) may be lost: {}.",
+            counted(affected.len(), "ready endpoint"),
+            listed(affected.iter().map(|entry| &entry.endpoint)),
+            listed(affected.iter().map(|entry| &entry.node_failure))
+        ))
+    })
+}

@@ -1,0 +1,59 @@
+//! ServiceCIDRs that overlap the networks of pods or nodes, and node port ranges that overlap the ephemeral ports.
+//!
+//! The overlaps come from the report that `ranges` prints, so the two commands always agree.
+
+use service_allocators::ranges::{self, Objects, ReportOptions};
+
+use crate::explain::code::Code;
+use crate::explain::finding::Finding;
+use crate::explain::fix::Fix;
+use crate::explain::kind::Kind;
+use crate::explain::related::ObjectId;
+use crate::explain::snapshot::Snapshot;
+
+/// The maximum number of overlaps that one finding names. A ServiceCIDR can overlap the pod network of every Node.
+const NAMED: usize = 3;
+
+/// One finding for each CIDR and each node port range that has an overlap.
+pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
+    let objects = Objects {
+        cidrs: snapshot.cidrs.clone(),
+        nodes: snapshot.node_objects(),
+        port_ranges: snapshot.port_ranges.clone(),
+        ..Objects::default()
+    };
+    let node_ports = snapshot.related.node_ports.unwrap_or_default();
+    let report = ranges::report(&objects, &ReportOptions { node_ports, ..ReportOptions::default() });
+    let mut findings = Vec::new();
+    for range in report.service_cidrs.iter().filter(|range| !range.clashes.is_empty()) {
+        let finding = Code::RangeOverlaps.warning(format!(
+            "ServiceCIDR {} ({}) {}. A Service can get the address of a pod or a node, and a proxy in nftables mode drops traffic to \
+             the unallocated addresses of the range.",
+            range.name,
+            range.cidr,
+            summary(&range.clashes)
+        ));
+        findings.push((ObjectId::new(Kind::ServiceCidr.name(), "", &range.name), finding));
+    }
+    // The API does not publish the nodes' ephemeral range, so an overlap with the assumed one is only a note.
+    for range in report.node_port_ranges.iter().filter(|range| !range.clashes.is_empty()) {
+        let finding = Code::RangeOverlaps.note(format!(
+            "NodePortRange {} ({}) {}. This assumes Linux's default ephemeral range.",
+            range.name,
+            range.ports,
+            summary(&range.clashes)
+        ));
+        let id = ObjectId::new(Kind::NodePortRange.name(), "", &range.name);
+        findings.push((id, finding.with_fix(Fix::ReservePorts)));
+    }
+    findings
+}
+
+fn summary(overlaps: &[String]) -> String {
+    let named = overlaps[..overlaps.len().min(NAMED)].join(", and ");
+    if overlaps.len() > NAMED {
+        format!("{named} (`ranges` lists {} more)", overlaps.len() - NAMED)
+    } else {
+        named
+    }
+}

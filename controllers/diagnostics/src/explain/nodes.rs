@@ -1,0 +1,104 @@
+//! The fields of a Node that the controllers' index does not keep: its labels, networks, taints and the reason why it is not ready.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{self as core, NodeAddress, NodeSpec, Taint};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Deserialize;
+use service_allocators::load_balancer::Labels;
+
+use crate::objects::list;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Node {
+    pub metadata: NodeMeta,
+    spec: NodeSpec,
+    status: NodeStatus,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeMeta {
+    pub name: String,
+    pub labels: Labels,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeStatus {
+    #[serde(deserialize_with = "list")]
+    addresses: Vec<NodeAddress>,
+    #[serde(deserialize_with = "list")]
+    conditions: Vec<NodeCondition>,
+    node_info: NodeInfo,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct NodeCondition {
+    r#type: String,
+    status: String,
+    reason: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeInfo {
+    os_image: String,
+}
+
+impl Node {
+    /// Its condition Ready, if that is False or Unknown. As in the log, a Node without that condition does not count as failed.
+    fn failed_condition(&self) -> Option<&NodeCondition> {
+        self.status
+            .conditions
+            .iter()
+            .find(|condition| condition.r#type == "Ready" && condition.status != "True")
+    }
+
+    /// Describes a Node that has failed, as in `node n1 is not ready (Ready is Unknown: NodeStatusUnknown)`.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let NodeCondition { status, reason, .. } = self.failed_condition()?;
+        let reason = reason.as_deref().filter(|reason| !reason.is_empty());
+        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        Some(format!("node {} is not ready (Ready is {status}{reason})", self.metadata.name))
+    }
+
+    /// Whether it has not failed, and is neither cordoned nor tainted by Kubernetes itself, as control plane nodes are.
+    pub(crate) fn is_schedulable(&self) -> bool {
+        let repels = |taint: &Taint| {
+            taint.effect != "PreferNoSchedule"
+                && matches!(
+                    taint.key.split_once('/'),
+                    Some(("node.kubernetes.io" | "node-role.kubernetes.io", _))
+                )
+        };
+        self.failed_condition().is_none()
+            && self.spec.unschedulable != Some(true)
+            && !self.spec.taints.iter().flatten().any(repels)
+    }
+
+    /// Whether it is a node of the lab.
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.status.node_info.os_image == "simulated"
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.status.addresses.iter().filter_map(|entry| entry.address.parse().ok())
+    }
+
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
+        self.addresses().any(|candidate| candidate == address)
+    }
+
+    /// The Node with the fields that the report on ranges reads: its name, pod networks and addresses.
+    pub(crate) fn to_object(&self) -> core::Node {
+        let addresses = Some(self.status.addresses.clone());
+        core::Node {
+            metadata: ObjectMeta { name: Some(self.metadata.name.clone()), ..ObjectMeta::default() },
+            spec: Some(self.spec.clone()),
+            status: Some(core::NodeStatus { addresses, ..core::NodeStatus::default() }),
+        }
+    }
+}
