@@ -10,7 +10,6 @@ import json
 import os
 import re
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -121,15 +120,13 @@ def change_cpu_seconds(proxy: Proxy, api: Api, services: int) -> float:
     return (proxy.cpu_seconds() - before) / flips
 
 
-def connect_seconds(listener: socket.socket, service: int) -> float | None:
+def accepts_connection(listener: socket.socket, service: int) -> bool:
     with socket.socket() as client:
         client.settimeout(0.02)
-        address, start = (cluster_ip(service), 80), time.perf_counter()
-        if client.connect_ex(address):
-            return None
-        elapsed = time.perf_counter() - start
+        if client.connect_ex((cluster_ip(service), 80)):
+            return False
         listener.accept()[0].close()
-        return elapsed
+        return True
 
 
 def main(name: str, services: int) -> None:
@@ -149,18 +146,17 @@ def main(name: str, services: int) -> None:
         kernel = kernel_mib() - kernel_before
         change = change_cpu_seconds(proxy, api, services)
         peak = proxy.peak_kib / 1024
-        connect = statistics.median(connect_seconds(listener, i * 7919 % services) or float("inf") for i in range(5000))
         if name != "upstream":
             subprocess.run(["nft", "flush ruleset"], check=True)
             flushed = time.monotonic()
-            proxy.wait(lambda: connect_seconds(listener, services - 1) is not None, interval=0)
+            proxy.wait(lambda: accepts_connection(listener, services - 1), interval=0)
             repair = f"{time.monotonic() - flushed:.2f}"
     if name != "upstream":
         with synced_proxy(name, api) as proxy:
             restart = f"{proxy.cpu_seconds():.2f}"
     label = "kube-proxy" if name == "upstream" else f"`{' '.join(own_flags(name))}`"
     print(f"| {label} | {services:,} | {start:.2f} | {change * 1e3:.2f} | {peak:.0f} | {kernel:.1f} "
-          f"| {connect * 1e6:.1f} | {repair} | {restart} |")
+          f"| {repair} | {restart} |")
 
 
 if __name__ == "__main__":

@@ -9,8 +9,8 @@ set -euo pipefail
 here=$(dirname "$0")
 export SCM_BINARY=${1:-${SCM_BINARY:-$here/../../target/release/service-controller-manager}}
 
-echo "| Proxy | Services | Start, CPU s | Change, CPU ms | Peak MiB | Kernel MiB | Connect, µs | Repair, s | Restart, CPU s |"
-echo "| --- | --- | --- | --- | --- | --- | --- | --- | --- |"
+echo "| Proxy | Services | Start, CPU s | Change, CPU ms | Peak MiB | Kernel MiB | Repair, s | Restart, CPU s |"
+echo "| --- | --- | --- | --- | --- | --- | --- | --- |"
 for services in ${SERVICES:-1000 10000}; do
     for proxy in ${PROXIES:-shared kube-proxy ipvs ${KUBE_PROXY_BINARY:+upstream}}; do
         unshare --net python3 -B "$here/proxy.py" "$proxy" "$services"
