@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use service_client::objects::ObjectKind::{self, Endpoints, Nodes, Pods, Services, Slices};
+use service_client::watch::stream::WatchEvent;
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::startup::Watch;
 use tokio::sync::Notify;
@@ -35,8 +36,30 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) struct Relists {
     pub(crate) watches: Vec<Watch>,
     awaited: BTreeMap<ObjectKind, Awaited>,
+    lists: BTreeMap<ObjectKind, Lists>,
     /// Notified when a cache begins to await a list.
     pub(crate) begun: Arc<Notify>,
+}
+
+/// What the lists of one kind have delivered.
+#[derive(Debug, Default)]
+struct Lists {
+    progress: Progress,
+    /// Whether a list has ever completed, so that the next one is a relist.
+    has_completed: bool,
+    /// Whether an object has shown that the API server was restored, and that has not been reported yet.
+    saw_restore: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Progress {
+    /// No list is in flight.
+    #[default]
+    Idle,
+    /// A list has been sent, and has delivered nothing yet.
+    Sent,
+    /// The pages of a list are arriving.
+    Arriving,
 }
 
 /// A cache that may be out of date.
@@ -78,13 +101,34 @@ impl Relists {
         self.begun.notify_one();
     }
 
-    /// A list is about to be sent.
-    pub(crate) fn list_begins(&mut self, kind: ObjectKind) {
-        self.advance(kind, Stage::Requested);
+    /// Follows the progress of a kind's lists. This must be called before the event is applied to the cache.
+    pub(crate) fn observe<O>(&mut self, kind: ObjectKind, event: &WatchEvent<O>) {
+        let lists = self.lists.entry(kind).or_default();
+        if matches!(event, WatchEvent::ListBegins) {
+            lists.progress = Progress::Sent;
+            self.advance(kind, Stage::Requested);
+        } else if lists.progress != Progress::Idle {
+            let relist_arrives = lists.progress == Progress::Sent && lists.has_completed;
+            lists.progress = Progress::Arriving;
+            if relist_arrives {
+                self.relist_arrived(kind, matches!(event, WatchEvent::Restored));
+            }
+            self.advance(kind, Stage::Suspected);
+        }
+    }
+
+    /// Records that an object of this kind shows that the API server was restored.
+    pub(crate) fn record_restore(&mut self, kind: ObjectKind) {
+        self.lists.entry(kind).or_default().saw_restore = true;
+    }
+
+    /// Whether a restore has been recorded since the last call.
+    pub(crate) fn take_restore(&mut self, kind: ObjectKind) -> bool {
+        self.lists.get_mut(&kind).is_some_and(|lists| std::mem::take(&mut lists.saw_restore))
     }
 
     /// Handles the first page of a relist. A list that fails does not make the other caches suspect, because it delivers no newer data.
-    pub(crate) fn relist_arrived(&mut self, kind: ObjectKind, shows_restore: bool) {
+    fn relist_arrived(&mut self, kind: ObjectKind, shows_restore: bool) {
         match self.awaited.get(&kind).map(|awaited| awaited.stage) {
             // The other watches may have resumed at resource versions that the server has used again.
             None | Some(Stage::Suspected) if shows_restore => self.request(|other| other != kind),
@@ -105,11 +149,7 @@ impl Relists {
         self.begun.notify_one();
     }
 
-    /// A list has delivered an object.
-    pub(crate) fn list_continues(&mut self, kind: ObjectKind) {
-        self.advance(kind, Stage::Suspected);
-    }
-
+    /// If the cache of a kind is at the stage `from`, the list in progress counts as the one that it awaits.
     fn advance(&mut self, kind: ObjectKind, from: Stage) {
         if let Some(awaited) = self.awaited.get_mut(&kind).filter(|awaited| awaited.stage == from) {
             awaited.stage = Stage::Listing;
@@ -118,6 +158,8 @@ impl Relists {
 
     /// A list is complete. It does not count if it began before the request.
     pub(crate) fn list_ends(&mut self, kind: ObjectKind) {
+        let lists = self.lists.entry(kind).or_default();
+        (lists.progress, lists.has_completed) = (Progress::Idle, true);
         self.awaited.retain(|other, awaited| *other != kind || awaited.stage == Stage::Requested);
     }
 

@@ -100,48 +100,8 @@ impl EndpointControllers {
         // that those of deleted Nodes are not published before the Nodes are known.
         let after = if kind == Pods { self.watches_of(&[Slices, Endpoints, Nodes]) } else { Vec::new() };
         context.state.lock().relists.watches.push(watch.clone());
-        let mut has_listed = false;
-        let mut is_listing = false;
-        let mut awaits_relist = false;
-        let mut is_restored = false;
-        runtime.follow(watch.clone(), &after, move |event: WatchEvent<Lenient<K>>| {
-            context.update(|state| {
-                if is_listing && !matches!(event, WatchEvent::ListBegins) {
-                    if std::mem::take(&mut awaits_relist) {
-                        state.relists.relist_arrived(kind, matches!(event, WatchEvent::Restored));
-                    }
-                    state.relists.list_continues(kind);
-                }
-                match event {
-                    WatchEvent::ListBegins => {
-                        (is_listing, awaits_relist) = (true, has_listed);
-                        state.index.list_begins(kind);
-                        state.relists.list_begins(kind);
-                    }
-                    WatchEvent::Seen(Lenient { read: Read::Whole(object), .. }) => {
-                        is_restored |= apply(state, *object);
-                    }
-                    WatchEvent::Seen(object) => {
-                        let object = object.identity();
-                        state.index.mark_undecodable(kind, &object.namespace, &object.name);
-                    }
-                    WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
-                    // The runtime reports it, and a list follows.
-                    WatchEvent::Restored => {}
-                    WatchEvent::ListEnds => {
-                        (is_listing, has_listed) = (false, true);
-                        state.list_ends(kind);
-                        if kind == Endpoints {
-                            state.enqueue_leftover_endpoints();
-                        }
-                        if std::mem::take(&mut is_restored) {
-                            state.metrics.restored(kind);
-                        }
-                        state.relists.list_ends(kind);
-                        state.release_work();
-                    }
-                }
-            });
+        runtime.follow(watch.clone(), &after, move |event| {
+            context.update(|state| apply_event(state, event, apply));
         });
         self.watches.push(watch.clone());
         watch
@@ -175,6 +135,42 @@ impl EndpointControllers {
             self.context.state.lock().index.count_oddities(&namespace, &mut found);
         }
         found
+    }
+}
+
+/// Applies an event of a watch to the cache. `apply` stores an object, and returns whether it shows that the API server was restored.
+fn apply_event<K: Watched>(
+    state: &mut State,
+    event: WatchEvent<Lenient<K>>,
+    apply: fn(&mut State, K) -> bool,
+) {
+    let kind = K::KIND;
+    state.relists.observe(kind, &event);
+    match event {
+        WatchEvent::ListBegins => state.index.list_begins(kind),
+        WatchEvent::Seen(Lenient { read: Read::Whole(object), .. }) => {
+            if apply(state, *object) {
+                state.relists.record_restore(kind);
+            }
+        }
+        WatchEvent::Seen(object) => {
+            let object = object.identity();
+            state.index.mark_undecodable(kind, &object.namespace, &object.name);
+        }
+        WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
+        // The runtime reports it, and a list follows.
+        WatchEvent::Restored => {}
+        WatchEvent::ListEnds => {
+            state.list_ends(kind);
+            if kind == Endpoints {
+                state.enqueue_leftover_endpoints();
+            }
+            if state.relists.take_restore(kind) {
+                state.metrics.restored(kind);
+            }
+            state.relists.list_ends(kind);
+            state.release_work();
+        }
     }
 }
 
