@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use crate::leadership::NotLeading;
 use crate::objects::{EndpointsWire, ObjectKind, SliceWire, messages::Identified};
-use crate::protobuf::{ContentType, DecodeError, Envelope};
+use crate::protobuf::{ContentType, DecodeError, Envelope, PROTOBUF_REJECTED};
 use crate::text::Text;
 
 /// The kind of object a request is about.
@@ -201,7 +201,36 @@ pub enum RequestError {
     NotLeading(#[from] NotLeading),
 }
 
+// The variants are released, so the enum cannot grow. A case without a variant of its own has a constructor or a predicate here, and no
+// other code depends on how it is represented.
 impl RequestError {
+    /// A request that could not be encoded, and so was never sent. It has no HTTP status code.
+    #[must_use]
+    pub fn unencodable(error: impl fmt::Display) -> Self {
+        Self::Rejected { code: 0, message: error.to_string() }
+    }
+
+    /// A write that the server rejected with `error` because it was protobuf. A retry as JSON can succeed.
+    #[must_use]
+    pub fn protobuf_rejected(error: &Self) -> Self {
+        Self::Busy { message: format!("{PROTOBUF_REJECTED}: {error}"), after: None }
+    }
+
+    /// Whether this came from [`protobuf_rejected`](Self::protobuf_rejected).
+    pub(crate) fn is_protobuf_rejected(&self) -> bool {
+        matches!(self, Self::Busy { message, .. } if message.starts_with(PROTOBUF_REJECTED))
+    }
+
+    /// Whether this is shadow mode's response to a write.
+    pub(crate) fn is_withheld(&self) -> bool {
+        matches!(self, Self::Busy { message, .. } if message.contains(WITHHELD))
+    }
+
+    /// Whether the server's certificate was rejected. Only the text of rustls' error is kept, so a test compares the wording with rustls'.
+    pub(crate) fn is_untrusted(&self) -> bool {
+        matches!(self, Self::Unreachable(text) if text.contains("invalid peer certificate"))
+    }
+
     /// A stable name for metrics and Events.
     #[must_use]
     pub fn category(&self) -> &'static str {

@@ -27,6 +27,12 @@ impl Backoff {
             // An overloaded server increases `Retry-After` itself. Backing off beyond that would leave its capacity unused.
             return after.mul_f64(1.0 + 0.25 * rand::random::<f64>()).max(FIRST);
         }
+        self.next_delay(longest)
+    }
+
+    /// Records a failure for which the server specified no delay, and returns the next one. Doubling stops at `longest`.
+    #[must_use]
+    pub fn next_delay(&mut self, longest: Duration) -> Duration {
         let wait = FIRST.saturating_mul(2_u32.saturating_pow(self.failures.min(16))).min(longest);
         self.failures += 1;
         wait.mul_f64(0.75 + 0.5 * rand::random::<f64>())

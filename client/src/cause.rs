@@ -54,20 +54,17 @@ impl Cause {
     #[must_use]
     pub fn of(error: &RequestError) -> Self {
         match error {
-            // The released `RequestError` has room only for the text of rustls' error.
-            RequestError::Unreachable(text) if text.contains("invalid peer certificate") => Self::Untrusted,
+            _ if error.is_untrusted() => Self::Untrusted,
+            _ if error.is_withheld() => Self::Withheld,
+            _ if error.is_protobuf_rejected() => Self::Rejected(PROTOBUF_REJECTED.to_owned()),
             RequestError::Unreachable(_) => Self::Unreachable,
             RequestError::Rejected { code: 401, .. } => Self::Unauthorized,
-            RequestError::Rejected { message, .. } => match lacking(message) {
-                Some(right) => Self::Denied(right),
-                None => Self::Rejected(outline(message)),
+            RequestError::Rejected { message, .. } => match missing_permission(message) {
+                Some(permission) => Self::Denied(permission),
+                None => Self::Rejected(stable_part(message)),
             },
-            RequestError::Busy { message, .. } if message.contains(WITHHELD) => Self::Withheld,
-            RequestError::Busy { message, .. } if message.starts_with(PROTOBUF_REJECTED) => {
-                Self::Rejected(PROTOBUF_REJECTED.to_owned())
-            }
             RequestError::Busy { message, .. } | RequestError::Unknown(message) => {
-                Self::Unwell(outline(message))
+                Self::Unwell(stable_part(message))
             }
             RequestError::NotLeading(_) => Self::NotLeading,
             RequestError::Conflict(_)
@@ -116,7 +113,7 @@ impl Cause {
     pub fn worth_telling(&self) -> u64 {
         match self {
             Self::Broken => 2,
-            Self::Rejected(outline) if outline == PROTOBUF_REJECTED => 2,
+            Self::Rejected(message) if message == PROTOBUF_REJECTED => 2,
             Self::Overtaken => 8,
             Self::Withheld => u64::MAX,
             _ => 1,
@@ -132,7 +129,7 @@ impl Cause {
     /// Returns the missing RBAC permission, if that is the cause.
     #[must_use]
     pub fn lacks(&self) -> Option<&str> {
-        if let Self::Denied(right) = self { Some(right) } else { None }
+        if let Self::Denied(permission) = self { Some(permission) } else { None }
     }
 
     /// Returns the log messages for this cause.
@@ -193,7 +190,7 @@ impl Cause {
 }
 
 /// Extracts the missing RBAC permission from an authorizer's message (`… cannot list resource "pods" in API group "" …`).
-fn lacking(message: &str) -> Option<String> {
+fn missing_permission(message: &str) -> Option<String> {
     let (_, rest) = message.split_once(" cannot ")?;
     let (verb, rest) = rest.split_once(" resource \"")?;
     let (resource, rest) = rest.split_once("\" in API group \"")?;
@@ -204,7 +201,7 @@ fn lacking(message: &str) -> Option<String> {
 
 /// Removes the parts of a message that vary between attempts: quoted names and values, numbers, and words that contain digits, such as
 /// request IDs.
-fn outline(message: &str) -> String {
+fn stable_part(message: &str) -> String {
     let unquoted = message.split('"').step_by(2);
     let words =
         unquoted.flat_map(|part| part.split_inclusive(|c: char| !(c.is_alphanumeric() || "-_".contains(c))));
@@ -221,6 +218,10 @@ mod tests {
         RequestError::Rejected { code, message: message.to_owned() }
     }
 
+    fn tls_failure(error: rustls::CertificateError) -> RequestError {
+        RequestError::Unreachable(format!("client error: {}", rustls::Error::InvalidCertificate(error)))
+    }
+
     const DENIED: &str = "endpointslices.discovery.k8s.io is forbidden: User \"u\" cannot create resource \
         \"endpointslices\" in API group \"discovery.k8s.io\" in the namespace \"n\"";
 
@@ -233,7 +234,9 @@ mod tests {
     #[case(rejected(403, "exceeded quota: q"), Cause::Rejected("exceeded quota: q".into()))]
     #[case(rejected(401, "Unauthorized"), Cause::Unauthorized)]
     #[case(RequestError::Unreachable("connection refused".into()), Cause::Unreachable)]
-    #[case(RequestError::Unreachable("client error: invalid peer certificate: Expired".into()), Cause::Untrusted)]
+    #[case(tls_failure(rustls::CertificateError::Expired), Cause::Untrusted)]
+    #[case(tls_failure(rustls::CertificateError::UnknownIssuer), Cause::Untrusted)]
+    #[case(RequestError::protobuf_rejected(&rejected(415, "no")), Cause::Rejected(PROTOBUF_REJECTED.into()))]
     #[case(RequestError::Conflict("modified".into()), Cause::Overtaken)]
     #[case(RequestError::Busy { message: WITHHELD.into(), after: None }, Cause::Withheld)]
     fn request_errors_are_classified_by_cause(#[case] error: RequestError, #[case] cause: Cause) {

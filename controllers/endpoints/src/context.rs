@@ -39,9 +39,7 @@ impl Server for KubeApi {
     }
 
     fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>> {
-        let unencodable =
-            |error: serde_json::Error| RequestError::Rejected { code: 0, message: error.to_string() };
-        Self::store(self, move |content_type| encode(content_type).map_err(unencodable)).boxed()
+        Self::store(self, move |content_type| encode(content_type).map_err(RequestError::unencodable)).boxed()
     }
 
     fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {

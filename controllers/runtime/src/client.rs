@@ -155,9 +155,7 @@ impl KubeApi {
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, HeaderValue::from_static(kind));
         }
-        let request = request
-            .body(Body::from(body))
-            .map_err(|e| RequestError::Rejected { code: 0, message: e.to_string() })?;
+        let request = request.body(Body::from(body)).map_err(RequestError::unencodable)?;
         let response = self.requests.send(request).await?;
         if !response.status().is_success() {
             return Err(request_error(response.status(), None, response.body()));
@@ -225,7 +223,7 @@ impl ApiServer for KubeApi {
                 }
                 // The caller encodes its next attempt as JSON.
                 Err(error) if is_rejected_protobuf(write, &error) => {
-                    Err(RequestError::Busy { message: format!("{PROTOBUF_REJECTED}: {error}"), after: None })
+                    Err(RequestError::protobuf_rejected(&error))
                 }
                 Err(error) => Err(error),
             }

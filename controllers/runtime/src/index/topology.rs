@@ -10,6 +10,9 @@ use foldhash::HashMap;
 use crate::cache::Node;
 use crate::text::Text;
 
+/// Begins every reason that blames one Node. [`Topology::Unknown`] is released, so it cannot gain a field for that.
+const ONE_NODE: &str = "node ";
+
 /// The zones' shares of the allocatable CPU of the ready Nodes, without those of the control plane.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Topology {
@@ -29,6 +32,12 @@ impl Default for Topology {
 }
 
 impl Topology {
+    /// Whether the shares are unknown because a ready Node has no zone or no CPU.
+    #[must_use]
+    pub fn lacks_node_info(&self) -> bool {
+        matches!(self, Self::Unknown { why } if why.starts_with(ONE_NODE))
+    }
+
     /// Computes the shares for these Nodes. They are unknown if any ready Node has no zone or no CPU, or if the cluster has only one zone
     /// (KEP-2433).
     #[must_use]
@@ -38,11 +47,11 @@ impl Topology {
             match &node.zone {
                 None => {
                     return Self::Unknown {
-                        why: format!("node {name} has no label topology.kubernetes.io/zone"),
+                        why: format!("{ONE_NODE}{name} has no label topology.kubernetes.io/zone"),
                     };
                 }
                 Some(_) if node.cpu == 0 => {
-                    return Self::Unknown { why: format!("node {name} has no allocatable CPU") };
+                    return Self::Unknown { why: format!("{ONE_NODE}{name} has no allocatable CPU") };
                 }
                 Some(zone) => *cpu.entry(Arc::clone(zone)).or_default() += node.cpu,
             }

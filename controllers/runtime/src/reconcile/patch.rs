@@ -70,8 +70,7 @@ impl Patcher {
             None => collection.patch(name, &params, &patch),
         };
         let send = async {
-            let request =
-                request.map_err(|error| RequestError::Rejected { code: 0, message: error.to_string() })?;
+            let request = request.map_err(RequestError::unencodable)?;
             self.0.request::<Stored>(request).await.map_err(|error| request_error_of(&error))
         };
         let version = meta.resource_version.as_deref().and_then(|version| version.parse().ok());

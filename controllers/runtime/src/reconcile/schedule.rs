@@ -292,7 +292,7 @@ impl Schedule {
                 entry.backoff.after_at_most(error, LONGEST_SERVER_BACKOFF)
             }
             Some(error) => entry.backoff.after(error),
-            None => entry.backoff.after_at_most(&RequestError::Unknown(String::new()), LONGEST_POSTPONEMENT),
+            None => entry.backoff.next_delay(LONGEST_POSTPONEMENT),
         };
         let has_retry_after = matches!(error, Some(RequestError::Busy { after: Some(_), .. }));
         entry.retry_at = Some(now + backoff);

@@ -117,7 +117,7 @@ fn allocations(topology: &Topology, ready: usize) -> Result<Allocations, Withhel
     let shares = match topology {
         Topology::Shares(shares) => shares,
         Topology::Unknown { why } => {
-            let cause = if why.starts_with("node ") {
+            let cause = if topology.lacks_node_info() {
                 WithheldCause::InsufficientNodeInfo
             } else {
                 WithheldCause::SingleZone
