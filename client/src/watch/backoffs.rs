@@ -57,7 +57,6 @@ impl Backoffs {
             return if kind.group() == service_api::crds::GROUP { MISSING_CRD } else { MISSING_BUILT_IN };
         }
         let longest = if listing { RELIST } else { REOPEN };
-        let unknown = RequestError::Unknown(String::new());
         match error {
             WatchError::Refused(error @ RequestError::Unreachable(_)) => {
                 self.unreachable.after_at_most(error, UNREACHABLE)
@@ -65,12 +64,14 @@ impl Backoffs {
             WatchError::Refused(error @ RequestError::Rejected { code: 401 | 403, .. }) => {
                 self.rejected.after_at_most(error, REOPEN)
             }
-            WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
-            WatchError::Expired(_) | WatchError::Back { .. } => {
+            WatchError::Expired(_)
+            | WatchError::Back { .. }
+            | WatchError::Refused(RequestError::Rejected { code: 410, .. }) => {
                 self.rejected.reset();
-                self.relists.after_at_most(&unknown, RELIST)
+                self.relists.next_delay(RELIST)
             }
-            WatchError::Broken(_) | WatchError::Unreadable(_) => self.broken.after_at_most(&unknown, longest),
+            WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
+            WatchError::Broken(_) | WatchError::Unreadable(_) => self.broken.next_delay(longest),
         }
     }
 }

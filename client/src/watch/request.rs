@@ -22,8 +22,16 @@ const PAGE: Duration = Duration::from_mins(1);
 const QUICK: Duration = Duration::from_secs(25);
 
 /// Requests one page of a list.
+///
+/// It is routine for a watch to expire, but a list that does has failed. So its 410 is a rejection, which every consumer warns of.
 pub(super) async fn page(client: &kube::Client, uri: &str, accept: &str) -> Result<Bytes, WatchError> {
-    within(PAGE, async { collect(get(client, uri, accept).await?.into_body()).await }).await
+    match within(PAGE, async { collect(get(client, uri, accept).await?.into_body()).await }).await {
+        Err(WatchError::Expired(message)) => {
+            let message = format!("the list expired before it was complete: {message}");
+            Err(RequestError::Rejected { code: 410, message }.into())
+        }
+        result => result,
+    }
 }
 
 /// The resource version of a JSON list. A body without one is rejected: as an empty list, it would delete every object.

@@ -202,24 +202,38 @@ async fn lists_replace_a_watch_that_keeps_being_rejected(#[values(403, 500)] cod
     assert_eq!(heard.iter().filter(|word| *word == "end").count(), 3, "{heard:?}");
 }
 
+const FIRST_PAGE: (u16, &str) = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
+const EXPIRED: (u16, &str) = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"old"}"#);
+const LIST_EXPIRED: &str = "failed: rejected with code 410: the list expired before it was complete: old";
+
 #[tokio::test(start_paused = true)]
-async fn a_list_restarts_if_it_expires_between_pages() {
-    let script = Script::new(&[
-        (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#),
-        (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"old"}"#),
-        (200, EMPTY),
-    ]);
+async fn a_list_that_expires_between_pages_is_repeated_once_without_pages() {
+    let script = Script::new(&[FIRST_PAGE, EXPIRED, (200, LATER), EXPIRED]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    assert_eq!(heard, ["list", "failed: resource version expired: old", "list", "end"]);
+    assert_eq!(heard[..4], ["list", LIST_EXPIRED, "list", "end"]);
+    let watch = "watch=true&allowWatchBookmarks=true&resourceVersion=20";
+    assert_eq!(*script.asked.lock(), ["limit=200", "limit=200&continue=x", "", watch, "limit=200"]);
+}
+
+#[rstest::rstest]
+#[case::throttled(429, "")]
+#[case::timed_out(504, "limit=200")]
+#[tokio::test(start_paused = true)]
+async fn a_failed_list_without_pages_is_repeated_only_if_it_was_throttled(
+    #[case] code: u16,
+    #[case] next: &str,
+) {
+    let script = Script::new(&[FIRST_PAGE, EXPIRED, (code, "")]);
+    taken(&script, ObjectKind::Pods).await;
+    assert_eq!(script.asked.lock()[2..], ["", next]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_list_restarts_if_it_expires_before_its_first_page() {
-    let old = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"old"}"#);
-    let script = Script::new(&[old, old, (200, EMPTY)]);
+    let script = Script::new(&[EXPIRED, EXPIRED, (200, EMPTY)]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    let failed = "failed: resource version expired: old";
-    assert_eq!(heard, ["list", failed, "list", failed, "list", "end"]);
+    assert_eq!(heard, ["list", LIST_EXPIRED, "list", LIST_EXPIRED, "list", "end"]);
+    assert_eq!(script.asked.lock()[..3], ["limit=200"; 3]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -222,6 +222,16 @@ async fn an_outage_is_logged_at_its_start_and_its_end() {
     assert!(lines[0].contains("INFO the API server can be reached again lasted="), "{lines:?}");
 }
 
+#[rstest::rstest]
+#[tokio::test(start_paused = true)]
+async fn a_list_that_keeps_failing_is_a_warning(
+    #[values(200, 400, 401, 403, 404, 409, 410, 429, 500)] code: u16,
+) {
+    let run = Running::start(Server { failing: vec![("/pods?", code)].into(), ..Server::default() }, None);
+    let lines = run.lines_of(30).await;
+    assert!(lines.iter().any(|line| line.contains("WARN") && line.contains("watch=\"pods\"")), "{lines:#?}");
+}
+
 fn ledger_beside(others: &Settings, controllers: &[Controller]) -> allocation::Settings {
     allocation::Settings {
         controllers: controllers.iter().copied().collect(),

@@ -39,6 +39,11 @@ impl Get<'_> {
     fn uri(&self) -> String {
         format!("{}?{}", self.path, self.query.trim_start_matches('&'))
     }
+
+    fn uri_without_limit(&self) -> String {
+        let kept: Vec<&str> = self.query.split('&').filter(|pair| !pair.starts_with("limit=")).collect();
+        Get { query: &kept.join("&"), ..*self }.uri()
+    }
 }
 
 impl Guard {
@@ -72,7 +77,10 @@ impl Guard {
     /// One page of a list.
     async fn list(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
         self.state.lock().phase = Phase::Listing;
-        let body = self.fetch_page(get).await?;
+        let body = match get.parameter("continue") {
+            None => self.fetch_first_page(get).await?,
+            Some(_) => self.fetch_later_page(get).await?,
+        };
         self.responded();
         let mut state = self.state.lock();
         state.format.listed_in_protobuf = ContentType::of(&body) == ContentType::Protobuf;
@@ -89,11 +97,19 @@ impl Guard {
         Ok(page)
     }
 
-    async fn fetch_page(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
+    /// As in client-go, a list whose continue token has expired is repeated as one request, which a compaction cannot interrupt.
+    async fn fetch_first_page(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
+        let is_unpaged = self.state.lock().token_expired;
+        let uri = if is_unpaged { get.uri_without_limit() } else { get.uri() };
+        let result = request::page(get.client, &uri, &self.accept(get.accept)).await;
+        // A throttled request is repeated as it is. After any other failure, pages are tried again, because one response may be too large.
+        let is_throttled = matches!(result, Err(WatchError::Refused(RequestError::Busy { .. })));
+        self.state.lock().token_expired = is_unpaged && is_throttled;
+        result
+    }
+
+    async fn fetch_later_page(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
         let (mut uri, accept) = (get.uri(), self.accept(get.accept));
-        if get.parameter("continue").is_none() {
-            return request::page(get.client, &uri, &accept).await;
-        }
         if self.listed_in_protobuf() {
             let limit = |size| format!("limit={size}&");
             uri = uri.replacen(&limit(self.kind.page_size()), &limit(PROTOBUF_PAGE_SIZE), 1);
@@ -106,6 +122,10 @@ impl Guard {
                     let wait = backoff.after(&busy);
                     self.observer.failed(self.kind, &busy.into(), wait);
                     sleep(wait).await;
+                }
+                Err(expired @ WatchError::Refused(RequestError::Rejected { code: 410, .. })) => {
+                    self.state.lock().token_expired = true;
+                    return Err(expired);
                 }
                 result => return result,
             }

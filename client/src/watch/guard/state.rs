@@ -50,6 +50,8 @@ pub(crate) struct State {
     pub(super) version: String,
     /// The version of the list in progress.
     page_version: String,
+    /// The continue token of the last list expired, so the next list is not paged.
+    pub(super) token_expired: bool,
     /// A list was older than `version`, and the consumer has not been notified.
     pub(super) restored: bool,
     /// The server has responded since the last error.
