@@ -167,11 +167,27 @@ impl EndpointsController {
             let result = record(state, key, job, response);
             state.end_requests(key);
             if let (Err(error), Some(service)) = (&result, state.index.service(namespace, name)) {
-                let message = format!("Failed to update endpoint {namespace}/{name}: {error}");
-                attempt.emit_on_failure(Note::on(service, key.controller, "FailedToUpdateEndpoint", message));
+                let (reason, message) = failure_event(verb, key, error);
+                attempt.emit_on_failure(Note::on(service, key.controller, reason, message));
             }
             result
         })
+    }
+}
+
+/// The reason and the message of the Event about a failed write. Both are upstream's.
+fn failure_event(
+    verb: Verb,
+    Key { namespace, name, .. }: &Key,
+    error: &RequestError,
+) -> (&'static str, String) {
+    if verb == Verb::Create {
+        (
+            "FailedToCreateEndpoint",
+            format!("Failed to create endpoint for service {namespace}/{name}: {error}"),
+        )
+    } else {
+        ("FailedToUpdateEndpoint", format!("Failed to update endpoint {namespace}/{name}: {error}"))
     }
 }
 
@@ -210,6 +226,19 @@ fn pause(pods: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[rstest::rstest]
+    #[case(Verb::Create, "FailedToCreateEndpoint", "Failed to create endpoint for service shop/web")]
+    #[case(Verb::Update, "FailedToUpdateEndpoint", "Failed to update endpoint shop/web")]
+    fn the_event_of_a_failed_write_depends_on_its_verb(
+        #[case] verb: Verb,
+        #[case] reason: &str,
+        #[case] message: &str,
+    ) {
+        let key = Key::new(Controller::Endpoints, &"shop".into(), &"web".into());
+        let error = RequestError::Rejected { code: 403, message: "denied".to_owned() };
+        assert_eq!(failure_event(verb, &key, &error), (reason, format!("{message}: {error}")));
+    }
 
     #[test]
     fn only_large_services_pause() {
