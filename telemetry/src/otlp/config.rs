@@ -55,6 +55,14 @@ impl TracingConfig {
     /// # Errors
     /// Fails if the text is not a `TracingConfiguration`, or has an invalid endpoint or rate.
     pub fn parse(text: &str) -> Result<Self, TracingConfigError> {
+        Self::parse_with(text, || None)
+    }
+
+    /// Like [`parse`](Self::parse). If the file has no endpoint, that of `fallback` takes precedence over the default.
+    pub(super) fn parse_with(
+        text: &str,
+        fallback: impl FnOnce() -> Option<String>,
+    ) -> Result<Self, TracingConfigError> {
         let file: File = serde_saphyr::from_str(text).map_err(|error| {
             TracingConfigError::Yaml(
                 error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").into(),
@@ -67,7 +75,7 @@ impl TracingConfig {
         let rate = file.sampling_rate_per_million.unwrap_or(0);
         let sampling_rate_per_million =
             u32::try_from(rate).ok().filter(|_| rate <= MILLION).ok_or(TracingConfigError::Rate(rate))?;
-        let endpoint = url(file.endpoint.as_deref().unwrap_or(ENDPOINT))?;
+        let endpoint = url(file.endpoint.or_else(fallback).as_deref().unwrap_or(ENDPOINT))?;
         Ok(Self { endpoint, sampling_rate_per_million })
     }
 
@@ -81,7 +89,7 @@ impl TracingConfig {
 }
 
 /// Converts `HOST:PORT` to a URL. Like upstream, this also accepts a `dns:` prefix.
-fn url(endpoint: &str) -> Result<String, TracingConfigError> {
+pub(super) fn url(endpoint: &str) -> Result<String, TracingConfigError> {
     let bad = || TracingConfigError::Endpoint(endpoint.to_owned());
     let rest =
         ["dns:///", "dns://", "dns:", "http://"].iter().find_map(|scheme| endpoint.strip_prefix(scheme));
@@ -125,6 +133,15 @@ mod tests {
             (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
             (got, expected) => panic!("{got:?} instead of {expected:?}"),
         }
+    }
+
+    #[rstest]
+    #[case("", "http://fallback:1/")]
+    #[case("endpoint: file:2", "http://file:2/")]
+    fn the_fallback_applies_only_if_the_file_has_no_endpoint(#[case] rest: &str, #[case] endpoint: &str) {
+        let text = format!("apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\n{rest}");
+        let config = TracingConfig::parse_with(&text, || Some("http://fallback:1/".to_owned()));
+        assert_eq!(config.unwrap().endpoint, endpoint);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! spans that the collector does not accept in time are dropped and counted, and the loss is logged.
 
 mod config;
+mod environment;
 mod reconciles;
 
 use std::{
@@ -24,13 +25,14 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 pub use config::{TracingConfig, TracingConfigError};
+use environment::Environment;
 pub use reconciles::Reconciles;
 
-/// The maximum number of queued spans. Further spans are dropped.
-const WAITING: usize = 4096;
-/// The longest that a span waits for its batch.
+/// The default for the maximum number of queued spans. Further spans are dropped.
+const QUEUE_SIZE: usize = 4096;
+/// The default for the longest that a span waits for its batch.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-/// The timeout of an export request.
+/// The default timeout of an export request, and the longest wait for the last spans at shutdown.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The exporter could not be set up.
@@ -72,7 +74,7 @@ pub enum TracingError {
 pub fn start_by(file: &Path) -> Result<(Reconciles, Sending), TracingError> {
     let text = std::fs::read_to_string(file)
         .map_err(|source| TracingError::File { file: file.to_owned(), source })?;
-    let config = TracingConfig::parse(&text)
+    let config = TracingConfig::parse_with(&text, || Environment::of_process().endpoint())
         .map_err(|source| TracingError::Config { file: file.to_owned(), source })?;
     let (spans, sending) = start(&config)?;
     Ok((Reconciles::new(config, spans), sending))
@@ -82,6 +84,7 @@ pub fn start_by(file: &Path) -> Result<(Reconciles, Sending), TracingError> {
 #[derive(Debug, Clone)]
 pub struct Spans {
     processor: Arc<BatchSpanProcessor>,
+    queue_size: usize,
     counts: Arc<Mutex<Counts>>,
 }
 
@@ -97,7 +100,7 @@ impl Spans {
     /// Queues a span, or drops it if the queue is full.
     pub fn send(&self, span: SpanData) {
         let mut counts = self.counts.lock();
-        if counts.queued < WAITING {
+        if counts.queued < self.queue_size {
             counts.queued += 1;
             self.processor.on_end(span);
         } else {
@@ -111,7 +114,7 @@ impl Spans {
 pub struct Sending(Arc<BatchSpanProcessor>);
 
 impl Sending {
-    /// Exports the queued spans and stops, waiting no longer than one request may take.
+    /// Exports the queued spans and stops, waiting no longer than five seconds.
     pub async fn finish(self) {
         let _ = tokio::task::spawn_blocking(move || self.0.shutdown_with_timeout(TIMEOUT)).await;
     }
@@ -122,8 +125,12 @@ impl Sending {
 /// # Errors
 /// Fails if the endpoint is invalid.
 pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
+    let environment = Environment::of_process();
+    let timeout = environment.timeout().unwrap_or(TIMEOUT);
+    let batch_delay = environment.batch_delay().unwrap_or(BATCH_DELAY);
+    let queue_size = environment.queue_size().unwrap_or(QUEUE_SIZE);
     let built =
-        SpanExporter::builder().with_tonic().with_endpoint(&config.endpoint).with_timeout(TIMEOUT).build();
+        SpanExporter::builder().with_tonic().with_endpoint(&config.endpoint).with_timeout(timeout).build();
     let mut exporter =
         built.map_err(|error| OtlpError { endpoint: config.endpoint.clone(), why: error.to_string() })?;
     exporter.set_resource(&resource(&Resource::builder().build()));
@@ -134,10 +141,12 @@ pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
         counts: Arc::clone(&counts),
         endpoint: config.endpoint.clone(),
     };
-    let batches =
-        BatchConfigBuilder::default().with_max_queue_size(WAITING).with_scheduled_delay(BATCH_DELAY).build();
+    let batches = BatchConfigBuilder::default()
+        .with_max_queue_size(queue_size)
+        .with_scheduled_delay(batch_delay)
+        .build();
     let processor = Arc::new(BatchSpanProcessor::new(exporter, batches));
-    Ok((Spans { processor: Arc::clone(&processor), counts }, Sending(processor)))
+    Ok((Spans { processor: Arc::clone(&processor), queue_size, counts }, Sending(processor)))
 }
 
 /// Our default attributes, overridden by those `detected` from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`.

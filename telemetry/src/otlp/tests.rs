@@ -42,8 +42,8 @@ fn config(endpoint: &str) -> TracingConfig {
 #[tokio::test]
 async fn an_unreachable_collector_does_not_block_the_caller() {
     let (spans, sending) = start(&config("127.0.0.1:1")).unwrap();
-    (0..2 * WAITING as u64).for_each(|number| spans.send(span(number + 1)));
-    assert_eq!(spans.counts.lock().lost, WAITING);
+    (0..2 * QUEUE_SIZE as u64).for_each(|number| spans.send(span(number + 1)));
+    assert_eq!(spans.counts.lock().lost, QUEUE_SIZE);
     sending.finish().await;
 }
 

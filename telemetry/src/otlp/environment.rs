@@ -1,0 +1,92 @@
+//! The OpenTelemetry variables that kube-apiserver honours, and for which our own defaults would otherwise override the SDK.
+//!
+//! The SDK itself reads those for headers, compression, the batch size and the resource. As in kube-apiserver, an invalid value is ignored.
+
+use std::time::Duration;
+
+use super::config;
+
+/// In both lists, the first variable that is set takes precedence.
+const ENDPOINT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
+const TIMEOUT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT"];
+
+/// Looks variables up with a function, so that tests need not change those of the process.
+pub(super) struct Environment(fn(&str) -> Option<String>);
+
+impl Environment {
+    pub(super) fn of_process() -> Self {
+        Self(|name| std::env::var(name).ok())
+    }
+
+    /// The URL of the collector.
+    pub(super) fn endpoint(&self) -> Option<String> {
+        ENDPOINT_VARIABLES.into_iter().find_map(|variable| {
+            let url = config::url(&self.text(variable)?).ok();
+            if url.is_none() {
+                // The value is not logged, because a URL can contain a password.
+                tracing::warn!(
+                    "ignoring {variable}, which is not http://HOST:PORT; spans are sent over gRPC without TLS"
+                );
+            }
+            url
+        })
+    }
+
+    /// The timeout of an export request.
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        TIMEOUT_VARIABLES.into_iter().find_map(|variable| self.positive(variable)).map(Duration::from_millis)
+    }
+
+    /// The longest that a span waits for its batch.
+    pub(super) fn batch_delay(&self) -> Option<Duration> {
+        self.positive("OTEL_BSP_SCHEDULE_DELAY").map(Duration::from_millis)
+    }
+
+    /// The maximum number of queued spans.
+    pub(super) fn queue_size(&self) -> Option<usize> {
+        self.positive("OTEL_BSP_MAX_QUEUE_SIZE")?.try_into().ok()
+    }
+
+    fn text(&self, variable: &str) -> Option<String> {
+        self.0(variable).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    fn positive(&self, variable: &str) -> Option<u64> {
+        self.text(variable)?.parse::<u32>().ok().filter(|number| *number > 0).map(u64::from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_variables_for_traces_take_precedence() {
+        let environment = Environment(|name| match name {
+            "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT" => Some(" http://traces:4317 ".to_owned()),
+            "OTEL_EXPORTER_OTLP_ENDPOINT" => Some("http://general:4317".to_owned()),
+            "OTEL_EXPORTER_OTLP_TRACES_TIMEOUT" => Some("1500".to_owned()),
+            _ => Some("7".to_owned()),
+        });
+        assert_eq!(environment.endpoint().as_deref(), Some("http://traces:4317/"));
+        assert_eq!(environment.timeout(), Some(Duration::from_millis(1500)));
+        assert_eq!(
+            (environment.batch_delay(), environment.queue_size()),
+            (Some(Duration::from_millis(7)), Some(7))
+        );
+    }
+
+    #[test]
+    fn empty_and_invalid_values_are_ignored() {
+        let environment = Environment(|name| match name {
+            "OTEL_EXPORTER_OTLP_ENDPOINT" => Some("https://general:4317".to_owned()),
+            "OTEL_EXPORTER_OTLP_TIMEOUT" => Some("5s".to_owned()),
+            "OTEL_BSP_MAX_QUEUE_SIZE" => Some("0".to_owned()),
+            _ => Some(String::new()),
+        });
+        assert_eq!(
+            (environment.endpoint(), environment.timeout(), environment.queue_size()),
+            (None, None, None)
+        );
+    }
+}
