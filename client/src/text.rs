@@ -49,18 +49,19 @@ impl Interner {
 
     /// The shared copy of `labels`.
     pub fn share(&mut self, labels: Labels) -> Labels {
+        self.prune();
         let entry = self.labels.entry(labels.hash, |known| *known == labels, |known| known.hash);
         entry.or_insert(labels).get().clone()
     }
 
-    /// Drops the strings that only the interner still references. This runs when the table has doubled in size since the last time.
+    /// Drops the strings and label sets that only the interner still references, if their number has doubled since the last time.
     fn prune(&mut self) {
-        if self.texts.len() < self.prune_at.max(1024) {
+        if self.texts.len() + self.labels.len() < self.prune_at.max(1024) {
             return;
         }
         self.labels.retain(|l| Arc::strong_count(&l.pairs) > 1);
         self.texts.retain(|t| Arc::strong_count(t) > 1);
-        self.prune_at = self.texts.len() * 2;
+        self.prune_at = (self.texts.len() + self.labels.len()) * 2;
     }
 
     /// How many distinct strings are held.
@@ -340,6 +341,18 @@ fn dotted(ip: Ipv4Addr) -> SmallVec<[u8; 40]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unused_label_sets_are_pruned_even_if_no_string_is_new() {
+        let mut interner = Interner::default();
+        for number in 0..10_000 {
+            interner.labels(&[
+                ("a".into(), (number / 100).to_string()),
+                ("b".into(), (number % 100).to_string()),
+            ]);
+        }
+        assert!(interner.labels.len() < 1024, "{} label sets", interner.labels.len());
+    }
 
     #[test]
     fn values_print_as_they_were_read() {

@@ -7,7 +7,7 @@ use serde_json::Value;
 /// A label set as stored: sorted as in the object, shared between equal sets.
 pub(super) type Labels = Arc<[(Arc<str>, Arc<str>)]>;
 
-/// Unused entries are swept when the number of strings has doubled since the last sweep, but never below this number.
+/// Unused entries are swept when the number of entries has doubled since the last sweep, but never below this number.
 const SWEEP_FLOOR: usize = 1024;
 
 /// The strings (namespaces, label keys and values) and label sets in use.
@@ -41,17 +41,18 @@ impl Interner {
         if let Some(known) = self.labels.get(pairs.as_slice()) {
             return Arc::clone(known);
         }
+        self.sweep();
         let new: Labels = pairs.into();
         self.labels.insert(Arc::clone(&new));
         new
     }
 
     fn sweep(&mut self) {
-        if self.strings.len() < self.sweep_at.max(SWEEP_FLOOR) {
+        if self.strings.len() + self.labels.len() < self.sweep_at.max(SWEEP_FLOOR) {
             return;
         }
         self.labels.retain(|set| Arc::strong_count(set) > 1);
         self.strings.retain(|text| Arc::strong_count(text) > 1);
-        self.sweep_at = self.strings.len() * 2;
+        self.sweep_at = (self.strings.len() + self.labels.len()) * 2;
     }
 }

@@ -4,6 +4,7 @@
 //! API server's own cache lags.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
@@ -17,6 +18,9 @@ use tokio::time::Instant;
 
 use crate::ledger::{Ledger, RecordKind};
 use crate::objects::Stored;
+
+/// A confirmation serves only the requests that began before it, and the API server waits no longer than this for any of them.
+const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The most objects of a kind that are read for one pool.
 const MAX_READS: usize = 256;
@@ -44,6 +48,7 @@ impl Confirmer {
     /// Removes from the cache what these pools released before `since`. Returns whether every holder could be read.
     pub(super) async fn confirm(&self, pools: &[String], since: Instant) -> bool {
         let mut confirmed = self.confirmed.lock().await;
+        confirmed.retain(|_, confirmation| confirmation.begun.elapsed() < CONFIRMATION_LIFETIME);
         let mut is_complete = true;
         for pool in pools {
             let confirmation = match confirmed.get(pool) {

@@ -3,6 +3,7 @@
 //! Each type's `read` converts a decoded API object, which is a `*Wire` type. The module `index` stores and finds the results.
 
 mod endpoint;
+mod interned;
 mod node;
 mod pod;
 mod port;
@@ -10,10 +11,7 @@ mod service;
 mod slice;
 mod target;
 
-use std::hash::Hash;
 use std::sync::Arc;
-
-use foldhash::HashSet;
 
 pub use endpoint::{Endpoint, Hints};
 pub use node::{Node, milli};
@@ -25,6 +23,7 @@ pub use slice::{AddressType, Owner, Slice, SliceManager, manager};
 pub use slice::{SliceManager as SliceKeeper, manager as keeper};
 pub use target::{PodAt, RefBody, Target};
 
+use self::interned::Table;
 use crate::objects::MetaWire;
 use crate::text::{Interner, Text};
 
@@ -33,17 +32,9 @@ use crate::text::{Interner, Text};
 pub struct Interners {
     /// Strings and label sets.
     pub texts: Interner,
-    pub(super) named_ports: HashSet<Arc<[NamedPort]>>,
-    ports: HashSet<Ports>,
-    hints: HashSet<Arc<Hints>>,
-}
-
-pub(super) fn intern<T: Hash + Eq + Clone>(table: &mut HashSet<T>, value: T) -> T {
-    if let Some(known) = table.get(&value) {
-        return known.clone();
-    }
-    table.insert(value.clone());
-    value
+    named_ports: Table<Arc<[NamedPort]>>,
+    ports: Table<Ports>,
+    hints: Table<Arc<Hints>>,
 }
 
 impl Interners {
@@ -53,12 +44,12 @@ impl Interners {
 
     /// Interns a list of ports.
     pub fn ports(&mut self, ports: Ports) -> Ports {
-        intern(&mut self.ports, ports)
+        self.ports.intern(ports)
     }
 
     /// Interns the hints of an endpoint.
     pub fn hints(&mut self, hints: Hints) -> Arc<Hints> {
-        intern(&mut self.hints, Arc::new(hints))
+        self.hints.intern(Arc::new(hints))
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Interners, Protocol, Seconds, intern, seconds};
+use super::{Interners, Protocol, Seconds, seconds};
 use crate::objects::{ContainerWire, PodWire};
 use crate::text::{Address, Labels, Text, Uid};
 
@@ -141,5 +141,5 @@ fn named_ports(wire: &PodWire, shared: &mut Interners) -> Arc<[NamedPort]> {
     let ports: Vec<NamedPort> = ports_with_names(wire)
         .map(|(name, protocol, number)| NamedPort { name: shared.texts.text(name), protocol, number })
         .collect();
-    intern(&mut shared.named_ports, ports.into())
+    shared.named_ports.intern(ports.into())
 }

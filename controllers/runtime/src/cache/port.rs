@@ -94,6 +94,12 @@ impl Hash for Ports {
     }
 }
 
+impl super::interned::Shared for Ports {
+    fn references(&self) -> usize {
+        Arc::strong_count(&self.0)
+    }
+}
+
 impl Ports {
     fn sorted(&self) -> SmallVec<[&Port; 4]> {
         let mut ports: SmallVec<[&Port; 4]> = self.0.iter().collect();

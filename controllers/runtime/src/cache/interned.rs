@@ -1,0 +1,59 @@
+//! A table with one copy of each value, whose size follows the values that are still in use.
+
+use std::hash::Hash;
+use std::sync::Arc;
+
+use foldhash::HashSet;
+
+/// A value whose clones share one allocation.
+pub(super) trait Shared: Clone + Eq + Hash {
+    /// How many clones exist, including this one.
+    fn references(&self) -> usize;
+}
+
+impl<T: ?Sized + Eq + Hash> Shared for Arc<T> {
+    fn references(&self) -> usize {
+        Self::strong_count(self)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Table<T>(HashSet<T>);
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self(HashSet::default())
+    }
+}
+
+impl<T: Shared> Table<T> {
+    /// Returns the shared copy of `value`.
+    pub(super) fn intern(&mut self, value: T) -> T {
+        if let Some(known) = self.0.get(&value) {
+            return known.clone();
+        }
+        if self.0.len() == self.0.capacity() {
+            self.0.retain(|known| known.references() > 1);
+            // Without spare room, a table that is nearly full of used values would be scanned for every new one.
+            self.0.reserve(self.0.len());
+        }
+        self.0.insert(value.clone());
+        value
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn intern_drops_unused_values_and_keeps_sharing_used_ones() {
+        let mut table = Table::default();
+        let used = table.intern(Arc::new(0));
+        for number in 1..10_000 {
+            table.intern(Arc::new(number));
+        }
+        assert!(table.0.len() < 20, "{} values", table.0.len());
+        assert!(Arc::ptr_eq(&used, &table.intern(Arc::new(0))));
+    }
+}
