@@ -9,10 +9,8 @@ use std::time::Duration;
 use http::{Method, Request};
 use kube::client::Body;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tower::{BoxError, service_fn};
-
-use crate::deadline::Deadlines;
 
 /// This process is not the leader. Another process may be, so nothing is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,7 +72,6 @@ pub struct Leadership(Option<Arc<Election>>);
 #[derive(Debug, Default)]
 struct Election {
     term: watch::Sender<Option<Term>>,
-    deadlines: Deadlines,
 }
 
 impl Leadership {
@@ -150,8 +147,7 @@ impl Leadership {
         }
     }
 
-    /// Waits until this process is no longer the leader, because the Lease was lost or released, or its term expired. An expiry is noticed
-    /// up to one second late.
+    /// Waits until this process is no longer the leader, because the Lease was lost or released, or its term expired.
     pub async fn lost(&self) {
         let Some(election) = &self.0 else { return std::future::pending().await };
         let mut terms = election.term.subscribe();
@@ -160,21 +156,22 @@ impl Leadership {
             if left.is_zero() {
                 return;
             }
-            election.deadlines.within(left, terms.changed()).await;
+            // Whether the term has changed or run out, the next iteration reads it again.
+            let _ = timeout(left, terms.changed()).await;
         }
     }
 
     /// Begins a term after the Lease was acquired or renewed. The Lease is valid for at least `length` from `sent`, the time at which the
     /// request was sent.
     pub fn begin(&self, sent: Moment, length: Duration) {
-        if let Some(Election { term, .. }) = self.0.as_deref() {
+        if let Some(Election { term }) = self.0.as_deref() {
             term.send_replace(Some(Term { begun: sent, length }));
         }
     }
 
     /// Ends the term, because another process holds the Lease or is about to.
     pub fn end(&self) {
-        if let Some(Election { term, .. }) = self.0.as_deref() {
+        if let Some(Election { term }) = self.0.as_deref() {
             term.send_replace(None);
         }
     }

@@ -58,7 +58,6 @@ pub mod bounded;
 pub mod cause;
 mod compat;
 pub mod connect;
-pub mod deadline;
 pub mod error;
 pub mod keys;
 pub mod leadership;
@@ -71,4 +70,4 @@ pub mod status;
 pub mod text;
 pub mod watch;
 
-pub use compat::bursts;
+pub use compat::{bursts, deadline};

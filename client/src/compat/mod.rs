@@ -1,5 +1,6 @@
 //! Superseded public items, kept so that programs written against a release still work. Nothing else uses them.
 
+pub mod deadline;
 pub(crate) mod endpoint_pod;
 mod guard;
 pub(crate) mod writer;

@@ -11,10 +11,9 @@ use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode};
 use kube::client::Body;
 use parking_lot::Mutex;
 use service_client::bounded::{REQUEST, exchange};
-use service_client::deadline::Deadlines;
 use service_client::error::with_causes;
 use service_client::status::{retry_after, wait_after_server_error};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::api::{Answer, RequestError};
 use crate::leadership::{Leadership, NotLeading};
@@ -36,7 +35,6 @@ pub(crate) struct RequestLayer {
     /// The extensions of the first response, if it came through shadow mode. The first lists set this before any write.
     pub(crate) shadow: Arc<OnceLock<Extensions>>,
     limit: Option<Arc<RateLimit>>,
-    deadlines: Deadlines,
     leadership: Leadership,
 }
 
@@ -44,14 +42,7 @@ impl RequestLayer {
     /// There is no rate limit unless `qps` is positive.
     pub(crate) fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
         let limit = (qps > 0.0).then(|| RateLimit::new(qps, burst).into());
-        Self {
-            client,
-            metrics: RequestMetrics::default(),
-            shadow: Arc::default(),
-            limit,
-            deadlines: Deadlines::default(),
-            leadership,
-        }
+        Self { client, metrics: RequestMetrics::default(), shadow: Arc::default(), limit, leadership }
     }
 
     /// Sends a request, and returns its complete response, even if that is an error.
@@ -70,10 +61,10 @@ impl RequestLayer {
             // The Lease is checked first, so a write that waited past the end of the term is never sent.
             biased;
             () = self.leadership.lost(), if is_write => return Err(NotLeading.into()),
-            response = self.deadlines.within(REQUEST, exchange) => response,
+            response = timeout(REQUEST, exchange) => response,
         };
         let response = response
-            .ok_or_else(|| RequestError::Unreachable(format!("timed out after {REQUEST:?}")))?
+            .map_err(|_| RequestError::Unreachable(format!("timed out after {REQUEST:?}")))?
             .map_err(|error| RequestError::Unreachable(with_causes(&error)))?;
         // For a list, 410 is a kind of conflict. After a delete, a conflict would mean that the object is gone.
         if is_write && response.status() == StatusCode::GONE {
