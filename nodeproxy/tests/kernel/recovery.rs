@@ -73,6 +73,31 @@ async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout:
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
+fn a_full_sync_restores_a_drop_that_became_another_verdict(
+    #[values("accept", "return", "continue")] verdict: &str,
+) {
+    let (namespace, scene) = (Namespace::new(), full());
+    start(&namespace, KubeProxy, &scene);
+    let (map, key) = ("ip kube-proxy no-endpoint-services", "10.96.0.8 . udp . 80");
+    let chain = "ip kube-proxy cluster-ips-check";
+    for edit in [
+        format!(
+            r#"delete element {map} {{ {key} }}; add element {map} {{ {key} comment "demo/away:http" : {verdict} }}"#
+        ),
+        format!(
+            r#"flush chain {chain}
+            add rule {chain} ip daddr @cluster-ips reject comment "Reject traffic to invalid ports of ClusterIPs"
+            add rule {chain} ip daddr 10.96.0.0/12 {verdict} comment "Drop traffic to unallocated ClusterIPs""#
+        ),
+    ] {
+        namespace.run("nft", &[&edit]);
+        assert!(settle(&mut open(&namespace, KubeProxy), &scene, Instant::now()).steps > 0, "{edit}");
+        assert_programmed(&namespace, KubeProxy, &scene);
+    }
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
 fn changes_to_other_tables_delay_nothing(#[values(KubeProxy, Shared)] layout: RuleLayout) {
     let (namespace, mut scene) = (Namespace::new(), full());
     scene.many(1000);

@@ -16,8 +16,8 @@ use super::{
     encode::{datatype, note as note_kind},
     expr::{Expr, Header, LoweredRule, OwnKey, OwnSet, SetRef, VERDICT},
     instructions::{
-        BYTEORDER_ATTRIBUTES, DYNSET_TIMEOUT, HASH_ATTRIBUTES, HASH_OFFSET, HOST_TO_NETWORK, INCREMENTAL,
-        LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET, LOOKUP_TO,
+        BYTEORDER_ATTRIBUTES, DROP, DYNSET_TIMEOUT, GOTO, HASH_ATTRIBUTES, HASH_OFFSET, HOST_TO_NETWORK,
+        INCREMENTAL, JUMP, LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET, LOOKUP_TO,
     },
     shared::entry_of,
     snapshot::{KernelRule, KernelSet, Snapshot},
@@ -325,8 +325,9 @@ fn value(data: &IterableDataAttrs<'_>) -> Decoded<Bytes> {
 fn jump(verdict: &IterableVerdictAttrs<'_>) -> Decoded<RawVerdict> {
     let chain = || verdict.get_chain().map(name);
     Ok(match verdict.get_code()?.cast_signed() {
-        -3 => RawVerdict::Jump(chain()?),
-        -4 => RawVerdict::Goto(chain()?),
-        _ => RawVerdict::Drop,
+        DROP => RawVerdict::Drop,
+        JUMP => RawVerdict::Jump(chain()?),
+        GOTO => RawVerdict::Goto(chain()?),
+        code => RawVerdict::Other(code),
     })
 }

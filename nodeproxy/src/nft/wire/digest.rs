@@ -43,6 +43,7 @@ fn add(context: &mut Context, element: &Raw) {
         Some(RawVerdict::Drop) => (1, None),
         Some(RawVerdict::Jump(chain)) => (2, Some(chain)),
         Some(RawVerdict::Goto(chain)) => (3, Some(chain)),
+        Some(RawVerdict::Other(_)) => (4, None),
     };
     context.update(&[kind]);
     part(context, chain.map_or(&[], |chain| chain.as_bytes()));

@@ -26,6 +26,8 @@ pub(crate) enum RawVerdict {
     Jump(Name),
     /// Continues in a chain without returning.
     Goto(Name),
+    /// A verdict that the proxy never writes, such as `accept` or `return`, with its code.
+    Other(i32),
 }
 
 /// An element in the kernel's representation.

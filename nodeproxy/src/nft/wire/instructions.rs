@@ -36,9 +36,9 @@ pub(super) const HASH_OFFSET: u16 = 6;
 pub(super) const BYTEORDER_ATTRIBUTES: [u16; 5] = [1, 2, 3, 4, 5];
 pub(super) const HOST_TO_NETWORK: u32 = 1;
 const DIFFERS: u32 = 1;
-const DROP: i32 = 0;
-const JUMP: i32 = -3;
-const GOTO: i32 = -4;
+pub(super) const DROP: i32 = 0;
+pub(super) const JUMP: i32 = -3;
+pub(super) const GOTO: i32 = -4;
 const ABSENT: u32 = 1;
 
 pub(super) fn push_jump<P: Pusher>(data: PushDataAttrs<P>, jump: &RawVerdict) -> PushDataAttrs<P> {
@@ -46,6 +46,7 @@ pub(super) fn push_jump<P: Pusher>(data: PushDataAttrs<P>, jump: &RawVerdict) ->
         RawVerdict::Drop => (DROP, None),
         RawVerdict::Jump(chain) => (JUMP, Some(chain)),
         RawVerdict::Goto(chain) => (GOTO, Some(chain)),
+        RawVerdict::Other(code) => (*code, None),
     };
     let mut verdict = data.nested_verdict().push_code(code.cast_unsigned());
     if let Some(chain) = chain {
