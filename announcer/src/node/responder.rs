@@ -337,6 +337,7 @@ impl Responder {
             link_names: used.clone().map(|one| one.name.clone()).collect(),
             attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
             is_broadcast: used.clone().any(|one| one.broadcasts_to(address)),
+            is_routed: known.eligible.interfaces.is_routed(address, used.clone()),
             configured_on: self.interfaces.iter().find(|one| one.owns(address)).map(|one| one.name.clone()),
             awaits_proxy: known.awaits_proxy,
         };

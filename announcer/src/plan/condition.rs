@@ -9,7 +9,6 @@ use service_allocators::load_balancer::Advertisement;
 
 use super::candidates::Obstacle;
 use super::model::{Host, Lack, Membership, NodeId, Standing};
-use super::rank::Attachment;
 
 pub(crate) const ANNOUNCED: &str = "Announced";
 pub(crate) const ADDRESS_CONFLICT: &str = "AddressConflict";
@@ -22,9 +21,11 @@ const DEGRADED: &str = "AnnouncerDegraded";
 const EXCLUSIONS: &str = "fails the node selectors, has the condition NetworkUnavailable, or has the label \
     node.kubernetes.io/exclude-from-external-load-balancers (kubeadm sets it on control plane nodes, and \
     --ignore-exclude-lb ignores it)";
-/// The check in `docs/load-balancer-migration.md` looks for the words "default route" and "although".
-const FALLBACK: &str = "the interface of its default route, because it has none in that subnet (if the clients are \
-    on another link, name its interface in the pool or L2Advertisement)";
+// The check in `docs/load-balancer-migration.md` looks for the words "default route", "direct route" and "although".
+const FALLBACK: &str = "the interface of its default route, because it has none in that subnet";
+const ROUTED: &str = "the interface of a direct route, because it has none in that subnet";
+const NAME_INTERFACE: &str =
+    "(if the clients are on another link, name its interface in the pool or L2Advertisement)";
 
 /// One address of a Service.
 #[derive(Debug)]
@@ -127,7 +128,8 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
                 Some(Lack::HostAddress) => {
                     ", although hosts there cannot connect to their subnet's broadcast address, so request another one"
                 }
-                Some(Lack::Subnet) => &format!(", {FALLBACK}"),
+                Some(Lack::Subnet) => &format!(", {FALLBACK} {NAME_INTERFACE}"),
+                Some(Lack::RoutedSubnet) => &format!(", {ROUTED} {NAME_INTERFACE}"),
             };
             let rival = rival.map(|host| describe_host(host, "answers for it too", writer));
             let rival = rival.map(|rival| format!(", but {rival}")).unwrap_or_default();
@@ -137,9 +139,15 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
         (None, Standing::Abandoned) => {
             (NO_ANNOUNCER, format!("the announcer on node {node} stopped, and no other took over"))
         }
-        (None, Standing::HeldBy(holder, attachment)) => {
+        (None, Standing::HeldBy(holder, lack)) => {
             let holder = (writer.name_of)(*holder)?;
-            let place = if *attachment == Attachment::Attached { "" } else { &format!(" on {FALLBACK}") };
+            let place = match lack {
+                Some(Lack::Subnet) => &format!(" on {FALLBACK} {NAME_INTERFACE}"),
+                Some(Lack::RoutedSubnet) => {
+                    &format!(", to which node {node} has only a direct route {NAME_INTERFACE}")
+                }
+                _ => "",
+            };
             return Some((ANNOUNCED, format!("node {holder} announces {address}{place}")));
         }
         (None, Standing::Conflict(host)) => {

@@ -82,6 +82,17 @@ impl Interface {
 }
 
 impl Allowed {
+    /// Whether the interfaces that were chosen for an address only have a direct route to it. None is named, or is in its subnet.
+    pub(crate) fn is_routed<'a>(&self, address: IpAddr, chosen: impl Iterator<Item = &'a Interface>) -> bool {
+        let mut chosen = chosen.peekable();
+        chosen.peek().is_some()
+            && chosen.all(|one| {
+                one.route_to(address).is_some()
+                    && !one.has_subnet_of(address)
+                    && !self.named.contains(&one.name)
+            })
+    }
+
     /// The interfaces for an address, with or without carrier. A failed link is not replaced by an unrelated one.
     pub(crate) fn choose(&self, address: IpAddr, all: &[Interface]) -> Vec<(LinkId, Attachment)> {
         // If an interface does not even have a link-local address, IPv6 is disabled on it.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::rank::{Attachment, Health, Placement, Rank};
+use super::rank::{Health, Placement, Rank};
 use super::timers::Millis;
 
 /// The index of a network interface.
@@ -196,7 +196,10 @@ pub(crate) enum Lack {
     /// The gateway used to answer on the link, and now nothing arrives there.
     Reception,
     Proxy,
+    /// The holder has no interface in the address's subnet, and uses that of its default route.
     Subnet,
+    /// Only a direct route chose the interface. A broad route may lead elsewhere than to the clients.
+    RoutedSubnet,
     /// The address is the broadcast address of the link's subnet.
     HostAddress,
 }
@@ -215,7 +218,8 @@ pub(crate) enum Standing {
     },
     /// This process held the address, and is exiting without a successor.
     Abandoned,
-    HeldBy(NodeId, Attachment),
+    /// Another node answers for the address. The second field is set if its interface may not lead to the clients.
+    HeldBy(NodeId, Option<Lack>),
     /// No announcer answers for the address, and it is configured on this node's interface with this name.
     Configured(String),
     /// Another host answers for the address, so no announcer does.

@@ -126,6 +126,21 @@ fn the_most_specific_direct_route_counts_unless_an_interface_is_in_the_subnet() 
 }
 
 #[test]
+fn an_interface_counts_as_routed_unless_it_is_named_or_in_the_subnet() {
+    let broad = Interface { routed: vec!["10.200.0.0/13".parse().unwrap()], ..interface(1, &[], &[]) };
+    let is_routed = |chosen: &[Interface], named: &[&str]| {
+        let named = named.iter().map(ToString::to_string).collect();
+        Allowed { named, automatic: true, needs_subnet: false }
+            .is_routed([10, 201, 7, 40].into(), chosen.iter())
+    };
+    assert!(is_routed(std::slice::from_ref(&broad), &[]));
+    assert!(!is_routed(&[broad], &["eth1"]));
+    assert!(!is_routed(&[interface(0, &["10.201.7.1/24"], &[])], &[]));
+    assert!(!is_routed(&[interface(0, &["192.0.2.5/24"], &["192.0.2.1"])], &[]));
+    assert!(!is_routed(&[], &[]));
+}
+
+#[test]
 fn an_interface_without_ipv6_is_not_used_for_ipv6() {
     let all = [interface(0, &["192.0.2.5/24"], &["192.0.2.1"])];
     assert_eq!(chosen(&all, "fd00::9", &["eth0"], true), []);
@@ -165,7 +180,7 @@ fn only_the_holder_of_the_first_address_or_a_connected_reporter_writes_the_condi
         verdict(&states.collect::<Vec<_>>(), &writer).map(|verdict| verdict.reason)
     };
     let held = Standing::Held { interfaces: Vec::new(), rival: None, lack: None, is_doubtful: false };
-    let other = Standing::HeldBy(NodeId(2), Attachment::Attached);
+    let other = Standing::HeldBy(NodeId(2), None);
     assert_eq!(reason(&[Standing::Abandoned], 0, true, false), Some("NoAnnouncer"));
     assert_eq!(reason(&[held.clone(), other.clone()], 1, true, false), Some("Announced"));
     assert_eq!(reason(&[other, held.clone()], 1, true, true), None);

@@ -43,7 +43,7 @@ fn change_speaker(verb: &str, addresses: &[&str]) {
 
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver, kubectl, jq and network tools"]
-async fn the_check_fails_exactly_for_the_services_that_would_stop_working() {
+async fn the_check_fails_until_each_interface_is_in_the_subnet_or_named() {
     require::programs(&["kubectl", "jq"]);
     let mut site = Site::without_announcers(Server::KubeApiserver, 2).await;
     add_side_network("1 2");
@@ -71,10 +71,13 @@ async fn the_check_fails_exactly_for_the_services_that_would_stop_working() {
     site.start_announcers("").await;
     site.until_condition("unrouted", UNROUTED).await;
     let expected =
-        ["ok default/main:", "ok default/routed:", "ok default/routed-v6:", "FAIL default/unrouted:"];
+        ["ok default/main:", "FAIL default/routed:", "FAIL default/routed-v6:", "FAIL default/unrouted:"];
     assert!(!check_passes(&site, &expected).await);
 
-    // Without the speaker, that Service does stop working, although its condition becomes true.
+    // A direct route chooses the interface, but need not lead to the clients.
+    site.until_condition("routed", "on eth1, the interface of a direct route").await;
+
+    // Without the speaker, the unrouted Service does stop working, although its condition becomes true.
     change_speaker("del", &[UNROUTED]);
     site.until_condition("unrouted", "True Announced").await;
     has(&site.condition("unrouted").await, &["on eth0", "name its interface"]);
@@ -83,8 +86,12 @@ async fn the_check_fails_exactly_for_the_services_that_would_stop_working() {
 
     change_speaker("add", &[UNROUTED]);
     let remedy = json!({"spec": {"interfaces": ["eth1"]}});
-    site.send("PATCH", &format!("{METALLB}/l2advertisements/unrouted"), remedy).await;
-    assert!(check_passes(&site, &["ok default/unrouted:"]).await);
+    for name in ["routed", "routed-v6", "unrouted"] {
+        site.send("PATCH", &format!("{METALLB}/l2advertisements/{name}"), remedy.clone()).await;
+    }
+    assert!(
+        check_passes(&site, &["ok default/routed:", "ok default/routed-v6:", "ok default/unrouted:"]).await
+    );
     change_speaker("del", &[V4, SIDE, UNROUTED]);
     sh("ip -n client neigh flush all");
     for (_, address) in SERVICES {

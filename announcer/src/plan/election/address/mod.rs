@@ -49,6 +49,8 @@ pub(crate) struct Setup {
     pub(crate) attachment: Attachment,
     /// Whether the address is the broadcast address of one of those links.
     pub(crate) is_broadcast: bool,
+    /// Whether only a direct route chose those links.
+    pub(crate) is_routed: bool,
     /// The interface of this node on which the address is configured, if any.
     pub(crate) configured_on: Option<String>,
     /// Whether this node's proxy has not yet reported that it has rules for a new local endpoint.
@@ -336,7 +338,7 @@ impl Address {
             } else if self.setup.is_broadcast {
                 Some(Lack::HostAddress)
             } else {
-                (!is_attached).then_some(Lack::Subnet)
+                self.subnet_lack(rank.attachment)
             };
             let interfaces = self.setup.link_names.clone();
             let is_doubtful = !is_attached || !rank.receives;
@@ -351,7 +353,7 @@ impl Address {
             if attachment >= self.setup.attachment {
                 self.set_holder(holder, attachment, round.now);
             }
-            return Standing::HeldBy(holder.process.node, attachment);
+            return Standing::HeldBy(holder.process.node, self.subnet_lack(attachment));
         }
         self.vacant_since.get_or_insert(round.now);
         let has_candidate = self.placement(round.own.node).is_some() || self.has_successor(peers);
@@ -374,6 +376,16 @@ impl Address {
         // A holder whose heartbeats are blocked is probed repeatedly, which must not be reported as a new election.
         let last = self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(..)));
         last.unwrap_or(Standing::Electing)
+    }
+
+    /// Returns why the interface of a holder with this attachment may not lead to the clients. Heartbeats do not distinguish a direct route
+    /// from a subnet, so this node's routes stand in for those of another holder.
+    fn subnet_lack(&self, attachment: Attachment) -> Option<Lack> {
+        if attachment == Attachment::Attached {
+            self.setup.is_routed.then_some(Lack::RoutedSubnet)
+        } else {
+            Some(Lack::Subnet)
+        }
     }
 
     fn set_holder(&mut self, holder: Holder, attachment: Attachment, now: Millis) {

@@ -10,7 +10,6 @@ use crate::plan::election::REFRESH;
 use crate::plan::model::{
     Claim, Families, Forward, Heartbeat, Host, Intent, Lack, Mac, NodeId, Page, ProcessId, Stage, Standing,
 };
-use crate::plan::rank::Attachment::Attached;
 
 fn first_address() -> IpAddr {
     ipv4(LAN, 0)
@@ -144,7 +143,7 @@ fn nodes_agree_on_one_holder_although_heartbeats_are_blocked() {
     world.set_endpoints(ipv4(LAN, 1), &[(2, Ready)]);
     world.settle();
     assert!(world.is_consistent());
-    assert_eq!(world.standings(ipv4(LAN, 1))[..2], [&Standing::HeldBy(NodeId(2), Attached); 2]);
+    assert_eq!(world.standings(ipv4(LAN, 1))[..2], [&Standing::HeldBy(NodeId(2), None); 2]);
     world.services.get_mut(&ipv4(LAN, 1)).unwrap().endpoints = None;
     world.update_all();
     world.kill(world.cache[&first_address()]);
@@ -428,7 +427,7 @@ fn the_only_attached_node_keeps_or_regains_its_address_on_a_quiet_link() {
     let resume = world.now + 3000;
     world.on(0).for_each(|process| process.paused_until = resume);
     world.run_without_gap(SETTLE);
-    assert_eq!(world.standings(address)[..2], [&Standing::HeldBy(NodeId(0), Attached); 2]);
+    assert_eq!(world.standings(address)[..2], [&Standing::HeldBy(NodeId(0), None); 2]);
 }
 
 #[test]
