@@ -28,6 +28,19 @@ impl Backend {
     }
 }
 
+/// The mode of kube-proxy whose behaviour the rules have. Traffic that works with kube-proxy must work in the same mode here.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Also blocks the unused ports of cluster IPs, and all other addresses of the ServiceCIDRs.
+    #[default]
+    Nftables,
+    /// Blocks only ports that belong to a Service.
+    Iptables,
+    /// Also blocks the unused ports of cluster IPs. On a node without an endpoint, a `Local` traffic policy uses those of other nodes.
+    Ipvs,
+}
+
 /// How the proxy recognizes traffic from this node's pods.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum LocalTraffic {

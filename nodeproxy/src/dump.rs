@@ -15,7 +15,7 @@ use crate::{
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     plan::RuleLayout,
     sync::Known,
-    track::{Cluster, Seen},
+    track::Seen,
 };
 
 /// The format in which the rules are printed.
@@ -132,7 +132,11 @@ fn report(summary: &Summary) {
     for (group, kind, effect) in [
         ("", "Service", "there are no Service rules"),
         ("discovery.k8s.io", "EndpointSlice", "the rules reject all Service traffic"),
-        ("networking.k8s.io", "ServiceCIDR", "no rule drops traffic to unallocated cluster IPs"),
+        (
+            "networking.k8s.io",
+            "ServiceCIDR",
+            "no rule drops traffic to unallocated cluster IPs in mode nftables",
+        ),
     ] {
         if !summary.has(group, kind) {
             tracing::warn!("the input has no {kind}s, so {effect}");
@@ -186,9 +190,7 @@ pub fn rules_with(
         forward_invalid: options.sysctls.tcp_be_liberal,
         routes_loopback: localhost,
     };
-    let mut cluster = Cluster::new(&settings.node_name)
-        .for_proxy(settings.proxy_name.clone())
-        .with_scheduler(options.scheduler);
+    let mut cluster = options.empty_cluster(settings);
     for node in &objects.nodes {
         cluster.on_node(Seen::Object(node.clone()));
     }

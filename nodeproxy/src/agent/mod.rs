@@ -6,6 +6,7 @@ mod listeners;
 mod local;
 mod messages;
 mod node_problem;
+mod overlaps;
 mod pod_ranges;
 mod preflight;
 mod rehearsal;
@@ -27,7 +28,7 @@ use service_api::address::Family;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    config::{Backend, NodePortAddresses, RuleSettings},
+    config::{Backend, Mode, NodePortAddresses, RuleSettings},
     health::{BindError, Health, HealthThread, Routes},
     metrics::Series,
     migrate::DrainSettings,
@@ -41,7 +42,7 @@ use crate::{
     scheduler::Scheduler,
     sync::Syncer,
     sysctl::Sysctls,
-    track::{NodeInfo, Seen},
+    track::{Cluster, NodeInfo, Seen},
 };
 use event_loop::Agent;
 use listeners::Listeners;
@@ -78,6 +79,8 @@ pub struct Settings {
 pub struct Options {
     /// The back end that programs the kernel.
     pub backend: Backend,
+    /// The mode of kube-proxy that decides which traffic is blocked.
+    pub mode: Mode,
     /// The layout of the nftables rules.
     pub layout: RuleLayout,
     /// The scheduler of the Services that select none.
@@ -103,6 +106,14 @@ pub struct Options {
 impl Options {
     pub(crate) const fn nat_order(&self) -> NatOrder {
         if self.forward_chain { NatOrder::BeforeIptables } else { NatOrder::Standard }
+    }
+
+    /// Creates the empty cache of a proxy with these settings.
+    pub(crate) fn empty_cluster(&self, settings: &Settings) -> Cluster {
+        Cluster::new(&settings.node_name)
+            .for_proxy(settings.proxy_name.clone())
+            .with_scheduler(self.scheduler)
+            .with_mode(self.mode)
     }
 
     /// The settings that the planner uses on this node.

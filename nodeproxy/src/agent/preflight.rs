@@ -18,14 +18,14 @@ use kube::{
 };
 use serde::de::DeserializeOwned;
 
-use super::{Options, Settings, backend::Dataplane, node_problem::NodeProblem};
+use super::{Options, Settings, backend::Dataplane, node_problem::NodeProblem, overlaps};
 use crate::{
     addresses,
     config::NodeView,
     conntrack,
     migrate::{self, Replacement},
     nft::run::RunError,
-    objects::{NodeWire, ServiceWire, SliceWire},
+    objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     sync::Known,
     track::{Cluster, Seen},
 };
@@ -133,6 +133,9 @@ pub(super) fn node_view(
 /// Returns warnings about features that will not work on this node, although the proxy as a whole does.
 pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options: &Options) -> Vec<String> {
     let mut warnings = Vec::from_iter(conntrack::load_module());
+    if overlaps::drops_service_ranges(settings, options) {
+        warnings.extend(overlaps::warnings(known));
+    }
     if let Some(replacement) = replacement(known, settings, options) {
         warnings.extend(replacement.warnings().await);
     }
@@ -185,13 +188,13 @@ fn check_address(address: SocketAddr, flag: &'static str) -> Result<(), Prefligh
     })
 }
 
-/// Reads the Services, which decide the IP families that must work, and the Node. ServiceCIDRs are optional.
+/// Reads the Services, which decide the IP families that must work, the Node, and the ServiceCIDRs if the rules use them.
 async fn read_cluster(
     client: &Client,
     settings: &Settings,
     options: &Options,
 ) -> Result<Cluster, PreflightError> {
-    let mut cluster = Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone());
+    let mut cluster = options.empty_cluster(settings);
     for service in list_and_watch::<ServiceWire>(client, ListParams::default().match_any()).await? {
         cluster.on_service(options.admit(Seen::Object(service)));
     }
@@ -199,6 +202,13 @@ async fn read_cluster(
     let own_node = ListParams::default().fields(&format!("metadata.name={}", settings.node_name));
     for node in list_and_watch::<NodeWire>(client, own_node).await? {
         cluster.on_node(Seen::Object(node));
+    }
+    if overlaps::drops_service_ranges(settings, options) {
+        // The proxy also runs without ServiceCIDRs, and then drops nothing for them.
+        let cidrs = list_and_watch::<ServiceCidrWire>(client, ListParams::default()).await;
+        for cidr in cidrs.unwrap_or_default() {
+            cluster.on_cidr(Seen::Object(cidr));
+        }
     }
     Ok(cluster)
 }

@@ -40,9 +40,7 @@ pub async fn rehearse(client: &Client, settings: &Settings, options: &Options) -
 }
 
 async fn load(client: &Client, settings: &Settings, options: &Options) -> Cluster {
-    let mut cluster = Cluster::new(&settings.node_name)
-        .for_proxy(settings.proxy_name.clone())
-        .with_scheduler(options.scheduler);
+    let mut cluster = options.empty_cluster(settings);
     let mut inputs = pin!(watches(client, settings, Gauge::default()));
     let mut synced = Synced::default();
     while !synced.complete()

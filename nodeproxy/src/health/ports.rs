@@ -20,7 +20,10 @@ use axum::{
 use service_api::address::Family;
 use tokio::{runtime::Handle, task::JoinHandle};
 
-use super::{listen::single_stack, state::Health};
+use super::{
+    listen::{dual_stack, single_stack},
+    state::Health,
+};
 use crate::endpoint::ServiceKey;
 
 const WEIGHT: &str = "x-load-balancing-endpoint-weight";
@@ -39,6 +42,8 @@ pub struct Wanted {
 struct Listener {
     count: Arc<AtomicUsize>,
     task: JoinHandle<()>,
+    /// Whether an unspecified address stands for both IP families.
+    is_dual_stack: bool,
 }
 
 impl Drop for Listener {
@@ -118,9 +123,14 @@ impl HealthPorts {
     ) -> Result<(), (SocketAddr, io::Error)> {
         self.failed.remove(service);
         let places = wanted.as_ref().map(|wanted| places(wanted, addresses)).unwrap_or_default();
+        // As in kube-proxy 1.34, the port of a single-stack Service responds in both families if it is open on all addresses.
+        let is_single_stack = wanted.as_ref().is_some_and(|wanted| wanted.endpoints.len() == 1);
+        let is_dual_stack = |address: SocketAddr| is_single_stack && address.ip().is_unspecified();
         let mut open = BTreeMap::new();
         for (address, mut listener) in self.open.remove(service).unwrap_or_default() {
-            if places.iter().any(|(_, place)| *place == address) {
+            if places.iter().any(|(_, place)| *place == address)
+                && listener.is_dual_stack == is_dual_stack(address)
+            {
                 open.insert(address, listener);
             } else {
                 // The socket is closed only when its task has finished.
@@ -136,7 +146,7 @@ impl HealthPorts {
                 listener.count.store(count, Ordering::Relaxed);
                 continue;
             }
-            match self.listen(service, address, count) {
+            match self.listen(service, address, is_dual_stack(address), count) {
                 Ok(listener) => drop(open.insert(address, listener)),
                 Err(error) => result = Err((address, error)),
             }
@@ -163,9 +173,15 @@ impl HealthPorts {
         self.failed.iter().map(|(key, wanted)| (key.clone(), wanted.clone())).collect()
     }
 
-    fn listen(&self, service: &ServiceKey, address: SocketAddr, count: usize) -> io::Result<Listener> {
+    fn listen(
+        &self,
+        service: &ServiceKey,
+        address: SocketAddr,
+        is_dual_stack: bool,
+        count: usize,
+    ) -> io::Result<Listener> {
         let _runtime = self.runtime.as_ref().map(Handle::enter);
-        let socket = single_stack(address)?;
+        let socket = if is_dual_stack { dual_stack(address) } else { single_stack(address) }?;
         let count = Arc::new(AtomicUsize::new(count));
         let answer =
             Answer { service: service.clone(), count: Arc::clone(&count), health: self.health.clone() };
@@ -176,7 +192,7 @@ impl HealthPorts {
                 tracing::warn!(%error, %address, "a health check node port stopped serving");
             }
         });
-        Ok(Listener { count, task })
+        Ok(Listener { count, task, is_dual_stack })
     }
 }
 

@@ -12,7 +12,7 @@ use ring::digest::{SHA256, digest};
 use service_api::address::Family;
 
 use crate::{
-    config::LocalTraffic,
+    config::{LocalTraffic, Mode},
     endpoint::{Place, ServiceKey},
     nft::model::Key,
     plan::{Choice, Owners, choose, from_outside, of_port},
@@ -53,7 +53,8 @@ pub(crate) fn render(
         let Some(cluster_ip) = service.cluster_ip(family) else { continue };
         for port in &service.ports {
             let endpoints = of_port(known.cluster.slices(key), port, family);
-            let choice = choose(&endpoints, service, port, &known.node.info);
+            let choice =
+                choose(&endpoints, service, port, &known.node.info).in_mode(known.cluster.mode(), service);
             Port { key, service, info: port, cluster_ip, choice: &choice, owners: &owners }.write(&mut text);
         }
     }
@@ -176,7 +177,8 @@ impl<'a> Text<'a> {
         list(&mut out, "KUBE-SERVICES", &self.refused_services);
         list(&mut out, "KUBE-EXTERNAL-SERVICES", &self.refused_outside);
         list(&mut out, "KUBE-PROXY-FIREWALL", &self.firewall);
-        if !variant.forward_invalid {
+        // kube-proxy's mode `ipvs` has no such rule, so asymmetric routes work there.
+        if !variant.forward_invalid && self.known.cluster.mode() != Mode::Ipvs {
             let _ = writeln!(out, "-A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP");
         }
         let _ = writeln!(
@@ -218,6 +220,16 @@ impl<'a> Text<'a> {
         }
         out.push_str("COMMIT\n");
         out
+    }
+
+    /// Returns the matches for the addresses on which a node port without endpoints is blocked. kube-proxy's mode `iptables` blocks it on
+    /// all local addresses, but IPVS only on those that serve node ports.
+    fn unserved_node_port_destinations(&self) -> Vec<String> {
+        if self.known.cluster.mode() == Mode::Ipvs {
+            self.node_port_destinations(Some(false))
+        } else {
+            vec!["-m addrtype --dst-type LOCAL".to_owned()]
+        }
     }
 
     fn node_port_destinations(&self, localhost: Option<bool>) -> Vec<String> {
@@ -417,8 +429,11 @@ impl Port<'_> {
                 text.refused_outside.push(rule);
             }
             if let Some(port) = self.info.node_port {
-                let to = format!("-m addrtype --dst-type LOCAL {}", self.to_port(port));
-                text.refused_outside.push(format!("{} {to} -j {refusal}", self.comment(what)));
+                for address in text.unserved_node_port_destinations() {
+                    let rule =
+                        format!("{} {address} {} -j {refusal}", self.comment(what), self.to_port(port));
+                    text.refused_outside.push(rule);
+                }
             }
         }
     }

@@ -12,7 +12,7 @@ use super::{
     plan::{Inventory, Jump, KUBE_MARK_MASQ},
 };
 use crate::{
-    config::{Backend, LocalTraffic},
+    config::{Backend, LocalTraffic, Mode},
     iptables::Tool,
     sync::Known,
     sysctl::Sysctls,
@@ -107,15 +107,18 @@ impl Replacement<'_> {
             .collect()
     }
 
-    /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both of them.
+    /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both of them, and only our mode `ipvs` does too.
     fn about_traffic_policies(self) -> impl Iterator<Item = String> {
+        let enforces_policies = self.known.cluster.mode() != Mode::Ipvs;
         let first = |applies: fn(&ServiceInfo) -> bool| {
-            self.known.cluster.services().filter(|(_, service)| applies(service)).map(|(key, _)| key).min()
+            let affected =
+                self.known.cluster.services().filter(|(_, service)| enforces_policies && applies(service));
+            affected.map(|(key, _)| key).min()
         };
         let internal = first(|service| service.internal_local).map(|key| {
             format!(
                 "Services such as {key} have internalTrafficPolicy: Local; on a node without one of their endpoints, IPVS uses \
-                 those of other nodes, but this proxy drops the traffic; run an endpoint on every node, or change the policy"
+                 those of other nodes, but this proxy drops the traffic; use mode ipvs, or run an endpoint on every node"
             )
         });
         let pods_are_unknown = self.known.settings.local_traffic == LocalTraffic::Unknown;

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use service_api::address::Family;
 
 use super::{View, layout::RuleLayout};
-use crate::config::NodePortAddresses;
+use crate::config::{Mode, NodePortAddresses};
 use crate::nft::model::{
     Base, BaseKind, Chain, Container, Element, Fragment, Hook, Key, PRIORITY_DSTNAT, PRIORITY_FILTER,
     PRIORITY_SRCNAT, Rule, Side, Statement,
@@ -21,6 +21,10 @@ pub(super) const REJECT: &str = "reject-chain";
 pub(super) const ENDPOINTS_CHECK: &str = "service-endpoints-check";
 /// An empty chain. Going to it ends the check of source ranges in the shared layout.
 pub(super) const ALLOW: &str = "shared/allow";
+/// An empty chain. Going to it ends the checks of the input hook in mode `iptables`.
+const ALLOW_INPUT: &str = "iptables/allow-input";
+const NODE_PORTS_CHECK: &str = "nodeport-endpoints-check";
+const CLUSTER_IPS_CHECK: &str = "cluster-ips-check";
 /// The base chains whose rules depend on the layout.
 pub(crate) const NAT_ENTRY_CHAINS: [&str; 4] =
     ["nat-prerouting", "nat-output", "early/nat-prerouting", "early/nat-output"];
@@ -30,25 +34,29 @@ const BEFORE: i32 = 10;
 
 /// Plans the chains that every table has. `cidrs` are the ranges from which cluster IPs are allocated.
 pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
-    plan_base_in(RuleLayout::KubeProxy, view, cidrs, false)
+    plan_base_in(RuleLayout::KubeProxy, Mode::Nftables, view, cidrs, false)
 }
 
-/// [`plan_base`] for either layout. `routes_loopback` is the value of `route_localnet`, which outlives the proxy that set it.
+/// [`plan_base`] for any layout and mode. `routes_loopback` is the value of `route_localnet`, which outlives the proxy that set it.
 pub(crate) fn plan_base_in(
     layout: RuleLayout,
+    mode: Mode,
     view: View<'_>,
     cidrs: &[IpNet],
     routes_loopback: bool,
 ) -> Fragment {
     let node_port_ips = view.node.node_port_ips(view.settings, view.family);
-    let mut chains = base_chains();
+    // The input hook also sees broadcasts and transparently proxied packets, which only mode `nftables` treats as node port traffic.
+    let check_is_local = mode != Mode::Nftables;
+    let unserved_node_ports = by_port(Container::NoEndpointNodePorts);
+    let mut chains = base_chains(mode);
     chains.extend([
         services(layout, view, node_port_ips.is_none()),
         masquerading(view),
-        cluster_ips_check(cidrs),
+        cluster_ips_check(mode, cidrs),
         Chain::new(
-            "nodeport-endpoints-check",
-            [node_ports(node_port_ips.is_none(), false, view, by_port(Container::NoEndpointNodePorts))],
+            NODE_PORTS_CHECK,
+            [node_ports(node_port_ips.is_none(), check_is_local, view, unserved_node_ports)],
         ),
         Chain::new(ENDPOINTS_CHECK, [by_address(Container::NoEndpointServices)]),
         Chain::new("firewall-check", [by_address(Container::FirewallIps)]),
@@ -57,6 +65,7 @@ pub(crate) fn plan_base_in(
             ..Chain::new(REJECT, [Rule::new([Statement::Reject])])
         },
     ]);
+    chains.extend((mode == Mode::Iptables).then(|| Chain::new(ALLOW_INPUT, [])));
     let guard_loopback = serves_loopback(view) || (routes_loopback && view.family == Family::V4);
     for chain in &mut chains {
         if &*chain.name == PRE_DNAT && guard_loopback {
@@ -172,49 +181,40 @@ fn by_address(container: Container) -> Rule {
     Rule::new([Statement::ByAddress(container.name().into())])
 }
 
-fn base_chains() -> Vec<Chain> {
+fn base_chains(mode: Mode) -> Vec<Chain> {
     use BaseKind::{Filter, Nat};
-    let chain = |name: &str, kind, hook, priority, jumps: &[(bool, &str)]| Chain {
+    let chain = |name: &str, kind, hook, priority, rules: Vec<Rule>| Chain {
         base: Some(Base { kind, hook, priority }),
-        ..Chain::new(
-            name,
-            jumps
-                .iter()
-                .map(|(new, to)| {
-                    let jump = Statement::Jump((*to).into());
-                    Rule::new(if *new { vec![Statement::ConnectionIsNew, jump] } else { vec![jump] })
-                })
-                .collect::<Vec<_>>(),
+        ..Chain::new(name, rules)
+    };
+    let jump = |to: &str| Rule::new([Statement::Jump(to.into())]);
+    let if_new = |to: &str| Rule::new([Statement::ConnectionIsNew, Statement::Jump(to.into())]);
+    let (input, output) = if mode == Mode::Iptables {
+        // kube-proxy checks the endpoints of a cluster IP only in the forward and output hooks, and those of an external address only in
+        // the input and forward hooks. Either address may also belong to a host, which stays reachable through the remaining hook.
+        let if_cluster_ip = |action| Rule::new([Statement::ConnectionIsNew, to_cluster_ips(), action]);
+        let skip_cluster_ips = if_cluster_ip(Statement::Goto(ALLOW_INPUT.into()));
+        (
+            vec![if_new(NODE_PORTS_CHECK), skip_cluster_ips, if_new(ENDPOINTS_CHECK)],
+            vec![if_cluster_ip(Statement::Jump(ENDPOINTS_CHECK.into()))],
+        )
+    } else {
+        (
+            vec![if_new(NODE_PORTS_CHECK), if_new(ENDPOINTS_CHECK)],
+            vec![if_new(ENDPOINTS_CHECK), if_new(CLUSTER_IPS_CHECK)],
         )
     };
+    let forward = vec![if_new(ENDPOINTS_CHECK), if_new(CLUSTER_IPS_CHECK)];
     let early = PRIORITY_DSTNAT - BEFORE;
     vec![
-        chain(PRE_DNAT, Filter, Hook::Prerouting, early, &[(true, "firewall-check")]),
-        chain("filter-output-pre-dnat", Filter, Hook::Output, early, &[(true, "firewall-check")]),
-        chain(
-            "filter-input",
-            Filter,
-            Hook::Input,
-            PRIORITY_FILTER,
-            &[(true, "nodeport-endpoints-check"), (true, ENDPOINTS_CHECK)],
-        ),
-        chain(
-            "filter-forward",
-            Filter,
-            Hook::Forward,
-            PRIORITY_FILTER,
-            &[(true, ENDPOINTS_CHECK), (true, "cluster-ips-check")],
-        ),
-        chain(
-            "filter-output",
-            Filter,
-            Hook::Output,
-            PRIORITY_FILTER,
-            &[(true, ENDPOINTS_CHECK), (true, "cluster-ips-check")],
-        ),
-        chain("nat-prerouting", Nat, Hook::Prerouting, PRIORITY_DSTNAT, &[(false, "services")]),
-        chain("nat-output", Nat, Hook::Output, PRIORITY_DSTNAT, &[(false, "services")]),
-        chain("nat-postrouting", Nat, Hook::Postrouting, PRIORITY_SRCNAT, &[(false, "masquerading")]),
+        chain(PRE_DNAT, Filter, Hook::Prerouting, early, vec![if_new("firewall-check")]),
+        chain("filter-output-pre-dnat", Filter, Hook::Output, early, vec![if_new("firewall-check")]),
+        chain("filter-input", Filter, Hook::Input, PRIORITY_FILTER, input),
+        chain("filter-forward", Filter, Hook::Forward, PRIORITY_FILTER, forward),
+        chain("filter-output", Filter, Hook::Output, PRIORITY_FILTER, output),
+        chain("nat-prerouting", Nat, Hook::Prerouting, PRIORITY_DSTNAT, vec![jump("services")]),
+        chain("nat-output", Nat, Hook::Output, PRIORITY_DSTNAT, vec![jump("services")]),
+        chain("nat-postrouting", Nat, Hook::Postrouting, PRIORITY_SRCNAT, vec![jump("masquerading")]),
     ]
 }
 
@@ -243,10 +243,10 @@ fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
 }
 
 /// A rule that applies `action` to packets for the addresses that serve node ports.
-fn node_ports(all_addresses: bool, ask_route: bool, view: View<'_>, action: Statement) -> Rule {
+fn node_ports(all_addresses: bool, check_is_local: bool, view: View<'_>, action: Statement) -> Rule {
     let mut statements = Vec::new();
     if all_addresses {
-        if ask_route {
+        if check_is_local {
             statements.push(Statement::AddressIsLocal(Side::Destination));
         }
         if !serves_loopback(view) {
@@ -278,15 +278,21 @@ fn masquerading(view: View<'_>) -> Chain {
     )
 }
 
-/// Plans the chain for packets that are still addressed to a cluster IP after DNAT. No Service has their port or their address.
-fn cluster_ips_check(cidrs: &[IpNet]) -> Chain {
-    let mut rules = vec![
-        Rule::new([to_cluster_ips(), Statement::Reject])
-            .because("Reject traffic to invalid ports of ClusterIPs"),
-    ];
-    if !cidrs.is_empty() {
+/// Plans the chain for packets that are addressed to the Service range after DNAT. No Service has their port or their address.
+///
+/// They may be meant for a pod or a host in that range, so each mode blocks only as much as kube-proxy's does. The chain exists even if it
+/// is empty, so that a full sync removes the rules of another mode or an earlier release from it.
+fn cluster_ips_check(mode: Mode, cidrs: &[IpNet]) -> Chain {
+    let mut rules = Vec::new();
+    if mode != Mode::Iptables {
+        rules.push(
+            Rule::new([to_cluster_ips(), Statement::Reject])
+                .because("Reject traffic to invalid ports of ClusterIPs"),
+        );
+    }
+    if mode == Mode::Nftables && !cidrs.is_empty() {
         let to = Statement::AddressIn { side: Side::Destination, negated: false, nets: cidrs.to_vec() };
         rules.push(Rule::new([to, Statement::Drop]).because("Drop traffic to unallocated ClusterIPs"));
     }
-    Chain::new("cluster-ips-check", rules)
+    Chain::new(CLUSTER_IPS_CHECK, rules)
 }

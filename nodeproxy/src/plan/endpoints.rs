@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use service_api::address::Family;
 
 use crate::{
+    config::Mode,
     endpoint::Place,
     track::{EndpointInfo, NodeInfo, PortInfo, ServiceInfo, Slices},
 };
@@ -47,6 +48,17 @@ pub struct Choice {
     pub here: Vec<Place>,
     /// Whether the port has a usable endpoint on any node.
     pub any: bool,
+}
+
+impl Choice {
+    /// Adapts the choice to a mode. If the node has no endpoint for a `Local` policy, kube-proxy's mode `ipvs` uses those for `Cluster`.
+    pub(crate) fn in_mode(mut self, mode: Mode, service: &ServiceInfo) -> Self {
+        let has_local_policy = service.internal_local || service.external_local;
+        if mode == Mode::Ipvs && has_local_policy && self.local.is_empty() {
+            self.local.clone_from(&self.cluster);
+        }
+        self
+    }
 }
 
 /// Whether a port is reachable through a node port, an external IP or a load balancer, in addition to its cluster IP.

@@ -9,6 +9,7 @@ use super::{
     layout::RuleLayout,
 };
 use crate::{
+    config::Mode,
     endpoint::{Place, ServiceKey},
     names::{self, Name},
     nft::model::{AffinitySet, Chain, Container, Element, Fragment, Key, Rule, Side, Statement, Verdict},
@@ -26,12 +27,13 @@ pub fn plan_service(
     slices: Option<&Slices>,
     view: View<'_>,
 ) -> Fragment {
-    plan_service_in(RuleLayout::KubeProxy, key, service, slices, &BTreeSet::new(), view).0
+    plan_service_in(RuleLayout::KubeProxy, Mode::Nftables, key, service, slices, &BTreeSet::new(), view).0
 }
 
-/// [`plan_service`] for either layout. `unplaced` are the endpoints without a `nodeName`, which may be on this node.
+/// [`plan_service`] for any layout and mode. `unplaced` are the endpoints without a `nodeName`, which may be on this node.
 pub(crate) fn plan_service_in(
     layout: RuleLayout,
+    mode: Mode,
     key: &ServiceKey,
     service: &ServiceInfo,
     slices: Option<&Slices>,
@@ -43,7 +45,7 @@ pub(crate) fn plan_service_in(
     let mut members = BTreeSet::new();
     for port in &service.ports {
         let endpoints = of_port(slices, port, view.family);
-        let choice = choose(&endpoints, service, port, &view.node.info);
+        let choice = choose(&endpoints, service, port, &view.node.info).in_mode(mode, service);
         members.insert((Container::ClusterIps, Key::Address(cluster_ip)));
         // An endpoint that is sent to itself must be masqueraded, or its replies would bypass the node.
         let maybe_here = choice.cluster.iter().filter(|place| unplaced.contains(&place.ip));
@@ -54,8 +56,19 @@ pub(crate) fn plan_service_in(
                 Key::Connection(place.ip, port.protocol, place.port),
             ));
         }
-        PortPlan { layout, key, service, port, cluster_ip, view, choice, hairpins, names: OnceCell::new() }
-            .write(&mut fragment, &mut shared);
+        PortPlan {
+            layout,
+            mode,
+            key,
+            service,
+            port,
+            cluster_ip,
+            view,
+            choice,
+            hairpins,
+            names: OnceCell::new(),
+        }
+        .write(&mut fragment, &mut shared);
     }
     fragment.elements.extend(members.into_iter().map(|(container, key)| Element {
         container,
@@ -93,6 +106,7 @@ impl PortNames {
 /// One port of a Service. The choice of endpoints and frontends is the same in both layouts.
 struct PortPlan<'a> {
     layout: RuleLayout,
+    mode: Mode,
     key: &'a ServiceKey,
     service: &'a ServiceInfo,
     port: &'a PortInfo,
@@ -114,7 +128,10 @@ impl PortPlan<'_> {
             self.policy_chains(fragment, shared);
             self.external_chain(fragment);
         }
-        self.firewall(fragment);
+        // kube-proxy's mode `iptables` applies the source ranges only to a port that has endpoints.
+        if self.choice.any || self.mode != Mode::Iptables {
+            self.firewall(fragment);
+        }
         for (frontend, policy) in self.frontends() {
             let (served, unserved) = match frontend {
                 Key::Port(..) => (Container::ServiceNodePorts, Container::NoEndpointNodePorts),

@@ -6,7 +6,7 @@ use service_api::address::Family;
 
 use super::{Owners, RuleLayout};
 use crate::{
-    config::{LocalTraffic, NodePortAddresses, NodeView, RuleSettings},
+    config::{LocalTraffic, Mode, NodePortAddresses, NodeView, RuleSettings},
     endpoint::{Protocol, ServiceKey},
     names,
     nft::{
@@ -435,4 +435,75 @@ fn loopback_is_guarded_while_it_is_routed(#[case] routes_loopback: bool, #[case]
     Known { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
     assert_eq!(land(&mut tracer(&table), OUTSIDE, "127.0.0.1:2222", 0), lands);
     assert_eq!(land(&mut tracer(&table), "127.0.0.1", "127.0.0.1:30080", 0), "unchanged");
+}
+
+/// Returns the outcome of a packet in the modes `iptables`, `ipvs` and `nftables`.
+fn outcomes_by_mode(spec: &Value, endpoints: &Value, from: &str, to: &str) -> [String; 3] {
+    [Mode::Iptables, Mode::Ipvs, Mode::Nftables].map(|mode| {
+        let mut scene = scene(spec, endpoints);
+        scene.cluster = scene.cluster.with_mode(mode);
+        scene.landings(from, to).join(", ")
+    })
+}
+
+#[rstest]
+#[case::endpoint_in_the_range("10.7.0.2", "10.96.0.1:80", ["10.100.0.2", "10.100.0.2", "dropped"])]
+#[case::pod_to_host_in_the_range("10.7.0.2", "10.100.0.9:22", ["unchanged", "unchanged", "dropped"])]
+#[case::node_to_host_in_the_range("192.168.7.1", "10.100.0.9:22", ["unchanged", "unchanged", "dropped"])]
+#[case::pod_to_unused_port("10.7.0.2", "10.96.0.1:22", ["unchanged", "rejected", "rejected"])]
+#[case::node_to_unused_port("192.168.7.1", "10.96.0.1:22", ["unchanged", "rejected", "rejected"])]
+fn the_service_range_is_blocked_as_in_kube_proxy(
+    #[case] from: &str,
+    #[case] to: &str,
+    #[case] expected: [&str; 3],
+) {
+    assert_eq!(outcomes_by_mode(&json!({}), &json!([{"addresses": ["10.100.0.2"]}]), from, to), expected);
+}
+
+#[rstest]
+#[case::pod_to_cluster_ip("10.96.0.1", "10.7.0.2", "10.96.0.1:80", ["rejected"; 3])]
+#[case::node_to_cluster_ip("10.96.0.1", "192.168.7.1", "10.96.0.1:80", ["rejected"; 3])]
+#[case::cluster_ip_of_the_node("192.168.8.1", "10.7.0.2", "192.168.8.1:80", ["unchanged", "rejected", "rejected"])]
+#[case::node_port("10.96.0.1", "10.7.0.2", "192.168.7.1:30080", ["rejected"; 3])]
+#[case::external_ip_of_the_node("10.96.0.1", "10.7.0.2", "192.168.7.1:80", ["rejected"; 3])]
+#[case::pod_to_external_ip("10.96.0.1", "10.7.0.2", "192.0.2.4:80", ["rejected"; 3])]
+#[case::node_to_external_ip("10.96.0.1", "192.168.7.1", "192.0.2.4:80", ["unchanged", "rejected", "rejected"])]
+#[case::node_outside_source_ranges("10.96.0.1", "192.168.7.1", "192.0.2.5:80", ["unchanged", "dropped", "dropped"])]
+fn a_service_without_endpoints_is_blocked_as_in_kube_proxy(
+    #[case] cluster_ip: &str,
+    #[case] from: &str,
+    #[case] to: &str,
+    #[case] expected: [&str; 3],
+) {
+    let spec = json!({"type": "LoadBalancer", "clusterIPs": [cluster_ip], "externalIPs": ["192.0.2.4", "192.168.7.1"],
+        "loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}, "loadBalancerSourceRanges": ["203.0.113.0/24"]});
+    assert_eq!(outcomes_by_mode(&spec, &json!([]), from, to), expected);
+}
+
+#[rstest]
+#[case::internal("internalTrafficPolicy", "10.7.0.2", "10.96.0.1:80")]
+#[case::external("externalTrafficPolicy", "203.0.113.9", "192.168.7.1:30080")]
+fn a_local_policy_uses_other_nodes_only_in_mode_ipvs(
+    #[case] policy: &str,
+    #[case] from: &str,
+    #[case] to: &str,
+) {
+    let remote = json!([{"addresses": ["10.7.1.2"], "nodeName": "two"}]);
+    let outcomes = outcomes_by_mode(&json!({policy: "Local"}), &remote, from, to);
+    assert_eq!(outcomes, ["dropped", "10.7.1.2", "dropped"]);
+}
+
+#[rstest]
+#[case::iptables(Mode::Iptables, true)]
+#[case::ipvs(Mode::Ipvs, false)]
+fn the_iptables_back_end_blocks_invalid_packets_and_loopback_as_in_kube_proxy(
+    #[case] mode: Mode,
+    #[case] blocks: bool,
+) {
+    let Scene { cluster, node, settings } = scene(&json!({}), &json!([]));
+    let known = Known { cluster: &cluster.with_mode(mode), node: &node, settings: &settings };
+    let rules = crate::iptables::rules(known, Family::V4);
+    assert_eq!(rules.contains("--ctstate INVALID -j DROP"), blocks, "{rules}");
+    let node_port = rules.lines().find(|rule| rule.ends_with("--dport 30080 -j REJECT")).unwrap();
+    assert!(node_port.contains(if blocks { "--dst-type LOCAL" } else { "-d 192.168.7.1 " }), "{node_port}");
 }

@@ -58,6 +58,7 @@ impl<'a> Known<'a> {
     pub(super) fn base(self, table: &Table, family: Family) -> Fragment {
         let mut base = plan_base_in(
             layout_of(table),
+            self.cluster.mode(),
             self.view(family),
             &self.cluster.cidrs(family),
             table.routes_loopback,
@@ -80,7 +81,7 @@ impl<'a> Known<'a> {
         // A counter or a table of hash buckets cannot be shared, so such a Service has its own chains in either layout.
         let layout = if scheduler == Scheduler::Random { layout_of(table) } else { RuleLayout::KubeProxy };
         let (mut fragment, shared) =
-            plan_service_in(layout, key, service, slices, &unplaced, self.view(family));
+            plan_service_in(layout, self.cluster.mode(), key, service, slices, &unplaced, self.view(family));
         if scheduler == Scheduler::RoundRobin {
             rotate_choices(&mut fragment, self.cluster.salt(key));
         }

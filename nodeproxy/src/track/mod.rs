@@ -22,6 +22,7 @@ pub use service::{PortInfo, ServiceInfo};
 pub use slice::{EndpointInfo, SliceInfo, SlicePort};
 
 use crate::{
+    config::Mode,
     endpoint::ServiceKey,
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     scheduler::{SCHEDULER_ANNOTATION, Scheduler},
@@ -81,6 +82,7 @@ pub struct Cluster {
     node_name: Arc<str>,
     /// The proxy name that a Service must have in its label. `None` selects the Services without the label.
     proxy_name: Option<String>,
+    mode: Mode,
     services: HashMap<ServiceKey, ServiceInfo>,
     /// How many Services have a cluster IP of each family.
     family_counts: HashMap<Family, usize>,
@@ -112,6 +114,7 @@ impl Cluster {
         Self {
             node_name: node_name.into(),
             proxy_name: None,
+            mode: Mode::default(),
             services: HashMap::new(),
             family_counts: HashMap::new(),
             uids: HashMap::new(),
@@ -143,6 +146,17 @@ impl Cluster {
     pub const fn with_scheduler(mut self, scheduler: Scheduler) -> Self {
         self.default_scheduler = scheduler;
         self
+    }
+
+    /// Sets the mode in which the Services are served.
+    #[must_use]
+    pub(crate) const fn with_mode(mut self, mode: Mode) -> Self {
+        self.mode = mode;
+        self
+    }
+
+    pub(crate) const fn mode(&self) -> Mode {
+        self.mode
     }
 
     pub(crate) fn scheduler_annotation(&self, key: &ServiceKey) -> Option<&str> {

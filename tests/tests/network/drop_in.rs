@@ -202,10 +202,15 @@ async fn a_drain_serves_no_node_port_on_a_service_address() {
     client.connect("10.96.0.77:53").unwrap();
     node.configure("mode: ipvs", "");
     node.lab.ok(r#"patch service web -p {"spec":{"internalTrafficPolicy":"Local"}}"#).await;
+    let warning = "default/web have internalTrafficPolicy: Local";
+    let (_, in_other_mode) =
+        node.spawn(BINARY, "proxy --preflight --proxy-mode=nftables").ended().await.unwrap();
+    has(&in_other_mode, &[warning]);
     let ours = node.ours("").await;
     assert_eq!(from_client("10.96.0.77:30077"), None);
     assert!(from_client(CLUSTER_IP).is_some() && from_client(NODE_PORT).is_some());
-    has(&ours.output(), &["draining IPVS", "default/web have internalTrafficPolicy: Local"]);
+    has(&ours.output(), &["draining IPVS"]);
+    assert!(!ours.output().contains(warning), "{}", ours.output());
 
     node.lab.ok(r#"patch service web --type=json -p [{"op":"replace","path":"/spec/ports/0/port","value":30077}]"#).await;
     until("a Service's own port with that number is open", || from_client("10.96.0.77:30077").is_some())
@@ -316,6 +321,29 @@ async fn health_follows_the_node_and_taken_ports_are_retried() {
     std::fs::write(&file, format!("{original}mode: nftables")).unwrap();
     let (status, output) = ours.ended().await.unwrap();
     assert!(status.code() == Some(1) && output.contains("has changed"), "{output}");
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_health_check_node_port_responds_in_both_families() {
+    const OVER_IPV4: &str = "192.0.2.1:30078/healthz";
+    const OVER_IPV6: &str = "[2001:db8::1]:30078/healthz";
+    let node = Node::start().await;
+    sh("ip addr add 2001:db8::1/128 dev lo nodad");
+    let spec =
+        r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
+    node.lab.ok(&format!("patch service web -p {spec}")).await;
+    let upstream = node.kube_proxy().await;
+    until_status(OVER_IPV6, "200").await;
+    let expected = [OVER_IPV4, OVER_IPV6].map(get);
+    upstream.terminate().await.unwrap();
+    let _ours = node.ours("").await;
+    assert_eq!([OVER_IPV4, OVER_IPV6].map(get), expected);
+
+    // A dual-stack Service reports the endpoints of each family separately, and this one has none in IPv6.
+    node.lab.ok(r#"patch service web -p {"spec":{"ipFamilyPolicy":"RequireDualStack"}}"#).await;
+    until_status(OVER_IPV6, "503").await;
+    until_status(OVER_IPV4, "200").await;
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ mod neighbours;
 mod networked;
 mod node;
 mod node_proxy;
+mod overlaps;
 mod proxy_faults;
 mod sandbox;
 mod traffic;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use service_api::address::Family;
 use service_nodeproxy::{
     agent::{Options, Settings},
-    config::{Backend, LocalTraffic, NodePortAddresses, RuleSettings},
+    config::{Backend, LocalTraffic, Mode, NodePortAddresses, RuleSettings},
     endpoint::ServiceKey,
     plan::RuleLayout,
     scheduler::Scheduler,
@@ -112,17 +112,13 @@ pub(super) fn resolve(
     let (node_port_addresses, warning) = frontends(&mut fields, mode, &mut options)?;
     let mut warnings = Vec::from_iter(warning.map(str::to_owned));
     if mode == IPVS {
-        warnings.extend(ipvs_scheduler(&mut fields, &mut options)?);
-        if options.layout == RuleLayout::Shared && options.scheduler != Scheduler::Random {
-            warnings.push(format!(
-                "the scheduler {} gives every Service its own chains, which is slow with thousands of Services; to use the \
-                 shared layout, set --ipvs-scheduler=random",
-                options.scheduler
-            ));
-        }
-        options.sysctls.ip_forward = true;
-        options.sysctls.strict_arp = fields.boolean("ipvs.strictARP", false)?;
+        warnings.extend(ipvs_options(&mut fields, &mut options)?);
     }
+    options.mode = match mode {
+        IPTABLES => Mode::Iptables,
+        IPVS => Mode::Ipvs,
+        _ => Mode::Nftables,
+    };
     options.forward_chain = mode != NFTABLES;
     options.ipvs.timeout = fields.duration("--ipvs-drain-timeout", "1h")?;
     // The previous proxy may have used IPVS whatever this one's mode is.
@@ -186,6 +182,21 @@ pub(super) fn resolve(
 /// The section `ipvs` has no masquerade settings; that mode uses those of `iptables`.
 fn masquerade_section(section: &str) -> &str {
     if section == IPVS { IPTABLES } else { section }
+}
+
+/// Sets the options that only mode `ipvs` has, and returns the warnings about them.
+fn ipvs_options(fields: &mut Fields, options: &mut Options) -> Result<Vec<String>, InvalidValue> {
+    let mut warnings = Vec::from_iter(ipvs_scheduler(fields, options)?);
+    if options.layout == RuleLayout::Shared && options.scheduler != Scheduler::Random {
+        warnings.push(format!(
+            "the scheduler {} gives every Service its own chains, which is slow with thousands of Services; to use the \
+             shared layout, set --ipvs-scheduler=random",
+            options.scheduler
+        ));
+    }
+    options.sysctls.ip_forward = true;
+    options.sysctls.strict_arp = fields.boolean("ipvs.strictARP", false)?;
+    Ok(warnings)
 }
 
 /// Sets the default scheduler of mode `ipvs`. The warning is about a scheduler that has no equivalent.

@@ -108,9 +108,7 @@ impl Agent {
         let observe = move |family, deleted, took| observer.conntrack_cleaned(family, deleted, took);
         let dataplane = Dataplane::open(&settings, &options).await?;
         Ok(Self {
-            cluster: Cluster::new(&settings.node_name)
-                .for_proxy(settings.proxy_name.clone())
-                .with_scheduler(options.scheduler),
+            cluster: options.empty_cluster(&settings),
             node: NodeView::default(),
             configured: settings.rules.clone(),
             handover: Handover::new(

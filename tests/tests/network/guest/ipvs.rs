@@ -288,7 +288,7 @@ async fn an_external_address_leaves_the_node_with_its_service() {
 
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
-async fn a_local_policy_that_ipvs_ignores_for_pods_is_named_before_the_takeover() {
+async fn a_local_policy_that_ipvs_ignores_is_ignored_in_mode_ipvs_and_named_in_other_modes() {
     let node = start_node().await;
     node.lab.ok(r#"patch service web -p {"spec":{"externalTrafficPolicy":"Local"}}"#).await;
     let remote = json!([{"op": "replace", "path": "/endpoints/0/nodeName", "value": "n2"}]);
@@ -296,12 +296,12 @@ async fn a_local_policy_that_ipvs_ignores_for_pods_is_named_before_the_takeover(
     let upstream = kube_proxy(&node).await;
     request("pod", Tcp, "198.51.100.77:80").unwrap();
     let warning = "default/web have externalTrafficPolicy: Local";
-    let ours = take_over(&node, upstream, "").await;
+    let ours = take_over(&node, upstream, "--proxy-mode=nftables").await;
     assert_eq!(request("pod", Tcp, "198.51.100.77:80"), Err(TimedOut));
     has(ours.output().split_once("taking over").unwrap().0, &[warning, "clusterCIDR"]);
 
     ours.terminate().await.unwrap();
-    let ours = node.ours("--cluster-cidr=10.244.0.0/16").await;
+    let ours = node.ours("").await;
     assert!(!ours.output().contains(warning), "{}", ours.output());
     request("pod", Tcp, "198.51.100.77:80").unwrap();
 }

@@ -1,0 +1,95 @@
+//! Pods and hosts whose addresses are inside the Service range, or are also addresses of a Service.
+
+use std::{io::Write as _, net::TcpListener, thread};
+
+use serde_json::json;
+use service_tests::cli::user::has;
+
+use crate::node::{BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, connect, inside, sh};
+
+const POD: &str = "10.100.1.2:8080";
+const PODS: &str = "clusterCIDR: 10.100.0.0/16";
+/// Traffic that works with kube-proxy's mode `iptables`: the client's namespace, or `None` for the node, and the destination.
+const PATHS: [(Option<&str>, &str); 8] = [
+    (Some("pod"), CLUSTER_IP),
+    (Some("client"), NODE_PORT),
+    (Some("client"), POD),
+    (None, POD),
+    // The host `client` has the cluster IP of `web`, and listens on a port that the Service does not have.
+    (Some("pod"), "10.96.0.77:8080"),
+    // That host's main address is an external IP of `empty`.
+    (None, "192.0.2.2:8080"),
+    // The node has the cluster IP of `empty`.
+    (Some("client"), "10.96.0.78:8080"),
+    (Some("pod"), "10.96.0.78:8080"),
+];
+
+fn serve(listener: TcpListener) {
+    thread::spawn(move || {
+        while let Ok((mut stream, _)) = listener.accept() {
+            let _ = stream.write_all(b"ok");
+        }
+    });
+}
+
+async fn start_node() -> Node {
+    let network = format!(
+        "{}; ip addr add 10.96.0.78/32 dev lo; ip -n client addr add 10.96.0.77/32 dev eth0",
+        NETWORK.replace("10.244", "10.100")
+    );
+    let node = Node::with(&network, &OBJECTS.replace("10.244", "10.100")).await;
+    let empty = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "empty"},
+        "spec": {"clusterIP": "10.96.0.78", "externalIPs": ["192.0.2.2"], "ports": [{"port": 8080}]}});
+    node.lab.ok_with("create -f -", &empty.to_string()).await;
+    let listen = || TcpListener::bind("0.0.0.0:8080").unwrap();
+    serve(listen());
+    for namespace in ["pod", "client"] {
+        serve(inside(namespace, listen).join().unwrap());
+    }
+    node
+}
+
+fn failing_paths() -> Vec<(Option<&'static str>, &'static str)> {
+    let works = |(from, to): (Option<&str>, &'static str)| match from {
+        Some(namespace) => inside(namespace, move || connect(to).is_ok()).join().unwrap(),
+        None => connect(to).is_ok(),
+    };
+    PATHS.into_iter().filter(|path| !works(*path)).collect()
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_takeover_in_mode_iptables_cuts_off_no_pod_or_host() {
+    let node = start_node().await;
+    node.configure(PODS, "");
+    let upstream = node.kube_proxy().await;
+    assert_eq!(failing_paths(), []);
+    upstream.terminate().await.unwrap();
+    for flags in ["", "--rule-layout=shared", "--backend=iptables"] {
+        let ours = node.ours(flags).await;
+        assert_eq!(failing_paths(), [], "{flags}");
+        assert!(!ours.output().contains("ServiceCIDR range"), "{}", ours.output());
+        ours.terminate().await.unwrap();
+    }
+}
+
+/// Release 0.5.0 wrote the rule of mode `nftables` in every mode, so the change of mode also stands for an upgrade.
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule() {
+    const WARNING: &str = "10.96.0.0/12 overlaps the pod range 10.100.0.0/16";
+    let node = start_node().await;
+    node.configure(PODS, "");
+    let (status, output) =
+        node.spawn(BINARY, "proxy --proxy-mode=nftables --preflight").ended().await.unwrap();
+    assert!(status.success(), "{output}");
+    has(&output, &[WARNING]);
+    for mode in ["iptables", "ipvs"] {
+        let strict = node.ours("--proxy-mode=nftables").await;
+        has(&strict.output(), &[WARNING]);
+        has(&sh("nft list chain ip kube-proxy cluster-ips-check"), &["10.96.0.0/12 drop"]);
+        strict.terminate().await.unwrap();
+        node.ours(&format!("--proxy-mode={mode}")).await.terminate().await.unwrap();
+        assert!(connect(POD).is_ok() && connect(CLUSTER_IP).is_ok(), "{mode}");
+    }
+}
