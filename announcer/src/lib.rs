@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! API server -> cluster -> candidates -> node (own thread) <-> heartbeats, ARP, NDP
-//! API server <- cluster <- standings  <-
+//! API server <- cluster <- results    <-
 //! ```
 //!
 //! `plan` makes all decisions, and `wire` reads and writes frames; both are pure. `cluster` talks to the API server, and

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
 use prometheus_client::registry::Registry;
 
-use crate::plan::model::Standing;
+use crate::plan::model::ElectionResult;
 
 type Gauges = Family<Vec<(&'static str, String)>, Gauge>;
 
@@ -69,17 +69,17 @@ impl AnnouncerMetrics {
     }
 
     /// Updates the metrics for an address whose election result has changed from `old` to `new`.
-    pub(crate) fn update(&self, address: IpAddr, old: Option<&Standing>, new: Option<&Standing>) {
-        let is_held = |standing| matches!(standing, Some(&Standing::Held { .. }));
+    pub(crate) fn update(&self, address: IpAddr, old: Option<&ElectionResult>, new: Option<&ElectionResult>) {
+        let is_held = |election_result| matches!(election_result, Some(&ElectionResult::Held { .. }));
         if is_held(new) && !is_held(old) {
             self.takeovers.inc();
         }
-        for (standing, change) in [(old, -1), (new, 1)] {
-            let (state, interfaces) = match standing {
+        for (election_result, change) in [(old, -1), (new, 1)] {
+            let (state, interfaces) = match election_result {
                 None => continue,
-                Some(Standing::Held { interfaces, .. }) => ("announced", &interfaces[..]),
-                Some(Standing::HeldBy(..)) => ("standby", &[][..]),
-                Some(Standing::Conflict(_)) => ("conflict", &[][..]),
+                Some(ElectionResult::Held { interfaces, .. }) => ("announced", &interfaces[..]),
+                Some(ElectionResult::HeldBy(..)) => ("standby", &[][..]),
+                Some(ElectionResult::Conflict(_)) => ("conflict", &[][..]),
                 Some(_) => ("unannounced", &[][..]),
             };
             self.count(state, change);

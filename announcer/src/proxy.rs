@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const RESTART: Duration = Duration::from_secs(10);
 /// How often, and for how long, a health check node port is tried.
 const ENDPOINT_INTERVAL: Duration = Duration::from_millis(50);
-const ENDPOINT_PATIENCE: Duration = Duration::from_secs(5);
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reports each change of the proxy's state, and never returns. `starting` is dropped when the proxy is healthy or has taken too long to
 /// start.
@@ -69,7 +69,7 @@ pub(crate) async fn until_endpoints_are_served(ports: &[SocketAddr]) {
             }
         }
     };
-    let _ = timeout(ENDPOINT_PATIENCE, wait).await;
+    let _ = timeout(ENDPOINT_TIMEOUT, wait).await;
 }
 
 async fn is_healthy(address: SocketAddr) -> io::Result<bool> {

@@ -45,7 +45,7 @@ pub fn of_interfaces() -> Result<Vec<IpAddr>, SocketError> {
 pub(crate) fn by_interface() -> Result<Vec<(u32, IpAddr)>, SocketError> {
     let request = Request::new().op_getaddr_dump(&Ifaddrmsg::new());
     let mut found = Vec::new();
-    Socket::route()?.ask(&message(GET_ADDRESS, DUMP, request.payload()), |_, body| {
+    Socket::route()?.request(&message(GET_ADDRESS, DUMP, request.payload()), |_, body| {
         let (header, attrs) = OpGetaddrDump::decode_request(body);
         // On a point-to-point link, `IFA_ADDRESS` is the peer's address and `IFA_LOCAL` is this machine's.
         found
@@ -63,7 +63,7 @@ pub(crate) fn has_local_route(routes: &mut Socket, ip: IpAddr) -> bool {
     request.extend_from_slice(&address);
     let mut local = false;
     // The request fails for an address without a route.
-    let _ = routes.ask(&message(GET_ROUTE, ACKNOWLEDGED, &request), |_, route| {
+    let _ = routes.request(&message(GET_ROUTE, ACKNOWLEDGED, &request), |_, route| {
         local = route.get(RTMSG_TYPE) == Some(&RTN_LOCAL);
     });
     local
@@ -72,7 +72,7 @@ pub(crate) fn has_local_route(routes: &mut Socket, ip: IpAddr) -> bool {
 /// The index of an interface, if it exists.
 pub(crate) fn interface_index(name: &str) -> Result<Option<u32>, SocketError> {
     let mut index = None;
-    let result = Socket::route()?.ask(&link_message(GET_LINK, name), |_, link| {
+    let result = Socket::route()?.request(&link_message(GET_LINK, name), |_, link| {
         index = link.get(IFINFOMSG_INDEX).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
     });
     match result {
@@ -85,7 +85,7 @@ pub(crate) fn interface_index(name: &str) -> Result<Option<u32>, SocketError> {
 
 /// Deletes an interface, and with it its addresses.
 pub(crate) fn delete_interface(name: &str) -> Result<(), SocketError> {
-    Socket::route()?.ask(&link_message(DELETE_LINK, name), |_, _| {})
+    Socket::route()?.request(&link_message(DELETE_LINK, name), |_, _| {})
 }
 
 /// Deletes host addresses from an interface, and skips those that it does not have.
@@ -95,7 +95,7 @@ pub(crate) fn delete_addresses(index: u32, ips: &BTreeSet<IpAddr>) -> Result<(),
         let mut request = vec![family_number(Family::of(ip)), IpNet::from(ip).prefix_len(), 0, 0];
         request.extend(index.to_ne_bytes());
         push(&mut request, IFA_LOCAL, &address_bytes(ip));
-        match socket.ask(&message(DELETE_ADDRESS, ACKNOWLEDGED, &request), |_, _| {}) {
+        match socket.request(&message(DELETE_ADDRESS, ACKNOWLEDGED, &request), |_, _| {}) {
             Err(SocketError::Refused { source, .. })
                 if source.kind() == std::io::ErrorKind::AddrNotAvailable => {}
             result => result?,

@@ -64,7 +64,7 @@ impl OpenSocket {
         request.extend(padded(self.remote.ip()));
         request.extend(ANY_INTERFACE);
         request.extend(NO_COOKIE);
-        Socket::diagnostics()?.ask(&message(SOCK_DESTROY, ACKNOWLEDGED, &request), |_, _| {})
+        Socket::diagnostics()?.request(&message(SOCK_DESTROY, ACKNOWLEDGED, &request), |_, _| {})
     }
 }
 

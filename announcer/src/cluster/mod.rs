@@ -1,6 +1,6 @@
 //! The part of the announcer that uses the API server: the caches, and the writer of the `Announced` condition.
 
-mod facts;
+mod cached;
 mod state;
 mod writer;
 
@@ -17,7 +17,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-pub(crate) use facts::Scope;
+pub(crate) use cached::Scope;
 use state::State;
 use writer::ConditionWriter;
 
@@ -86,7 +86,7 @@ impl Cluster {
             tokio::select! {
                 () = changed.notified() => send_changes(false),
                 report = reports.recv() => match report {
-                    Some(Report::Standings(standings)) => self.0.lock().set_standings(standings),
+                    Some(Report::Standings(election_results)) => self.0.lock().set_election_results(election_results),
                     Some(Report::Membership(membership)) => {
                         if membership.has_joined && starting.take().is_some() {
                             tracing::info!("joined the election");

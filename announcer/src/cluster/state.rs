@@ -20,11 +20,11 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::facts::{self, Scope, ServiceFacts, SliceFacts};
+use super::cached::{self, CachedService, CachedSlice, Scope};
 use crate::metrics::AnnouncerMetrics;
-use crate::plan::candidates::{Eligible, Endpoint, NodeFacts, Obstacle, User, eligible};
+use crate::plan::candidates::{CachedNode, Eligible, Endpoint, Obstacle, User, eligible};
 use crate::plan::condition::{AddressState, NO_ADVERTISEMENT, Verdict, Writer, verdict};
-use crate::plan::model::{Membership, NodeId, Standing};
+use crate::plan::model::{ElectionResult, Membership, NodeId};
 use crate::wire::frame::PORT;
 
 type Watched<K> = WatchEvent<Lenient<K>>;
@@ -32,7 +32,7 @@ type Watched<K> = WatchEvent<Lenient<K>>;
 /// An address that takes part in the election.
 struct Tracked {
     eligible: Result<Eligible, Obstacle>,
-    standing: Standing,
+    election_result: ElectionResult,
     /// The advertisements of the last pool that contained the address. They still apply when that pool shrinks or is deleted.
     advertisements: Option<Vec<Advertisement>>,
     was_announced: bool,
@@ -65,9 +65,9 @@ pub(super) struct State {
     scope: Scope,
     metrics: AnnouncerMetrics,
     queue: Arc<WorkQueue>,
-    pub(super) services: Cache<ServiceFacts>,
-    slices: Cache<SliceFacts>,
-    nodes: Cache<NodeFacts>,
+    pub(super) services: Cache<CachedService>,
+    slices: Cache<CachedSlice>,
+    nodes: Cache<CachedNode>,
     own_pools: Cache<LoadBalancerPool>,
     metallb_pools: Cache<IPAddressPool>,
     advertisements: Cache<L2Advertisement>,
@@ -138,7 +138,7 @@ impl State {
     }
 
     pub(super) fn slice_event(&mut self, event: Watched<EndpointSlice>) {
-        for (name, old) in self.slices.apply(event, facts::slice) {
+        for (name, old) in self.slices.apply(event, cached::slice) {
             let old = old.map(|old| old.service);
             let new = self.slices.get(&name).map(|new| new.service.clone());
             if let Some(service) = &old {
@@ -227,11 +227,13 @@ impl State {
             if old.as_ref().map(|old| &old.eligible) != eligible.as_ref() {
                 self.changes.push((address, eligible.map(Result::unwrap_or_default)));
                 // The cause of the vacancy may be gone.
-                if let Some(new) = new.as_mut().filter(|new| matches!(new.standing, Standing::Vacant { .. }))
+                if let Some(new) =
+                    new.as_mut().filter(|new| matches!(new.election_result, ElectionResult::Vacant { .. }))
                 {
-                    new.standing = Standing::Electing;
+                    new.election_result = ElectionResult::Electing;
                 }
-                let [before, after] = [&old, &new].map(|tracked| tracked.as_ref().map(|one| &one.standing));
+                let [before, after] =
+                    [&old, &new].map(|tracked| tracked.as_ref().map(|one| &one.election_result));
                 self.record(address, before, after);
                 let no_endpoints = Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false });
                 let count = |tracked: &Option<Tracked>| {
@@ -243,7 +245,7 @@ impl State {
         }
     }
 
-    fn users(&self, address: IpAddr) -> impl Iterator<Item = (&ObjectName, &ServiceFacts)> {
+    fn users(&self, address: IpAddr) -> impl Iterator<Item = (&ObjectName, &CachedService)> {
         let from = self.services_by_address.range((address, ObjectName::new("", ""))..);
         from.take_while(move |(used, _)| *used == address)
             .filter_map(|(_, name)| self.services.get_key_value(name))
@@ -273,7 +275,7 @@ impl State {
         let eligible = self.eligible(address, &services, advertisements.as_deref());
         Some(Tracked {
             eligible: eligible.map(|eligible| Eligible { was_announced, ..eligible }),
-            standing: old.map_or(Standing::Electing, |old| old.standing.clone()),
+            election_result: old.map_or(ElectionResult::Electing, |old| old.election_result.clone()),
             advertisements,
             was_announced,
         })
@@ -284,7 +286,7 @@ impl State {
     fn eligible(
         &self,
         address: IpAddr,
-        services: &[(&ObjectName, &ServiceFacts)],
+        services: &[(&ObjectName, &CachedService)],
         advertisements: Option<&[Advertisement]>,
     ) -> Result<Eligible, Obstacle> {
         if let Some((name, _)) = self.nodes.iter().find(|(_, node)| node.addresses.contains(&address)) {
@@ -329,10 +331,10 @@ impl State {
         best
     }
 
-    pub(super) fn set_standings(&mut self, standings: Vec<(IpAddr, Standing)>) {
-        for (address, new) in standings {
+    pub(super) fn set_election_results(&mut self, election_results: Vec<(IpAddr, ElectionResult)>) {
+        for (address, new) in election_results {
             let Some(tracked) = self.tracked.get_mut(&address) else { continue };
-            let old = std::mem::replace(&mut tracked.standing, new.clone());
+            let old = std::mem::replace(&mut tracked.election_result, new.clone());
             self.record(address, Some(&old), Some(&new));
         }
     }
@@ -385,22 +387,23 @@ impl State {
             let own = [sent.map(|sent| &sent.message), written];
             let stored = service.announced.as_ref().filter(|stored| stored.status == "True");
             let is_stored = stored.is_some_and(|stored| own.contains(&Some(&stored.message)));
-            first.is_some_and(|first| first.standing == Standing::Abandoned) && (is_in_flight || is_stored)
+            first.is_some_and(|first| first.election_result == ElectionResult::Abandoned)
+                && (is_in_flight || is_stored)
         })
     }
 
     /// Logs a change of an address's election result, updates the metrics, and enqueues the Services that use the address.
-    fn record(&self, address: IpAddr, old: Option<&Standing>, new: Option<&Standing>) {
+    fn record(&self, address: IpAddr, old: Option<&ElectionResult>, new: Option<&ElectionResult>) {
         self.metrics.update(address, old, new);
         let node = self.scope.node_name.as_str();
         let user = self.users(address).next().map(|(name, _)| name);
         let (namespace, service) = user.map(|name| (&*name.namespace, &*name.name)).unzip();
         match (old, new) {
-            (Some(Standing::Held { .. }), Some(Standing::Held { .. })) => {}
-            (_, Some(Standing::Held { interfaces, .. })) => {
+            (Some(ElectionResult::Held { .. }), Some(ElectionResult::Held { .. })) => {}
+            (_, Some(ElectionResult::Held { interfaces, .. })) => {
                 tracing::info!(namespace, service, %address, node, interface = interfaces.join(","), "announcing");
             }
-            (Some(Standing::Held { .. }), _) => {
+            (Some(ElectionResult::Held { .. }), _) => {
                 tracing::info!(namespace, service, %address, node, "no longer announcing");
             }
             _ => {}
@@ -411,12 +414,12 @@ impl State {
     }
 
     /// Returns the desired condition of a Service. Call [`Self::refresh`] first.
-    pub(super) fn wanted(&self, name: &ObjectName, service: &ServiceFacts) -> Wanted {
+    pub(super) fn wanted(&self, name: &ObjectName, service: &CachedService) -> Wanted {
         let states = service.addresses.iter().filter_map(|&address| {
-            let Tracked { eligible, standing, advertisements, .. } = self.tracked.get(&address)?;
-            let holder = match standing {
-                Standing::Held { .. } => Some(NodeId::of(&self.scope.node_name)),
-                Standing::HeldBy(node, _) => Some(*node),
+            let Tracked { eligible, election_result, advertisements, .. } = self.tracked.get(&address)?;
+            let holder = match election_result {
+                ElectionResult::Held { .. } => Some(NodeId::of(&self.scope.node_name)),
+                ElectionResult::HeldBy(node, _) => Some(*node),
                 _ => None,
             };
             // A holder that is not a candidate is about to be replaced.
@@ -426,7 +429,7 @@ impl State {
             let serves = |node| self.endpoints(name, address).get(&node).is_some_and(|best| best.serves());
             let is_held_for_others = holder.is_some_and(|holder| !serves(holder));
             let (obstacle, advertisements) = (eligible.as_ref().err(), advertisements.as_deref());
-            Some(AddressState { address, obstacle, standing, advertisements, is_held_for_others })
+            Some(AddressState { address, obstacle, election_result, advertisements, is_held_for_others })
         });
         let states: Vec<_> = states.collect();
         if states.is_empty() && self.membership.is_reporter {
@@ -444,10 +447,13 @@ impl State {
     }
 
     /// Returns the value of the annotation that lists the addresses of a Service that need no further check for conflicts.
-    pub(super) fn announced_record(&self, service: &ServiceFacts) -> Option<String> {
-        let is_announced = |address: &&IpAddr| match self.tracked.get(address).map(|one| &one.standing) {
-            Some(Standing::Held { .. } | Standing::HeldBy(..) | Standing::Abandoned) => true,
-            Some(Standing::Conflict(_)) | None => false,
+    pub(super) fn announced_record(&self, service: &CachedService) -> Option<String> {
+        let is_announced = |address: &&IpAddr| match self.tracked.get(address).map(|one| &one.election_result)
+        {
+            Some(ElectionResult::Held { .. } | ElectionResult::HeldBy(..) | ElectionResult::Abandoned) => {
+                true
+            }
+            Some(ElectionResult::Conflict(_)) | None => false,
             Some(_) => service.announced_addresses.contains(address),
         };
         let listed: Vec<_> = service.addresses.iter().filter(is_announced).map(IpAddr::to_string).collect();

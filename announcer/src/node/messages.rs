@@ -7,7 +7,7 @@ use nix::sys::socket::LinkAddr;
 
 use crate::plan::candidates::Eligible;
 use crate::plan::interfaces::Interface;
-use crate::plan::model::{Families, Forward, Membership, NodeId, Standing};
+use crate::plan::model::{ElectionResult, Families, Forward, Membership, NodeId};
 use crate::plan::rank::ProxyState;
 
 /// A message to the thread.
@@ -39,7 +39,7 @@ pub(crate) enum Input {
 /// A message from the thread. The thread does not log, because a full pipe would block it.
 #[derive(Debug)]
 pub(crate) enum Report {
-    Standings(Vec<(IpAddr, Standing)>),
+    Standings(Vec<(IpAddr, ElectionResult)>),
     Membership(Membership),
     /// The pairs of an address and a previous holder to which this node forwards that address's connections.
     Forwarding(BTreeSet<(IpAddr, NodeId)>),

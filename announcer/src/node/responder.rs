@@ -22,10 +22,10 @@ use crate::metrics::AnnouncerMetrics;
 use crate::plan::candidates::Eligible;
 use crate::plan::election::{Election, Notice, Output, Setup};
 use crate::plan::interfaces::{Allowed, Interface, remember_failed};
-use crate::plan::model::{ClusterId, Families, Heartbeat, LinkId, Mac, NodeId, ProcessId, Standing};
+use crate::plan::model::{ClusterId, ElectionResult, Families, Heartbeat, LinkId, Mac, NodeId, ProcessId};
 use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
-use crate::wire::frame::{Question, Statement, Station, solicited_node};
+use crate::wire::frame::{Query, Statement, Station, solicited_node};
 
 /// How many frames of a link are read before the election advances, so that a flood cannot stop the heartbeats.
 const BATCH: usize = 2000;
@@ -66,7 +66,7 @@ pub(crate) fn start(
 }
 
 /// An address that takes part in the election.
-struct Known {
+struct AddressEntry {
     eligible: Eligible,
     /// The interfaces that were chosen for the address.
     chosen: Vec<(LinkId, Attachment)>,
@@ -77,7 +77,7 @@ struct Responder {
     cluster: ClusterId,
     election: Election,
     started: Instant,
-    addresses: BTreeMap<IpAddr, Known>,
+    addresses: BTreeMap<IpAddr, AddressEntry>,
     interfaces: Vec<Interface>,
     bind_addresses: BTreeMap<LinkId, LinkAddr>,
     links: BTreeMap<LinkId, Link>,
@@ -91,20 +91,20 @@ struct Responder {
 impl Responder {
     async fn run(mut self, mut inputs: UnboundedReceiver<Input>) {
         loop {
-            let (questions, has_more) = self.receive();
+            let (queries, has_more) = self.receive();
             let now = self.now();
             let output = self.election.advance(now);
             self.send(output);
             // ARP and NDP requests are answered last, because after a stall a later frame may show that another node has taken over.
-            for (index, question) in questions {
+            for (index, query) in queries {
                 if let Some((link, holder)) =
-                    self.links.get(&index).zip(self.election.answer(index, question.address))
+                    self.links.get(&index).zip(self.election.answer(index, query.address))
                 {
-                    link.send(&link.station.answer(question, holder));
+                    link.send(&link.station.answer(query, holder));
                 }
             }
             if let Some(farewell) = self.election.farewell(now) {
-                let abandoned = self.election.held().map(|address| (address, Standing::Abandoned));
+                let abandoned = self.election.held().map(|address| (address, ElectionResult::Abandoned));
                 self.report(Report::Standings(abandoned.collect()));
                 return self.broadcast(&farewell);
             }
@@ -129,8 +129,8 @@ impl Responder {
     }
 
     /// Passes the queued frames to the election. Returns the ARP and NDP requests among them, and whether more frames may be queued.
-    fn receive(&mut self) -> (Vec<(LinkId, Question)>, bool) {
-        let mut questions = Vec::new();
+    fn receive(&mut self) -> (Vec<(LinkId, Query)>, bool) {
+        let mut queries = Vec::new();
         let mut has_more = false;
         let mut buffer = [0; MAX_FRAME_BYTES];
         for (&index, link) in &self.links {
@@ -167,17 +167,17 @@ impl Responder {
                         link.send(&anonymous.probe(address, Some(mac)));
                     }
                     let is_gateway = self.interface(index).is_some_and(|one| one.gateways.contains(&address));
-                    if is_gateway && received.question.is_none() {
+                    if is_gateway && received.query.is_none() {
                         self.election.hear_gateway(index);
                     }
                 }
-                if let Some(check) = received.question.filter(|question| question.is_check && is_remote) {
-                    self.election.hear_check(index, check.address, check.asker_mac, now);
+                if let Some(check) = received.query.filter(|query| query.is_check && is_remote) {
+                    self.election.hear_check(index, check.address, check.requester_mac, now);
                 }
-                questions.extend(received.question.map(|question| (index, question)));
+                queries.extend(received.query.map(|query| (index, query)));
             }
         }
-        (questions, has_more)
+        (queries, has_more)
     }
 
     fn broadcast(&self, heartbeat: &Heartbeat) {
@@ -210,8 +210,8 @@ impl Responder {
             // If the thread has failed, moves proceed without their rules after a timeout.
             let _ = self.forwarder.send(Request::Install(forwards));
         }
-        if !output.standings.is_empty() {
-            self.report(Report::Standings(output.standings));
+        if !output.election_results.is_empty() {
+            self.report(Report::Standings(output.election_results));
         }
         if let Some(membership) = output.membership {
             self.report(Report::Membership(membership));
@@ -273,7 +273,7 @@ impl Responder {
             Input::Nodes(nodes) => self.election.set_nodes(nodes),
             Input::Proxy(state) => self.election.set_proxy(state),
             Input::EndpointsServed(address) => {
-                self.addresses.entry(address).and_modify(|known| known.awaits_proxy = false);
+                self.addresses.entry(address).and_modify(|entry| entry.awaits_proxy = false);
                 self.set_up(address);
             }
             Input::CanForward(families) => self.election.set_can_forward(families),
@@ -308,14 +308,14 @@ impl Responder {
             }
             awaits_proxy = is_new || before.awaits_proxy;
         }
-        self.addresses.insert(address, Known { eligible, chosen: Vec::new(), awaits_proxy });
+        self.addresses.insert(address, AddressEntry { eligible, chosen: Vec::new(), awaits_proxy });
     }
 
     /// Chooses the interfaces of these addresses, and passes the addresses to the election.
     fn update(&mut self, changed: &[IpAddr]) {
         for address in changed {
-            if let Some(known) = self.addresses.get_mut(address) {
-                known.chosen = known.eligible.interfaces.choose(*address, &self.interfaces);
+            if let Some(entry) = self.addresses.get_mut(address) {
+                entry.chosen = entry.eligible.interfaces.choose(*address, &self.interfaces);
             }
         }
         self.update_links();
@@ -328,18 +328,18 @@ impl Responder {
     }
 
     fn set_up(&mut self, address: IpAddr) {
-        let Some(known) = self.addresses.get(&address) else { return };
-        let open = known.chosen.iter().filter(|(index, _)| self.links.contains_key(index));
+        let Some(entry) = self.addresses.get(&address) else { return };
+        let open = entry.chosen.iter().filter(|(index, _)| self.links.contains_key(index));
         let used = open.clone().filter_map(|(index, _)| self.interface(*index));
         let setup = Setup {
-            eligible: known.eligible.clone(),
+            eligible: entry.eligible.clone(),
             links: used.clone().map(|one| one.index).collect(),
             link_names: used.clone().map(|one| one.name.clone()).collect(),
             attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
             is_broadcast: used.clone().any(|one| one.broadcasts_to(address)),
-            is_routed: known.eligible.interfaces.is_routed(address, used.clone()),
+            is_routed: entry.eligible.interfaces.is_routed(address, used.clone()),
             configured_on: self.interfaces.iter().find(|one| one.owns(address)).map(|one| one.name.clone()),
-            awaits_proxy: known.awaits_proxy,
+            awaits_proxy: entry.awaits_proxy,
         };
         self.election.set_address(address, setup, self.now());
     }
@@ -347,8 +347,8 @@ impl Responder {
     /// Listens on the interfaces of all addresses and of the default routes, so that nodes without an address are heard too.
     fn update_links(&mut self) {
         let mut groups: BTreeMap<LinkId, BTreeSet<_>> = BTreeMap::new();
-        for (address, known) in &self.addresses {
-            for (index, _) in &known.chosen {
+        for (address, entry) in &self.addresses {
+            for (index, _) in &entry.chosen {
                 let groups = groups.entry(*index).or_default();
                 if let IpAddr::V6(address) = address {
                     groups.insert(solicited_node(*address));

@@ -13,7 +13,7 @@ use super::rank::Placement;
 
 /// The fields of a Node that affect the election.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NodeFacts {
+pub(crate) struct CachedNode {
     pub(crate) id: NodeId,
     pub(crate) labels: Labels,
     pub(crate) addresses: Vec<IpAddr>,
@@ -82,7 +82,7 @@ pub(crate) struct Eligible {
 pub(crate) fn eligible<'a>(
     users: &[User<'_>],
     advertisements: &[Advertisement],
-    nodes: impl Iterator<Item = &'a NodeFacts>,
+    nodes: impl Iterator<Item = &'a CachedNode>,
     (own, seed): (NodeId, u64),
 ) -> Result<Eligible, Obstacle> {
     let applying: Vec<_> = advertisements

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use service_allocators::load_balancer::Advertisement;
 
 use super::candidates::Obstacle;
-use super::model::{Host, Lack, Membership, NodeId, Standing};
+use super::model::{Caveat, ElectionResult, Host, Membership, NodeId};
 
 pub(crate) const ANNOUNCED: &str = "Announced";
 pub(crate) const ADDRESS_CONFLICT: &str = "AddressConflict";
@@ -32,7 +32,7 @@ const NAME_INTERFACE: &str =
 pub(crate) struct AddressState<'a> {
     pub(crate) address: IpAddr,
     pub(crate) obstacle: Option<&'a Obstacle>,
-    pub(crate) standing: &'a Standing,
+    pub(crate) election_result: &'a ElectionResult,
     /// The advertisements of the address's pool, or `None` if that pool is no longer known.
     pub(crate) advertisements: Option<&'a [Advertisement]>,
     /// Whether the holder cannot serve this Service, and is a candidate only because of other Services that share the address.
@@ -63,14 +63,18 @@ pub(crate) struct Writer<'a> {
 pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Option<Verdict> {
     let first = addresses.first()?;
     let Membership { peers, has_link, is_reporter, .. } = writer.membership;
-    let writes = match first.standing {
-        Standing::Held { .. } | Standing::Abandoned => true,
-        Standing::Electing | Standing::HeldBy(..) => false,
-        Standing::Vacant { has_candidate } if first.obstacle.is_none() && writer.is_announced_elsewhere => {
+    let writes = match first.election_result {
+        ElectionResult::Held { .. } | ElectionResult::Abandoned => true,
+        ElectionResult::Electing | ElectionResult::HeldBy(..) => false,
+        ElectionResult::Vacant { has_candidate }
+            if first.obstacle.is_none() && writer.is_announced_elsewhere =>
+        {
             // A node that has no link, or that has no suitable interface and hears no peer, would not hear the holder either.
             is_reporter && (peers > 0 || (has_link && !has_candidate))
         }
-        Standing::Vacant { .. } | Standing::Configured(_) | Standing::Conflict(_) => is_reporter,
+        ElectionResult::Vacant { .. } | ElectionResult::Configured(_) | ElectionResult::Conflict(_) => {
+            is_reporter
+        }
     };
     if !writes {
         return None;
@@ -80,15 +84,16 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
     Some(Verdict {
         reason: reasons.into_iter().find(|reason| *reason != ANNOUNCED).unwrap_or(ANNOUNCED),
         message: messages.join("; "),
-        warning: addresses.iter().find_map(|state| match state.standing {
-            Standing::Held { rival: Some(_), .. } => Some(ADDRESS_CONFLICT),
-            Standing::Held { lack: Some(Lack::Reception | Lack::Proxy | Lack::HostAddress), .. } => {
-                Some(DEGRADED)
-            }
+        warning: addresses.iter().find_map(|state| match state.election_result {
+            ElectionResult::Held { rival: Some(_), .. } => Some(ADDRESS_CONFLICT),
+            ElectionResult::Held {
+                caveat: Some(Caveat::Reception | Caveat::Proxy | Caveat::HostAddress),
+                ..
+            } => Some(DEGRADED),
             _ => None,
         }),
-        is_doubtful: match first.standing {
-            Standing::Held { is_doubtful, .. } => *is_doubtful,
+        is_doubtful: match first.election_result {
+            ElectionResult::Held { is_doubtful, .. } => *is_doubtful,
             _ => peers == 0,
         },
     })
@@ -96,7 +101,7 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
 
 fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static str, String)> {
     let (address, node) = (state.address, writer.node_name);
-    let (reason, cause) = match (state.obstacle, state.standing) {
+    let (reason, cause) = match (state.obstacle, state.election_result) {
         (Some(Obstacle::NodeAddress(node)), _) => {
             (ADDRESS_CONFLICT, format!("it is an address of Node {node}"))
         }
@@ -112,53 +117,55 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
             "NoLocalEndpoint",
             "externalTrafficPolicy is Local, and no node has an endpoint that serves".to_owned(),
         ),
-        (None, Standing::Electing) => return None,
-        (None, Standing::Held { .. } | Standing::HeldBy(..)) if state.is_held_for_others => {
+        (None, ElectionResult::Electing) => return None,
+        (None, ElectionResult::Held { .. } | ElectionResult::HeldBy(..)) if state.is_held_for_others => {
             let message = format!(
                 "{address} is announced for another Service that shares it, but externalTrafficPolicy is Local, and \
                  this Service has no endpoint that serves on that node"
             );
             return Some(("NoLocalEndpoint", message));
         }
-        (None, Standing::Held { interfaces, rival, lack, .. }) => {
-            let lack = match lack {
+        (None, ElectionResult::Held { interfaces, rival, caveat, .. }) => {
+            let caveat = match caveat {
                 None => "",
-                Some(Lack::Reception) => ", although it receives nothing there, not even from the gateway",
-                Some(Lack::Proxy) => ", although its Service proxy fails its health check",
-                Some(Lack::HostAddress) => {
+                Some(Caveat::Reception) => ", although it receives nothing there, not even from the gateway",
+                Some(Caveat::Proxy) => ", although its Service proxy fails its health check",
+                Some(Caveat::HostAddress) => {
                     ", although hosts there cannot connect to their subnet's broadcast address, so request another one"
                 }
-                Some(Lack::Subnet) => &format!(", {FALLBACK} {NAME_INTERFACE}"),
-                Some(Lack::RoutedSubnet) => &format!(", {ROUTED} {NAME_INTERFACE}"),
+                Some(Caveat::Subnet) => &format!(", {FALLBACK} {NAME_INTERFACE}"),
+                Some(Caveat::RoutedSubnet) => &format!(", {ROUTED} {NAME_INTERFACE}"),
             };
             let rival = rival.map(|host| describe_host(host, "answers for it too", writer));
             let rival = rival.map(|rival| format!(", but {rival}")).unwrap_or_default();
             let names = interfaces.join(", ");
-            return Some((ANNOUNCED, format!("node {node} announces {address} on {names}{lack}{rival}")));
+            return Some((ANNOUNCED, format!("node {node} announces {address} on {names}{caveat}{rival}")));
         }
-        (None, Standing::Abandoned) => {
+        (None, ElectionResult::Abandoned) => {
             (NO_ANNOUNCER, format!("the announcer on node {node} stopped, and no other took over"))
         }
-        (None, Standing::HeldBy(holder, lack)) => {
+        (None, ElectionResult::HeldBy(holder, caveat)) => {
             let holder = (writer.name_of)(*holder)?;
-            let place = match lack {
-                Some(Lack::Subnet) => &format!(" on {FALLBACK} {NAME_INTERFACE}"),
-                Some(Lack::RoutedSubnet) => {
+            let place = match caveat {
+                Some(Caveat::Subnet) => &format!(" on {FALLBACK} {NAME_INTERFACE}"),
+                Some(Caveat::RoutedSubnet) => {
                     &format!(", to which node {node} has only a direct route {NAME_INTERFACE}")
                 }
                 _ => "",
             };
             return Some((ANNOUNCED, format!("node {holder} announces {address}{place}")));
         }
-        (None, Standing::Conflict(host)) => {
+        (None, ElectionResult::Conflict(host)) => {
             (ADDRESS_CONFLICT, describe_host(*host, "already answers for it", writer))
         }
-        (None, Standing::Configured(interface)) => {
+        (None, ElectionResult::Configured(interface)) => {
             let remedy = "remove it from that interface if the announcers should manage it";
             (NO_INTERFACE, format!("node {node} has it on {interface}, so its kernel answers; {remedy}"))
         }
-        (None, Standing::Vacant { has_candidate: true }) => (NO_INTERFACE, describe_missing_interface(state)),
-        (None, Standing::Vacant { has_candidate: false }) => {
+        (None, ElectionResult::Vacant { has_candidate: true }) => {
+            (NO_INTERFACE, describe_missing_interface(state))
+        }
+        (None, ElectionResult::Vacant { has_candidate: false }) => {
             let cause = "no announcer is heard from any eligible node";
             ("NoEligibleNode", format!("{cause}; a node is not eligible if it {EXCLUSIONS}"))
         }

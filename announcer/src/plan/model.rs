@@ -192,7 +192,7 @@ pub(crate) struct Host {
 
 /// Why the holder of an address may be unable to serve it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub(crate) enum Caveat {
     /// The gateway used to answer on the link, and now nothing arrives there.
     Reception,
     Proxy,
@@ -206,20 +206,20 @@ pub(crate) enum Lack {
 
 /// The result of the election of an address, as one process sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum ElectionResult {
     Electing,
     /// This process answers for the address. `rival` is another host that answers too.
     Held {
         interfaces: Vec<String>,
         rival: Option<Host>,
-        lack: Option<Lack>,
+        caveat: Option<Caveat>,
         /// Whether a better holder may exist that this process cannot hear.
         is_doubtful: bool,
     },
     /// This process held the address, and is exiting without a successor.
     Abandoned,
     /// Another node answers for the address. The second field is set if its interface may not lead to the clients.
-    HeldBy(NodeId, Option<Lack>),
+    HeldBy(NodeId, Option<Caveat>),
     /// No announcer answers for the address, and it is configured on this node's interface with this name.
     Configured(String),
     /// Another host answers for the address, so no announcer does.

@@ -3,10 +3,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{Advertisement, Labels, Pool};
 
-use super::candidates::{Endpoint, NodeFacts, Obstacle, User, eligible};
+use super::candidates::{CachedNode, Endpoint, Obstacle, User, eligible};
 use super::condition::{AddressState, Writer, verdict};
 use super::interfaces::{Allowed, Interface, remember_failed};
-use super::model::{Host, Mac, Membership, NodeId, Standing};
+use super::model::{ElectionResult, Host, Mac, Membership, NodeId};
 use super::rank::Attachment;
 use super::timers::{Timers, TimersError};
 
@@ -15,7 +15,7 @@ fn candidates(
     services: &[Option<&[(u64, Endpoint)]>],
     advertisements: &[Advertisement],
 ) -> Result<Vec<u64>, Obstacle> {
-    let nodes = [0, 1, 2].map(|number| NodeFacts {
+    let nodes = [0, 1, 2].map(|number| CachedNode {
         id: NodeId(number),
         labels: [("n".to_owned(), number.to_string())].into(),
         addresses: Vec::new(),
@@ -166,12 +166,12 @@ fn of_two_interfaces_in_one_subnet_only_the_one_with_the_route_is_used() {
 
 #[test]
 fn only_the_holder_of_the_first_address_or_a_connected_reporter_writes_the_condition() {
-    let reason = |standings: &[Standing], peers, has_link, is_reporter| {
-        let states = standings.iter().map(|standing| AddressState {
+    let reason = |election_results: &[ElectionResult], peers, has_link, is_reporter| {
+        let states = election_results.iter().map(|election_result| AddressState {
             address: [10, 0, 0, 1].into(),
             obstacle: None,
             advertisements: None,
-            standing,
+            election_result,
             is_held_for_others: false,
         });
         let membership = Membership { has_joined: true, peers, blocked_peers: 0, has_link, is_reporter };
@@ -179,17 +179,18 @@ fn only_the_holder_of_the_first_address_or_a_connected_reporter_writes_the_condi
             Writer { node_name: "n1", membership, is_announced_elsewhere: true, name_of: &|_| Some("n2") };
         verdict(&states.collect::<Vec<_>>(), &writer).map(|verdict| verdict.reason)
     };
-    let held = Standing::Held { interfaces: Vec::new(), rival: None, lack: None, is_doubtful: false };
-    let other = Standing::HeldBy(NodeId(2), None);
-    assert_eq!(reason(&[Standing::Abandoned], 0, true, false), Some("NoAnnouncer"));
+    let held = ElectionResult::Held { interfaces: Vec::new(), rival: None, caveat: None, is_doubtful: false };
+    let other = ElectionResult::HeldBy(NodeId(2), None);
+    assert_eq!(reason(&[ElectionResult::Abandoned], 0, true, false), Some("NoAnnouncer"));
     assert_eq!(reason(&[held.clone(), other.clone()], 1, true, false), Some("Announced"));
     assert_eq!(reason(&[other, held.clone()], 1, true, true), None);
-    assert_eq!(reason(&[held.clone(), Standing::Electing], 1, true, true), None);
+    assert_eq!(reason(&[held.clone(), ElectionResult::Electing], 1, true, true), None);
     assert_eq!(
-        reason(&[held, Standing::Conflict(Host { mac: Mac([2; 6]), node: None })], 1, true, false),
+        reason(&[held, ElectionResult::Conflict(Host { mac: Mac([2; 6]), node: None })], 1, true, false),
         Some("AddressConflict")
     );
-    let [no_interface, no_node] = [true, false].map(|has_candidate| [Standing::Vacant { has_candidate }]);
+    let [no_interface, no_node] =
+        [true, false].map(|has_candidate| [ElectionResult::Vacant { has_candidate }]);
     assert_eq!(reason(&no_interface, 1, true, true), Some("NoInterface"));
     assert_eq!(reason(&no_interface, 1, true, false), None);
     assert_eq!(reason(&no_interface, 0, true, true), None);

@@ -29,17 +29,17 @@ const SIGNATURE_OPTION: u8 = 253;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) source: Mac,
-    pub(crate) question: Option<Question>,
+    pub(crate) query: Option<Query>,
     pub(crate) statement: Option<Statement>,
     pub(crate) heartbeat: Option<(Neighbour, Heartbeat)>,
 }
 
 /// An ARP request or a neighbour solicitation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct Query {
     pub(crate) address: IpAddr,
-    asker: IpAddr,
-    pub(crate) asker_mac: Mac,
+    requester: IpAddr,
+    pub(crate) requester_mac: Mac,
     /// Whether the host wants the address for itself, and would give it up after a reply.
     pub(crate) is_check: bool,
 }
@@ -84,7 +84,7 @@ impl Station {
     pub(crate) fn read(&self, frame: &[u8]) -> Result<Received, Malformed> {
         let (ethernet, payload) = Ethernet2Header::from_slice(frame).map_err(|_| Malformed)?;
         let mut received =
-            Received { source: Mac(ethernet.source), question: None, statement: None, heartbeat: None };
+            Received { source: Mac(ethernet.source), query: None, statement: None, heartbeat: None };
         require(!is_multicast(received.source))?;
         match ethernet.ether_type {
             EtherType::ARP => self.read_arp(payload, &mut received)?,
@@ -94,8 +94,7 @@ impl Station {
         }
         // A switch floods frames for a station that it does not know, such as a failed holder.
         let destination = Mac(ethernet.destination);
-        received.question =
-            received.question.filter(|_| destination == self.mac || is_multicast(destination));
+        received.query = received.query.filter(|_| destination == self.mac || is_multicast(destination));
         Ok(received)
     }
 
@@ -114,8 +113,12 @@ impl Station {
         if arp.operation == ArpOperation::REQUEST && sender != target {
             require(!is_multicast(mac))?;
             let is_check = sender.is_unspecified() && !trailer.starts_with(&self.cluster.0.to_be_bytes());
-            received.question =
-                Some(Question { address: target.into(), asker: sender.into(), asker_mac: mac, is_check });
+            received.query = Some(Query {
+                address: target.into(),
+                requester: sender.into(),
+                requester_mac: mac,
+                is_check,
+            });
         }
         let holder = heartbeat::signer(self.cluster, trailer);
         // An ARP proxy ignores ARP probes. Gratuitous replies, and some hosts' replies to a probe, have their sender as the target.
@@ -150,14 +153,15 @@ impl Station {
             }
             body = rest;
         }
-        let (address, asker) = (target.into(), header.source_addr());
+        let (address, requester) = (target.into(), header.source_addr());
         let is_duplicate_check = mac.is_none() && header.destination_addr() == solicited_node(target);
         let mac = mac.unwrap_or(received.source);
         match icmp.icmp_type() {
             Icmpv6Type::NeighborSolicitation => {
-                let is_check = asker.is_unspecified();
+                let is_check = requester.is_unspecified();
                 require((is_duplicate_check || !is_check) && !is_multicast(mac))?;
-                received.question = Some(Question { address, asker: asker.into(), asker_mac: mac, is_check });
+                received.query =
+                    Some(Query { address, requester: requester.into(), requester_mac: mac, is_check });
             }
             Icmpv6Type::NeighborAdvertisement(flags) => {
                 require(!(flags.solicited && header.destination_addr().is_multicast()))?;
@@ -230,13 +234,13 @@ impl Station {
         }
     }
 
-    pub(crate) fn answer(&self, question: Question, holder: Holder) -> Vec<u8> {
-        match (question.address, question.asker) {
-            (IpAddr::V4(address), IpAddr::V4(asker)) => {
-                self.arp(ArpOperation::REPLY, address, (question.asker_mac, asker), Some(holder))
+    pub(crate) fn answer(&self, query: Query, holder: Holder) -> Vec<u8> {
+        match (query.address, query.requester) {
+            (IpAddr::V4(address), IpAddr::V4(requester)) => {
+                self.arp(ArpOperation::REPLY, address, (query.requester_mac, requester), Some(holder))
             }
-            (IpAddr::V6(address), IpAddr::V6(asker)) if !asker.is_unspecified() => {
-                self.advertisement(address, (question.asker_mac, asker), holder)
+            (IpAddr::V6(address), IpAddr::V6(requester)) if !requester.is_unspecified() => {
+                self.advertisement(address, (query.requester_mac, requester), holder)
             }
             (address, _) => self.announcement(address, holder, None),
         }

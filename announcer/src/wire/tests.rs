@@ -163,7 +163,7 @@ fn heartbeats_of_earlier_releases_are_read_and_later_ones_only_add_flags_and_tra
 #[test]
 fn the_arp_probe_of_a_peer_is_not_mistaken_for_conflict_detection() {
     let frame = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..station(1) }.probe([192, 0, 2, 100].into(), None);
-    let is_check = |frame| station(2).read(frame).unwrap().question.unwrap().is_check;
+    let is_check = |frame| station(2).read(frame).unwrap().query.unwrap().is_check;
     assert!(!is_check(&frame));
     assert!(is_check(&frame[..42]));
 }
@@ -172,7 +172,7 @@ fn the_arp_probe_of_a_peer_is_not_mistaken_for_conflict_detection() {
 fn arp_with_the_hardware_type_of_ieee_802_is_answered() {
     let mut frame = station(1).probe([192, 0, 2, 100].into(), None);
     frame[15] = 6;
-    assert!(station(2).read(&frame).unwrap().question.is_some());
+    assert!(station(2).read(&frame).unwrap().query.is_some());
 }
 
 proptest! {
@@ -189,16 +189,16 @@ proptest! {
     #[test]
     fn a_probe_gets_a_signed_reply(address in addresses(), is_unicast: bool) {
         let frame = station(1).probe(address, is_unicast.then_some(station(2).mac));
-        prop_assert_eq!(station(3).read(&frame).unwrap().question.is_none(), is_unicast);
+        prop_assert_eq!(station(3).read(&frame).unwrap().query.is_none(), is_unicast);
         let probe = station(2).read(&frame).unwrap();
         prop_assert_eq!(probe.statement.map(|sender| sender.address), address.is_ipv4().then(|| station(1).ipv4.into()));
-        prop_assert!(!probe.question.unwrap().is_check);
-        let answer = station(2).answer(probe.question.unwrap(), HOLDER);
-        let asker = address.is_ipv4().then(|| station(1).ipv4.into());
-        for (frame, proxied_to) in [(answer, asker), (station(2).announcement(address, HOLDER, None), None)] {
+        prop_assert!(!probe.query.unwrap().is_check);
+        let answer = station(2).answer(probe.query.unwrap(), HOLDER);
+        let requester = address.is_ipv4().then(|| station(1).ipv4.into());
+        for (frame, proxied_to) in [(answer, requester), (station(2).announcement(address, HOLDER, None), None)] {
             let statement = Statement { address, mac: station(2).mac, holder: Some(HOLDER), proxied_to };
             let received = station(1).read(&frame).unwrap();
-            prop_assert_eq!((received.question, received.statement), (None, Some(statement)));
+            prop_assert_eq!((received.query, received.statement), (None, Some(statement)));
             let foreign = Station { cluster: ClusterId(8), ..station(1) }.read(&frame).unwrap();
             prop_assert_eq!(foreign.statement, Some(Statement { holder: None, ..statement }));
         }
@@ -206,8 +206,8 @@ proptest! {
 
     #[test]
     fn a_damaged_frame_is_dropped_or_answered_with_a_valid_one(frame in frames(), edits: [(Index, u8); 2], length: Option<Index>) {
-        if let Some(question) = station(2).read(&damage(frame, &edits, length)).ok().and_then(|read| read.question) {
-            let answer = station(1).read(&station(2).answer(question, HOLDER));
+        if let Some(query) = station(2).read(&damage(frame, &edits, length)).ok().and_then(|read| read.query) {
+            let answer = station(1).read(&station(2).answer(query, HOLDER));
             prop_assert!(answer.is_ok());
         }
     }

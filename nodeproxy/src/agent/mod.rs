@@ -8,11 +8,11 @@ mod messages;
 mod node_problem;
 mod overlaps;
 mod pod_ranges;
+mod port_handback;
 mod preflight;
 mod rehearsal;
 mod report;
 mod schedulers;
-mod stand_in;
 mod watches;
 
 use std::{

@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// The timeout for the requests about one kind.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the proxy would not work.
 #[derive(Debug, thiserror::Error)]
@@ -223,7 +223,7 @@ where
         let name = params.field_selector.as_deref().and_then(|fields| fields.strip_prefix("metadata.name="));
         Ok::<_, kube::Error>((list.items, is_watch_denied::<K>(client, name).await))
     };
-    let cause = match tokio::time::timeout(PATIENCE, requests).await {
+    let cause = match tokio::time::timeout(REQUEST_TIMEOUT, requests).await {
         Ok(Ok((objects, false))) => return Ok(objects),
         Ok(Ok((_, true))) => {
             return Err(PreflightError::Forbidden(format!(
@@ -236,7 +236,7 @@ where
         }
         Ok(Err(kube::Error::Api(status))) => status.message.clone(),
         Ok(Err(error)) => root_cause(&error),
-        Err(_) => format!("no response within {} s", PATIENCE.as_secs()),
+        Err(_) => format!("no response within {} s", REQUEST_TIMEOUT.as_secs()),
     };
     Err(PreflightError::Api { resource: K::plural(&()).into_owned(), cause })
 }
@@ -255,9 +255,9 @@ async fn is_watch_denied<K: Resource<DynamicType = ()>>(client: &Client, name: O
         ..SelfSubjectAccessReviewSpec::default()
     };
     let review = SelfSubjectAccessReview { spec, ..SelfSubjectAccessReview::default() };
-    let answer =
+    let response =
         Api::<SelfSubjectAccessReview>::all(client.clone()).create(&PostParams::default(), &review).await;
-    answer.is_ok_and(|review| review.status.is_some_and(|status| !status.allowed))
+    response.is_ok_and(|review| review.status.is_some_and(|status| !status.allowed))
 }
 
 fn root_cause(error: &dyn Error) -> String {

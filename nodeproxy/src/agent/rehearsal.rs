@@ -17,7 +17,7 @@ use crate::{sync::Known, track::Cluster};
 /// Extra memory that accounts for the parts that only a serving proxy has: its other threads, its servers and its metrics.
 const RESERVE: usize = 4 << 20;
 /// The timeout for all lists together.
-const PATIENCE: Duration = Duration::from_mins(3);
+const LIST_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Loads the cluster and the node's rules, and builds the first sync. That takes as much memory as a start, so a process that already
 /// serves the node must not call it.
@@ -25,12 +25,13 @@ pub async fn rehearse(client: &Client, settings: &Settings, options: &Options) -
     tracing::info!("building the rules without writing them; if the log ends here, raise the memory limit");
     // Pages of zeros would never become resident.
     let _reserve = black_box(vec![1_u8; RESERVE]);
-    let cluster = tokio::time::timeout(PATIENCE, load(client, settings, options)).await.map_err(|_| {
-        PreflightError::Api {
-            resource: "services and endpointslices".to_owned(),
-            cause: format!("the lists were not complete within {} s", PATIENCE.as_secs()),
-        }
-    })?;
+    let cluster =
+        tokio::time::timeout(LIST_TIMEOUT, load(client, settings, options)).await.map_err(|_| {
+            PreflightError::Api {
+                resource: "services and endpointslices".to_owned(),
+                cause: format!("the lists were not complete within {} s", LIST_TIMEOUT.as_secs()),
+            }
+        })?;
     let node = node_view(&cluster, settings, options)?;
     let rules = options.rules(&settings.rules, &node.info);
     Dataplane::rehearse(Known { cluster: &cluster, node: &node, settings: &rules }, settings, options)

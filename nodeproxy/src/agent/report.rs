@@ -45,7 +45,7 @@ pub(super) struct Reporter {
     recorder: Recorder,
     metrics: Metrics,
     stopped: bool,
-    refused: BTreeSet<ServiceKey>,
+    rejected: BTreeSet<ServiceKey>,
     node_problem: Option<NodeProblem>,
     last_edit: Instant,
     edits: usize,
@@ -65,7 +65,7 @@ impl Reporter {
             client,
             metrics,
             stopped: false,
-            refused: BTreeSet::new(),
+            rejected: BTreeSet::new(),
             node_problem: None,
             last_edit: Instant::now(),
             edits: 0,
@@ -96,7 +96,7 @@ impl Reporter {
             {
                 self.wrong_ranges.push(family);
                 tracing::warn!(
-                    "{mismatch}, so the proxy cannot tell pods from external clients, which affects masquerading and \
+                    "{mismatch}, so the proxy cannot distinguish pods from external clients, which affects masquerading and \
                      externalTrafficPolicy: Local; set --cluster-cidr (clusterCIDR) to the cluster's pod ranges, or choose \
                      another --detect-local-mode"
                 );
@@ -104,16 +104,16 @@ impl Reporter {
         }
     }
 
-    /// Reports a sync. `refused` are all Services that the kernel currently rejects.
+    /// Reports a sync. `rejected` are all Services that the kernel currently rejects.
     pub(super) fn synced(
         &mut self,
         report: &Report,
-        refused: &BTreeSet<ServiceKey>,
+        rejected: &BTreeSet<ServiceKey>,
         cluster: &Cluster,
         started: bool,
     ) {
-        self.refused.retain(|key| refused.contains(key));
-        self.metrics.refused.set(i64::try_from(refused.len()).unwrap_or(0));
+        self.rejected.retain(|key| rejected.contains(key));
+        self.metrics.refused.set(i64::try_from(rejected.len()).unwrap_or(0));
         let steps = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         self.metrics.transactions.inc_by(steps(report.transactions));
         self.metrics.steps.inc_by(steps(report.steps));
@@ -129,7 +129,7 @@ impl Reporter {
         }
         for (key, error) in &report.refused {
             self.metrics.failed(error.category());
-            if self.refused.insert(key.clone()) {
+            if self.rejected.insert(key.clone()) {
                 tracing::warn!(service = %key, %error, "failed to program a Service; retrying");
                 self.event(cluster, key, "FailedToProgramService", "Sync", error.to_string());
             }

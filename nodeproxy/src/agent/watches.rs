@@ -44,7 +44,7 @@ pub(super) enum Input {
     /// ServiceCIDRs could not be listed. They are optional, so this must not delay the first sync for long.
     NoCidrs {
         /// Whether the cause is permanent: ServiceCIDRs are not served, not permitted or not needed.
-        lasting: bool,
+        is_permanent: bool,
     },
 }
 
@@ -61,11 +61,11 @@ pub(super) struct Synced {
 impl Synced {
     pub(super) const fn record(&mut self, input: &Input) {
         match input {
-            Input::Service(seen) => self.services |= ends(seen),
-            Input::Slice(seen) => self.slices |= ends(seen),
-            Input::Node(seen) => self.node |= ends(seen),
-            Input::Cidr(seen) => self.cidrs |= ends(seen),
-            Input::NoCidrs { lasting } => self.cidrs |= *lasting || self.services,
+            Input::Service(seen) => self.services |= is_list_end(seen),
+            Input::Slice(seen) => self.slices |= is_list_end(seen),
+            Input::Node(seen) => self.node |= is_list_end(seen),
+            Input::Cidr(seen) => self.cidrs |= is_list_end(seen),
+            Input::NoCidrs { is_permanent } => self.cidrs |= *is_permanent || self.services,
         }
     }
 
@@ -76,7 +76,7 @@ impl Synced {
 }
 
 /// Whether the event marks the end of a list.
-const fn ends<K>(seen: &Seen<K>) -> bool {
+const fn is_list_end<K>(seen: &Seen<K>) -> bool {
     matches!(seen, Seen::ListEnds)
 }
 
@@ -114,7 +114,7 @@ pub(super) fn watches(
     // Only the main proxy drops traffic to unallocated cluster IPs.
     let cidrs = match settings.proxy_name {
         None => monitor.watch(client, Selectors::default(), Input::Cidr),
-        Some(_) => stream::once(ready(Input::NoCidrs { lasting: true })).boxed(),
+        Some(_) => stream::once(ready(Input::NoCidrs { is_permanent: true })).boxed(),
     };
     select_all([
         selected.take_until(monitor.selector_rejected.clone().cancelled_owned()).chain(all).boxed(),
@@ -126,7 +126,7 @@ pub(super) fn watches(
 }
 
 /// A cause that is normal for a short time, such as a closed connection, is logged once a watch has failed for this long.
-const LASTING: Duration = Duration::from_secs(2);
+const TRANSIENT_LIMIT: Duration = Duration::from_secs(2);
 
 /// Logs each cause of an outage once, and logs the recovery.
 struct Monitor {
@@ -177,8 +177,8 @@ impl Observer for Monitor {
                 return self.selector_rejected.cancel();
             }
             (ObjectKind::Cidrs, _) => {
-                let lasting = matches!(Cause::of_watch(error), Cause::NotServed | Cause::Denied(_));
-                let _ = self.notices.send(Input::NoCidrs { lasting });
+                let is_permanent = matches!(Cause::of_watch(error), Cause::NotServed | Cause::Denied(_));
+                let _ = self.notices.send(Input::NoCidrs { is_permanent });
             }
             _ => {}
         }
@@ -187,8 +187,9 @@ impl Observer for Monitor {
             return;
         };
         let cause = Cause::of_watch(error);
-        let passing = cause.is_usual() || (cause.worth_telling() > 1 && failure.duration < LASTING);
-        if !passing && self.logged.lock().insert(cause.clone()) {
+        let is_transient =
+            cause.is_usual() || (cause.worth_telling() > 1 && failure.duration < TRANSIENT_LIMIT);
+        if !is_transient && self.logged.lock().insert(cause.clone()) {
             tracing::warn!(kind = kind.resource(), lacks = cause.lacks(), %error, "{}", cause.words().trouble);
         } else {
             tracing::debug!(kind = kind.resource(), %error, "{}", cause.words().trouble);

@@ -47,7 +47,7 @@ impl Conntrack {
     pub(super) fn check(&mut self) -> Result<(), SocketError> {
         let mut buffer = Vec::new();
         message(&mut buffer, GET_STATISTICS, ACK, 0, &of_family(0), |_| {});
-        self.0.ask(&buffer, |_, _| {})
+        self.0.request(&buffer, |_, _| {})
     }
 
     /// Lists the UDP entries of a family for which `keep` returns true.
@@ -59,7 +59,7 @@ impl Conntrack {
         let mut buffer = Vec::new();
         message(&mut buffer, GET, DUMP, 0, &of_family(family_number(family)), |_| {});
         let mut found = Vec::new();
-        self.0.ask(&buffer, |_, body| found.extend(read(body).filter(|entry| keep(&entry.flow))))?;
+        self.0.request(&buffer, |_, body| found.extend(read(body).filter(|entry| keep(&entry.flow))))?;
         Ok(found)
     }
 

@@ -3,7 +3,7 @@
 //! Our proxies exclude each other with a lock. kube-proxy takes no lock, so this proxy searches for it at startup and whenever the kernel
 //! shows a sign of it. `docs/decisions/0022-one-writer-a-node.md` has the reasons and limits.
 
-mod lookout;
+mod detector;
 mod peers;
 mod search;
 mod successor;
@@ -18,7 +18,7 @@ use service_api::address::Family;
 use tokio::{net::UnixListener, runtime::Handle, task::JoinHandle, time::timeout};
 
 use crate::{config::Backend, migrate, names};
-use lookout::Lookout;
+use detector::Detector;
 use search::KubeProxy;
 pub(crate) use search::{HEALTH_PORT, METRICS_PORT, Search};
 use traces::Sign;
@@ -72,7 +72,7 @@ pub(crate) struct Handover {
     lock: Option<UnixListener>,
     /// An unprivileged process has the lock, so the proxy runs without it.
     ignores_lock: bool,
-    lookout: Lookout,
+    detector: Detector,
     search: Search,
     runtime: Handle,
     searching: Option<JoinHandle<Finding>>,
@@ -105,7 +105,7 @@ impl Handover {
             backend,
             lock: None,
             ignores_lock: false,
-            lookout: Lookout::new(families, backend),
+            detector: Detector::new(families, backend),
             search,
             runtime,
             searching: None,
@@ -142,17 +142,17 @@ impl Handover {
     /// Whether rules of kube-proxy's mode `iptables` or `ipvs` are on the node, and can serve what our table does not.
     pub(crate) fn has_previous_rules(&self) -> bool {
         let has_chains =
-            self.families.iter().any(|family| self.lookout.traces(*family).iptables_node_ports.is_some());
+            self.families.iter().any(|family| self.detector.traces(*family).iptables_node_ports.is_some());
         self.proxy_name.is_none()
             && self.backend == Backend::Nftables
             && (has_chains || migrate::has_ipvs_interface())
     }
 
     /// Checks the kernel for signs of kube-proxy. Call it before and after each write, with the transactions committed.
-    pub(crate) fn look(&mut self, own_transactions: usize) {
+    pub(crate) fn check(&mut self, own_transactions: usize) {
         if self.proxy_name.is_none() {
             let had_chains = self.has_iptables_chains();
-            let sign = self.lookout.look(own_transactions);
+            let sign = self.detector.check(own_transactions);
             self.notice(sign);
             let is_first_sync = self.backend == Backend::Nftables
                 && sign.is_none()
@@ -164,10 +164,10 @@ impl Handover {
         }
     }
 
-    /// The check that is too expensive for [`Self::look`].
-    pub(crate) async fn look_closely(&mut self) {
+    /// The check that is too expensive for [`Self::check`].
+    pub(crate) async fn check_thoroughly(&mut self) {
         if self.proxy_name.is_none() && self.role == Role::Serving {
-            let sign = self.lookout.look_at_legacy_iptables().await;
+            let sign = self.detector.check_legacy_iptables().await;
             self.notice(sign);
         }
     }
@@ -189,12 +189,12 @@ impl Handover {
     /// Completes when there is something to check, with the result of a search if one has finished. Cancel safe.
     pub(crate) async fn wake(&mut self) -> Option<Finding> {
         let Some(searching) = &mut self.searching else {
-            self.lookout.notified().await;
+            self.detector.notified().await;
             return None;
         };
         let finding = tokio::select! {
             finding = searching => finding.ok(),
-            () = self.lookout.notified() => return None,
+            () = self.detector.notified() => return None,
         };
         self.searching = None;
         if finding.is_none() {
@@ -205,7 +205,7 @@ impl Handover {
 
     /// Decides the role after a search.
     pub(crate) async fn decide(&mut self, Finding { found, began }: Finding) {
-        self.look(0);
+        self.check(0);
         // A single search that finds nothing may have coincided with a restart of kube-proxy.
         let absent = std::mem::replace(&mut self.kube_proxy, found).is_none() && self.kube_proxy.is_none();
         let present = self.kube_proxy.is_some();
@@ -315,7 +315,7 @@ impl Handover {
     ///
     /// A restarting kube-proxy finds its chains in place and so leaves no sign. It would never get its ports back.
     fn take_over(&mut self) {
-        let mut traces = self.families.iter().map(|family| self.lookout.traces(*family));
+        let mut traces = self.families.iter().map(|family| self.detector.traces(*family));
         let has_canary = traces.any(|traces| traces.canary.is_some() || traces.ipvs_canary.is_some());
         let knows_services = self.used.is_some();
         if !knows_services && (self.role == Role::Waiting || has_canary) {
@@ -396,7 +396,7 @@ impl Handover {
         // kube-proxy may serve only one family.
         let force = force || (self.has_served && self.since.elapsed() > GRACE);
         for family in std::mem::take(&mut self.leftovers) {
-            let traces = self.lookout.traces(family);
+            let traces = self.detector.traces(family);
             let complete = match theirs {
                 Some(Backend::Iptables) if traces.table.is_some() || shares_chains_with_ipvs => {
                     self.has_synced(family)

@@ -22,7 +22,7 @@ use crate::{config::Backend, health::IDENTITY};
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
 pub(crate) const METRICS_PORT: u16 = 10249;
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_LIMIT: u64 = 4 << 20;
 
 /// A running kube-proxy.
@@ -59,7 +59,7 @@ impl Search {
         let listeners = peers::listeners();
         let metrics = refine(&self.metrics, &listeners);
         let health = refine(&self.health, &listeners);
-        let (modes, checks) = join(ask(&metrics, "/proxyMode"), ask(&health, "/livez")).await;
+        let (modes, checks) = join(get_all(&metrics, "/proxyMode"), get_all(&health, "/livez")).await;
         let mut found = KubeProxy::default();
         for (address, body) in &modes {
             let backend = match body.as_deref() {
@@ -131,7 +131,7 @@ fn refine(candidates: &[SocketAddr], listeners: &[Listener]) -> Vec<SocketAddr> 
     refined
 }
 
-async fn ask(addresses: &[SocketAddr], path: &str) -> Vec<(SocketAddr, io::Result<String>)> {
+async fn get_all(addresses: &[SocketAddr], path: &str) -> Vec<(SocketAddr, io::Result<String>)> {
     let bodies = join_all(addresses.iter().map(|address| get(*address, path)).collect::<Vec<_>>()).await;
     addresses.iter().copied().zip(bodies).collect()
 }
@@ -147,7 +147,7 @@ async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
         let parts = response.split_once("\r\n\r\n").filter(|(head, _)| !head.contains(IDENTITY));
         Ok(parts.map(|(_, body)| body.to_owned()).unwrap_or_default())
     };
-    timeout(PATIENCE, exchange).await?
+    timeout(REQUEST_TIMEOUT, exchange).await?
 }
 
 /// The families whose first sync is done, according to kube-proxy's metrics. Older versions have one series for both.

@@ -13,7 +13,7 @@ impl Handover {
 
     pub(super) fn has_synced(&self, family: Family) -> bool {
         let Some(found) = &self.kube_proxy else { return false };
-        let traces = self.lookout.traces(family);
+        let traces = self.detector.traces(family);
         let has_chains = traces.iptables_node_ports.is_some();
         // Only metrics show the rules of legacy iptables and IPVS. Without metrics, the chains are the only evidence.
         let Some(synced) = &found.synced else { return has_chains };
@@ -41,7 +41,7 @@ impl Handover {
 
     /// Whether each family with Services has the chains of a complete sync in mode `iptables`.
     pub(super) fn has_iptables_chains(&self) -> bool {
-        self.used().iter().all(|family| self.lookout.traces(*family).iptables_node_ports.is_some())
+        self.used().iter().all(|family| self.detector.traces(*family).iptables_node_ports.is_some())
     }
 
     /// Whether rules of our back end carry a family's traffic, and kube-proxy does not replace them.
@@ -50,7 +50,7 @@ impl Handover {
             return false;
         };
         let has_rules = |family| {
-            let traces = self.lookout.traces(family);
+            let traces = self.detector.traces(family);
             if self.backend == Backend::Nftables {
                 traces.table.is_some()
             } else {

@@ -78,7 +78,7 @@ impl Reader {
     pub(super) fn generation(&mut self) -> Result<u32, SocketError> {
         let (mut request, mut generation) = (Vec::new(), None);
         message(&mut request, Kind::GetGeneration.number(), NLM_F_ACK, 0, &of_family(0), |_| {});
-        self.0.ask(&request, |_, body| generation = generation_of(body))?;
+        self.0.request(&request, |_, body| generation = generation_of(body))?;
         Ok(generation.unwrap_or(0))
     }
 
@@ -111,7 +111,7 @@ impl Reader {
                 drop(attrs.push_name_bytes(chain.as_bytes()));
             }
         });
-        let result = self.0.ask(&request, |_, body| {
+        let result = self.0.request(&request, |_, body| {
             let value = body.get(Nfgenmsg::len()..).and_then(|attrs| find_attr(attrs, attribute));
             handle = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
         });

@@ -65,7 +65,7 @@ pub struct HealthPorts {
 }
 
 #[derive(Clone)]
-struct Answer {
+struct PortState {
     service: ServiceKey,
     count: Arc<AtomicUsize>,
     health: Health,
@@ -183,10 +183,10 @@ impl HealthPorts {
         let _runtime = self.runtime.as_ref().map(Handle::enter);
         let socket = if is_dual_stack { dual_stack(address) } else { single_stack(address) }?;
         let count = Arc::new(AtomicUsize::new(count));
-        let answer =
-            Answer { service: service.clone(), count: Arc::clone(&count), health: self.health.clone() };
+        let state =
+            PortState { service: service.clone(), count: Arc::clone(&count), health: self.health.clone() };
         // Load balancers use different paths.
-        let router = Router::new().fallback(answered).with_state(answer);
+        let router = Router::new().fallback(respond).with_state(state);
         let task = tokio::spawn(async move {
             if let Err(error) = axum::serve(socket, router).await {
                 tracing::warn!(%error, %address, "a health check node port stopped serving");
@@ -211,9 +211,9 @@ fn places(wanted: &Wanted, addresses: impl Fn(Family) -> Option<Vec<IpAddr>>) ->
     places
 }
 
-async fn answered(State(answer): State<Answer>) -> Response {
-    let count = answer.count.load(Ordering::Relaxed);
-    let healthy = answer.health.is_healthy(Instant::now());
+async fn respond(State(state): State<PortState>) -> Response {
+    let count = state.count.load(Ordering::Relaxed);
+    let healthy = state.health.is_healthy(Instant::now());
     let status = if count > 0 && healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let headers = [
         // A connection that is kept alive would outlive the port, and miss the proxy that takes it over.
@@ -222,7 +222,7 @@ async fn answered(State(answer): State<Answer>) -> Response {
         (header::X_CONTENT_TYPE_OPTIONS.as_str(), "nosniff".to_owned()),
         (WEIGHT, count.to_string()),
     ];
-    (status, headers, body(&answer.service, count, healthy)).into_response()
+    (status, headers, body(&state.service, count, healthy)).into_response()
 }
 
 /// Formats the response body as kube-proxy does. Service names need no escaping.
@@ -245,12 +245,12 @@ mod tests {
 
     use super::*;
 
-    async fn ask(port: u16) -> String {
+    async fn get(port: u16) -> String {
         let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         stream.write_all(b"GET /any HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     /// A port that a listener can bind, and that the kernel gives to no other test while the socket lives.
@@ -273,7 +273,7 @@ mod tests {
             let wanted = Wanted { port, endpoints: families.iter().map(|family| (*family, 1)).collect() };
             let result = ports.set(&key, Some(wanted), addresses).await;
             assert_eq!(result.is_ok(), families.len() == 1);
-            assert!(ask(port).await.starts_with("HTTP/1.1 200"));
+            assert!(get(port).await.starts_with("HTTP/1.1 200"));
         }
     }
 
@@ -285,11 +285,14 @@ mod tests {
             |family| Some(if family == Family::V4 { vec![Ipv4Addr::LOCALHOST.into()] } else { vec![] });
         let wanted = |count| Some(Wanted { port, endpoints: [(Family::V4, count)].into() });
         ports.set(&key, wanted(2), local).await.unwrap();
-        let answer = ask(port).await;
-        assert!(answer.starts_with("HTTP/1.1 200 OK") && answer.contains("content-length: 116"), "{answer}");
-        assert!(answer.contains("x-load-balancing-endpoint-weight: 2"), "{answer}");
+        let response = get(port).await;
+        assert!(
+            response.starts_with("HTTP/1.1 200 OK") && response.contains("content-length: 116"),
+            "{response}"
+        );
+        assert!(response.contains("x-load-balancing-endpoint-weight: 2"), "{response}");
         ports.set(&key, wanted(0), local).await.unwrap();
-        assert!(ask(port).await.starts_with("HTTP/1.1 503"));
+        assert!(get(port).await.starts_with("HTTP/1.1 503"));
         ports.set(&key, None, local).await.unwrap();
         assert!(ports.is_empty());
     }

@@ -76,8 +76,8 @@ struct Text<'a> {
     chains: BTreeMap<String, Vec<String>>,
     services: Vec<String>,
     node_ports: Vec<String>,
-    refused_services: Vec<String>,
-    refused_outside: Vec<String>,
+    blocked_services: Vec<String>,
+    blocked_external: Vec<String>,
     firewall: Vec<String>,
     health: Vec<String>,
 }
@@ -90,8 +90,8 @@ impl<'a> Text<'a> {
             chains: BTreeMap::new(),
             services: Vec::new(),
             node_ports: Vec::new(),
-            refused_services: Vec::new(),
-            refused_outside: Vec::new(),
+            blocked_services: Vec::new(),
+            blocked_external: Vec::new(),
             firewall: Vec::new(),
             health: Vec::new(),
         }
@@ -129,9 +129,9 @@ impl<'a> Text<'a> {
             let to = format!("-m comment --comment \"assigned load balancer IP\" -d {}", host(ip));
             self.services.push(format!("{to} {ping} -j REDIRECT"));
             // The ICMP redirect for a client on the same link uses up the rate limit for an ICMP rejection.
-            self.refused_outside.push(format!("{to} -p tcp -j REJECT --reject-with tcp-reset"));
-            self.refused_outside.push(format!("{to} -j REJECT"));
-            self.refused_services.push(format!("{to} -m addrtype --src-type LOCAL -j REJECT"));
+            self.blocked_external.push(format!("{to} -p tcp -j REJECT --reject-with tcp-reset"));
+            self.blocked_external.push(format!("{to} -j REJECT"));
+            self.blocked_services.push(format!("{to} -m addrtype --src-type LOCAL -j REJECT"));
         }
     }
 
@@ -174,8 +174,8 @@ impl<'a> Text<'a> {
             let _ = writeln!(out, "-A {from} {new}-m comment --comment \"{comment}\" -j {to}");
         }
         list(&mut out, "KUBE-NODEPORTS", &self.health);
-        list(&mut out, "KUBE-SERVICES", &self.refused_services);
-        list(&mut out, "KUBE-EXTERNAL-SERVICES", &self.refused_outside);
+        list(&mut out, "KUBE-SERVICES", &self.blocked_services);
+        list(&mut out, "KUBE-EXTERNAL-SERVICES", &self.blocked_external);
         list(&mut out, "KUBE-PROXY-FIREWALL", &self.firewall);
         // kube-proxy's mode `ipvs` has no such rule, so asymmetric routes work there.
         if !variant.forward_invalid && self.known.cluster.mode() != Mode::Ipvs {
@@ -322,21 +322,21 @@ impl Port<'_> {
             (false, _) => self.choice.any.then(|| svc.clone()),
         };
         let what = if self.choice.any { "has no local endpoints" } else { "has no endpoints" };
-        let refusal = if self.choice.any { "DROP" } else { "REJECT" };
+        let verdict = if self.choice.any { "DROP" } else { "REJECT" };
         match &inside {
             Some(chain) => {
                 let comment = self.comment("cluster IP");
                 text.services.push(format!("{comment} {} -j {chain}", self.to(self.cluster_ip)));
                 self.masquerade(text, chain);
             }
-            None => text.refused_services.push(format!(
-                "{} {} -j {refusal}",
+            None => text.blocked_services.push(format!(
+                "{} {} -j {verdict}",
                 self.comment(what),
                 self.to(self.cluster_ip)
             )),
         }
         if from_outside(self.service, self.info) {
-            self.outside(text, &svc, &svl, (what, refusal));
+            self.outside(text, &svc, &svl, (what, verdict));
         }
         if let Some(port) = self.service.health_port {
             let comment = self.comment("health check node port");
@@ -404,10 +404,10 @@ impl Port<'_> {
         );
     }
 
-    fn outside(&self, text: &mut Text<'_>, svc: &str, svl: &str, (what, refusal): (&str, &str)) {
+    fn outside(&self, text: &mut Text<'_>, svc: &str, svl: &str, (what, verdict): (&str, &str)) {
         let ext = self.chain("EXT");
         let local = self.service.external_local;
-        let refused = !self.choice.any || (local && self.choice.local.is_empty());
+        let is_blocked = !self.choice.any || (local && self.choice.local.is_empty());
         let (external, vips) = (self.owned(&self.service.external_ips), self.owned(&self.service.vips));
         if self.choice.any {
             self.external_chain(text, &ext, svc, svl);
@@ -423,16 +423,16 @@ impl Port<'_> {
                 text.node_ports.push(format!("{} {} -j {ext}", self.comment(""), self.to_port(port)));
             }
         }
-        if refused {
+        if is_blocked {
             for ip in external.iter().chain(&vips) {
-                let rule = format!("{} {} -j {refusal}", self.comment(what), self.to(*ip));
-                text.refused_outside.push(rule);
+                let rule = format!("{} {} -j {verdict}", self.comment(what), self.to(*ip));
+                text.blocked_external.push(rule);
             }
             if let Some(port) = self.info.node_port {
                 for address in text.unserved_node_port_destinations() {
                     let rule =
-                        format!("{} {address} {} -j {refusal}", self.comment(what), self.to_port(port));
-                    text.refused_outside.push(rule);
+                        format!("{} {address} {} -j {verdict}", self.comment(what), self.to_port(port));
+                    text.blocked_external.push(rule);
                 }
             }
         }

@@ -13,7 +13,7 @@ use super::{
     plan::{Inventory, KUBE_FORWARD},
 };
 use crate::nft::wire::{
-    APPEND, Batch, CREATE, Kind, OwnNames,
+    APPEND, AnonymousSetNames, Batch, CREATE, Kind,
     attributes::{nest, push, push_text},
     family_number,
 };
@@ -51,7 +51,7 @@ pub(super) fn script(mark: u32, filter: &Inventory<String>, append: bool) -> Str
 
 /// The equivalent of [`script`].
 pub(super) fn transaction(family: Family, mark: u32, filter: &Inventory<u64>, append: bool) -> Vec<u8> {
-    let mut names = OwnNames::beside(&std::iter::empty());
+    let mut names = AnonymousSetNames::avoiding(&std::iter::empty());
     let mut batch = Batch::begin(family_number(family), "filter", &mut names);
     if filter.chains.is_empty() {
         batch.add(Kind::NewTable, CREATE, |body| drop(PushTableAttrs::new(body).push_name_bytes(b"filter")));

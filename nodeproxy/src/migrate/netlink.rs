@@ -107,7 +107,7 @@ fn read(socket: &mut Socket, header: &Nfgenmsg) -> Result<[Inventory<u64>; 3], S
     let mut tables: [Inventory<u64>; 3] = Default::default();
     let mut request = Vec::new();
     message(&mut request, Kind::GetChain.number(), NLM_F_DUMP, 0, header, |_| {});
-    socket.ask(&request, |_, body| {
+    socket.request(&request, |_, body| {
         let attrs = body.get(Nfgenmsg::len()..).unwrap_or_default();
         if let Some(index) = TABLES.iter().position(|table| text(attrs, NFTA_CHAIN_TABLE) == Some(*table))
             && let Some(name) = text(attrs, NFTA_CHAIN_NAME)
@@ -161,7 +161,7 @@ pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
     {
         let (header, mut request, mut chains) = (of_family(number), Vec::new(), Vec::new());
         message(&mut request, Kind::GetChain.number(), NLM_F_DUMP, 0, &header, |_| {});
-        socket.ask(&request, |_, body| {
+        socket.request(&request, |_, body| {
             let attrs = body.get(Nfgenmsg::len()..).unwrap_or_default();
             let hook = find_attr(attrs, NFTA_CHAIN_HOOK).and_then(|hook| fixed(hook, NFTA_HOOK_HOOKNUM));
             let [table, chain] =
@@ -210,7 +210,7 @@ fn read_chain(
     message(&mut request, Kind::GetChain.number(), NLM_F_ACK, 0, header, |body| {
         PushChainAttrs::new(body).push_table_bytes(table.as_bytes()).push_name_bytes(chain.as_bytes());
     });
-    match socket.ask(&request, |_, body| attrs = body.get(Nfgenmsg::len()..).map(<[u8]>::to_vec)) {
+    match socket.request(&request, |_, body| attrs = body.get(Nfgenmsg::len()..).map(<[u8]>::to_vec)) {
         Err(SocketError::Refused { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(|()| attrs),
     }
@@ -243,7 +243,7 @@ fn read_rules<T>(
     // A transaction in any table interrupts the dump.
     for _ in 0..READ_ATTEMPTS {
         let mut rules = Vec::new();
-        match socket.ask(&request, |_, body| rules.extend(decode(body))) {
+        match socket.request(&request, |_, body| rules.extend(decode(body))) {
             Err(SocketError::Disturbed) => {}
             result => return result.map(|()| rules),
         }
@@ -257,7 +257,7 @@ pub(super) fn node_port_destinations(family: Family) -> Result<Vec<Destination>,
     message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, &of_family(family_number(family)), |body| {
         select_rules(body, "nat", "KUBE-SERVICES", None);
     });
-    Socket::netfilter()?.ask(&request, |_, body| {
+    Socket::netfilter()?.request(&request, |_, body| {
         if jump("", body).is_some_and(|jump| jump.target == "KUBE-NODEPORTS") {
             found.extend(destination(body));
         }

@@ -19,7 +19,7 @@ use crate::{
     track::ServiceInfo,
 };
 
-const STAYS: &str = "this warning stays after you have done so";
+const WARNING_PERSISTS: &str = "this warning stays after you have done so";
 
 /// The settings and the state of the proxy that replaces kube-proxy.
 #[derive(Clone, Copy)]
@@ -174,7 +174,7 @@ impl Replacement<'_> {
         let (key, port) = services.filter_map(|(key, service)| Some((key, service.health_port?))).min()?;
         (self.backend == Backend::Nftables && filter.drops("INPUT")).then_some(format!(
             "the INPUT chain of {tool} drops packets by default, and this proxy does not open health check node ports, such as \
-             {port} of {key}; if load balancers check them, open them for TCP in the node's firewall; {STAYS}"
+             {port} of {key}; if load balancers check them, open them for TCP in the node's firewall; {WARNING_PERSISTS}"
         ))
     }
 }
@@ -201,6 +201,6 @@ fn about_nat<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {
 fn forwarding_remedy(tool: &str) -> String {
     format!(
         "add `{tool} -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT` to the node's firewall, after the rules for network policies \
-         and before any rule that rejects the rest; {STAYS}"
+         and before any rule that rejects the rest; {WARNING_PERSISTS}"
     )
 }

@@ -17,8 +17,8 @@ use super::{
     shared::SharedSet,
     step::Step,
     wire::{
-        Kind, OwnNames, Snapshot, Socket, SocketError, encode, encode_trial, family_number, generation_of,
-        is_our_table, message, of_family,
+        AnonymousSetNames, Kind, Snapshot, Socket, SocketError, encode, encode_trial, family_number,
+        generation_of, is_our_table, message, of_family,
     },
 };
 use crate::{
@@ -39,7 +39,7 @@ pub struct Netlink {
     /// Absent without `CAP_NET_ADMIN`, in which case every request fails as well.
     monitor: Option<Monitor>,
     /// Names for the anonymous sets of each family's table.
-    names: HashMap<Family, OwnNames>,
+    names: HashMap<Family, AnonymousSetNames>,
     route_localnet: Switch,
     /// The families in which an element could not be added. Only a dump is sure to find the conflicting element.
     conflicted: HashSet<Family>,
@@ -133,7 +133,7 @@ impl Netlink {
                 PushSetelemListAttrs::new(buffer).push_set_bytes(set.as_bytes());
             }
         });
-        let result = self.socket.ask(&buffer, |_, body| {
+        let result = self.socket.request(&buffer, |_, body| {
             if is_our_table(body, &self.table) {
                 each(body);
             }
@@ -188,7 +188,8 @@ impl Kernel for Netlink {
     }
 
     fn commit(&mut self, Transaction(steps): Transaction<'_>, family: Family) -> Result<usize, RunError> {
-        let names = self.names.entry(family).or_insert_with(|| OwnNames::beside(&std::iter::empty()));
+        let names =
+            self.names.entry(family).or_insert_with(|| AnonymousSetNames::avoiding(&std::iter::empty()));
         let (buffer, step_of_message) = encode(steps, family, &self.table, names);
         if self.is_dry_run {
             return Ok(buffer.len());
@@ -230,14 +231,14 @@ impl Kernel for Netlink {
             }
         }
         snapshot.finish();
-        self.names.insert(family, OwnNames::beside(&snapshot.sets.keys().map(|name| &**name)));
+        self.names.insert(family, AnonymousSetNames::avoiding(&snapshot.sets.keys().map(|name| &**name)));
         Ok(snapshot)
     }
 
     fn generation(&mut self) -> Result<u32, RunError> {
         let (mut buffer, mut generation) = (Vec::new(), None);
         message(&mut buffer, Kind::GetGeneration.number(), ACK, 0, &of_family(0), |_| {});
-        self.socket.ask(&buffer, |_, body| generation = generation_of(body)).map_err(request_error)?;
+        self.socket.request(&buffer, |_, body| generation = generation_of(body)).map_err(request_error)?;
         Ok(generation.unwrap_or(0))
     }
 

@@ -244,7 +244,7 @@ mod tests {
         Op::AddChain(Chain { base, ..Chain::new("nat-prerouting", []) })
     }
 
-    fn refused(code: i32, step: &[Op]) -> RunError {
+    fn kernel_error(code: i32, step: &[Op]) -> RunError {
         let source = io::Error::from_raw_os_error(code);
         RunError::from_socket(SocketError::Refused { sequence: 1, source }, step)
     }
@@ -253,10 +253,10 @@ mod tests {
     #[case::no_ipv6(errno::EOPNOTSUPP, Op::AddTable, "CONFIG_NF_TABLES_IPV6")]
     #[case::no_module(errno::ENOENT, nat_chain(), "CONFIG_NFT_NAT")]
     fn a_feature_that_the_kernel_lacks_is_named(#[case] code: i32, #[case] step: Op, #[case] name: &str) {
-        let error = refused(code, &[step]);
+        let error = kernel_error(code, &[step]);
         assert!(matches!(error, RunError::Lacks { .. }), "{error:?}");
         assert!(error.to_string().contains(name), "{error}");
-        assert!(!error.asks_for_a_look(), "another look does not help");
+        assert!(!error.asks_for_a_look(), "reading the table again does not help");
     }
 
     #[test]
@@ -270,7 +270,7 @@ mod tests {
     #[case(errno::EINVAL)]
     #[case(errno::EOPNOTSUPP)]
     fn without_nftables_the_module_is_named(#[case] code: i32) {
-        let error = refused(code, &[]);
+        let error = kernel_error(code, &[]);
         assert!(error.to_string().contains("the kernel has no nftables (CONFIG_NF_TABLES"), "{error}");
     }
 
@@ -285,19 +285,19 @@ mod tests {
         #[case] name: Option<&str>,
     ) {
         let step = [Op::AddRule { chain: "services".into(), rule: Rule::new([statement]) }];
-        let error = refused(errno::ENOENT, &step);
-        assert!(error.asks_for_a_look(), "the chain may have been removed by somebody else");
+        let error = kernel_error(errno::ENOENT, &step);
+        assert!(error.asks_for_a_look(), "another process may have removed the chain");
         let text = error.to_string();
         assert_eq!(text.contains("the kernel lacks"), name.is_some(), "{text}");
         assert!(name.is_none_or(|name| text.contains(name)), "{text}");
-        assert!(!refused(errno::EEXIST, &step).to_string().contains("lacks"));
+        assert!(!kernel_error(errno::EEXIST, &step).to_string().contains("lacks"));
     }
 
     #[test]
     fn other_kernel_errors_are_classified() {
-        assert!(matches!(refused(errno::EPERM, &[Op::AddTable]), RunError::NotAllowed(_)));
+        assert!(matches!(kernel_error(errno::EPERM, &[Op::AddTable]), RunError::NotAllowed(_)));
         let add = [Op::AddContainer(Container::ServiceIps)];
-        assert!(refused(errno::EEXIST, &add).asks_for_a_look());
-        assert!(matches!(refused(22, &add), RunError::Refused { .. }));
+        assert!(kernel_error(errno::EEXIST, &add).asks_for_a_look());
+        assert!(matches!(kernel_error(22, &add), RunError::Refused { .. }));
     }
 }

@@ -68,10 +68,10 @@ pub struct Tracer<'a> {
 
 enum Outcome {
     /// The packet continues with the next base chain.
-    Goes,
+    Continues,
     /// The packet returns to the chain that jumped here. This is also how a chain ends that was entered by `goto`.
     Returns,
-    Ends(Landing),
+    Final(Landing),
 }
 
 /// Whether a rule continues after one of its parts. If it does not, the outcome that it reached, if any.
@@ -117,7 +117,7 @@ impl<'a> Tracer<'a> {
                 None if self.local.contains(&walk.packet.destination) => Hook::Input,
                 None => Hook::Forward,
             };
-            if let Outcome::Ends(landing) = self.hook(hook, &mut walk) {
+            if let Outcome::Final(landing) = self.hook(hook, &mut walk) {
                 return landing;
             }
         }
@@ -138,11 +138,11 @@ impl<'a> Tracer<'a> {
             .collect();
         chains.sort_by_key(|chain| chain.base.map(|base| (base.priority, base.kind == BaseKind::Nat)));
         for chain in chains {
-            if let Some(Outcome::Ends(landing)) = self.chain(&chain.name, walk) {
-                return Outcome::Ends(landing);
+            if let Some(Outcome::Final(landing)) = self.chain(&chain.name, walk) {
+                return Outcome::Final(landing);
             }
         }
-        Outcome::Goes
+        Outcome::Continues
     }
 
     /// Runs a chain. Returns `None` if it reaches no verdict.
@@ -270,7 +270,7 @@ impl<'a> Tracer<'a> {
         match statement {
             Statement::ByAddress(map) | Statement::ByPort(map) => {
                 match self.element(map, key).and_then(|element| element.verdict.as_ref())? {
-                    Verdict::Drop => Some(Outcome::Ends(Landing::Dropped)),
+                    Verdict::Drop => Some(Outcome::Final(Landing::Dropped)),
                     Verdict::Goto(chain) => Some(self.chain(chain, walk).unwrap_or(Outcome::Returns)),
                 }
             }
@@ -287,10 +287,10 @@ impl<'a> Tracer<'a> {
             Statement::SendTo(place) => Some(rewrite(walk, *place)),
             Statement::Masquerade => {
                 walk.masqueraded = true;
-                Some(Outcome::Goes)
+                Some(Outcome::Continues)
             }
-            Statement::Reject => Some(Outcome::Ends(Landing::Rejected)),
-            Statement::Drop => Some(Outcome::Ends(Landing::Dropped)),
+            Statement::Reject => Some(Outcome::Final(Landing::Rejected)),
+            Statement::Drop => Some(Outcome::Final(Landing::Dropped)),
             _ => None,
         }
     }
@@ -300,5 +300,5 @@ const fn rewrite(walk: &mut Walk, place: Place) -> Outcome {
     walk.packet.destination = place.ip;
     walk.packet.port = place.port;
     walk.rewritten = true;
-    Outcome::Goes
+    Outcome::Continues
 }

@@ -87,7 +87,7 @@ pub fn choose(
         choice.any = !choice.cluster.is_empty();
     }
     if uses_local {
-        choice.any |= endpoints.values().any(|endpoint| endpoint.ready || ends(endpoint));
+        choice.any |= endpoints.values().any(|endpoint| endpoint.ready || serves_while_terminating(endpoint));
         choice.local = best(endpoints, |endpoint| endpoint.local, |endpoint| endpoint.local);
     }
     let local = |place: &&Place| endpoints.get(place).is_some_and(|endpoint| endpoint.local);
@@ -97,21 +97,25 @@ pub fn choose(
     choice
 }
 
-const fn ends(endpoint: &EndpointInfo) -> bool {
+const fn serves_while_terminating(endpoint: &EndpointInfo) -> bool {
     endpoint.serving && endpoint.terminating
 }
 
-/// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating ones that match `ending_wanted`.
+/// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating ones that match `terminating_wanted`.
 fn best(
     endpoints: &BTreeMap<Place, &EndpointInfo>,
     wanted: impl Fn(&EndpointInfo) -> bool,
-    ending_wanted: impl Fn(&EndpointInfo) -> bool,
+    terminating_wanted: impl Fn(&EndpointInfo) -> bool,
 ) -> Vec<Place> {
     let places = |keep: &dyn Fn(&EndpointInfo) -> bool| -> Vec<Place> {
         endpoints.iter().filter(|(_, endpoint)| keep(endpoint)).map(|(place, _)| *place).collect()
     };
     let ready = places(&|endpoint| endpoint.ready && wanted(endpoint));
-    if ready.is_empty() { places(&|endpoint| ends(endpoint) && ending_wanted(endpoint)) } else { ready }
+    if ready.is_empty() {
+        places(&|endpoint| serves_while_terminating(endpoint) && terminating_wanted(endpoint))
+    } else {
+        ready
+    }
 }
 
 /// The topology hints that an endpoint must match.

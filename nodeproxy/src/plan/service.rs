@@ -146,7 +146,7 @@ impl PortPlan<'_> {
                 fragment.elements.push(Element {
                     container: unserved,
                     key: frontend,
-                    verdict: Some(self.refusal()),
+                    verdict: Some(self.no_endpoint_verdict()),
                     comment,
                 });
             }
@@ -198,7 +198,7 @@ impl PortPlan<'_> {
 
     /// Returns the verdict for traffic without a usable endpoint. It is rejected if no node has an endpoint. It is dropped if another node
     /// has one, because an external client should be sent to that node instead.
-    fn refusal(&self) -> Verdict {
+    fn no_endpoint_verdict(&self) -> Verdict {
         if self.choice.any { Verdict::Drop } else { Verdict::Goto(REJECT.into()) }
     }
 

@@ -130,12 +130,12 @@ const OUTSIDE: &str = "203.0.113.9";
 #[case::wrong_port(POD, "10.96.0.1:81", &["rejected"])]
 #[case::wrong_port_from_the_node(NODE, "10.96.0.1:81", &["rejected"])]
 #[case::wrong_protocol(POD, "10.96.0.1:80/udp", &["rejected"])]
-#[case::nobodys_address(POD, "10.96.0.9:80", &["dropped"])]
+#[case::unallocated_address(POD, "10.96.0.9:80", &["dropped"])]
 #[case::node_port(OUTSIDE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
 #[case::node_port_from_a_pod(POD, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
 #[case::node_port_of_another_address(OUTSIDE, "192.168.8.1:30080", &["unchanged"])]
 #[case::node_port_on_loopback("127.0.0.1", "127.0.0.1:30080", &["unchanged"])]
-#[case::something_else(POD, "10.7.1.2:80", &["unchanged"])]
+#[case::other_destination(POD, "10.7.1.2:80", &["unchanged"])]
 fn a_node_port_service_routes_and_masquerades_each_kind_of_packet(
     #[case] from: &str,
     #[case] to: &str,
@@ -161,13 +161,13 @@ fn all_traffic_is_rejected_without_endpoints(#[case] from: &str, #[case] to: &st
 #[case::a_pod_goes_anywhere(two(), POD, "192.168.7.1:30080", &["10.7.0.2", "10.7.1.2"])]
 #[case::the_node_too(two(), NODE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
 #[case::inside_is_another_policy(two(), POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
-#[case::nobody_here(elsewhere(), OUTSIDE, "192.168.7.1:30080", &["dropped"])]
-#[case::nobody_here_for_a_pod(elsewhere(), POD, "192.168.7.1:30080", &["10.7.1.2"])]
+#[case::no_local_endpoint(elsewhere(), OUTSIDE, "192.168.7.1:30080", &["dropped"])]
+#[case::no_local_endpoint_from_a_pod(elsewhere(), POD, "192.168.7.1:30080", &["10.7.1.2"])]
 #[case::external_address(two(), OUTSIDE, "192.0.2.4:80", &["10.7.0.2"])]
-#[case::external_address_nobody_here(elsewhere(), OUTSIDE, "192.0.2.4:80", &["dropped"])]
+#[case::external_address_without_local_endpoint(elsewhere(), OUTSIDE, "192.0.2.4:80", &["dropped"])]
 #[case::load_balancer(two(), OUTSIDE, "192.0.2.5:80", &["10.7.0.2"])]
 #[case::load_balancer_from_a_pod(two(), POD, "192.0.2.5:80", &["10.7.0.2", "10.7.1.2"])]
-#[case::one_that_answers_itself(two(), OUTSIDE, "192.0.2.6:80", &["unchanged"])]
+#[case::load_balancer_in_proxy_mode(two(), OUTSIDE, "192.0.2.6:80", &["unchanged"])]
 fn external_traffic_policy_local_keeps_external_traffic_on_the_node(
     #[case] endpoints: Value,
     #[case] from: &str,
@@ -230,11 +230,11 @@ fn endpoint(n: u8, node: &str, conditions: &str, hints: &Value) -> Value {
 
 #[rstest]
 #[case::ready_wins(&[(1, "one", "rs"), (2, "two", "st")], POD, "10.96.0.1:80", &["10.7.9.1"])]
-#[case::all_end(&[(1, "one", "st"), (2, "two", "st")], POD, "10.96.0.1:80", &["10.7.9.1", "10.7.9.2"])]
-#[case::not_serving_is_nobody(&[(1, "one", "t"), (2, "two", "t")], POD, "10.96.0.1:80", &["rejected"])]
-#[case::unready_that_does_not_end(&[(1, "one", "s")], POD, "10.96.0.1:80", &["rejected"])]
-#[case::here_the_last_ends(&[(1, "one", "st"), (2, "two", "rs")], OUTSIDE, "192.168.7.1:30080", &["10.7.9.1"])]
-#[case::here_all_ended(&[(1, "one", "t"), (2, "two", "rs")], OUTSIDE, "192.168.7.1:30080", &["dropped"])]
+#[case::all_terminating(&[(1, "one", "st"), (2, "two", "st")], POD, "10.96.0.1:80", &["10.7.9.1", "10.7.9.2"])]
+#[case::not_serving_is_unused(&[(1, "one", "t"), (2, "two", "t")], POD, "10.96.0.1:80", &["rejected"])]
+#[case::unready_and_not_terminating(&[(1, "one", "s")], POD, "10.96.0.1:80", &["rejected"])]
+#[case::last_local_is_terminating(&[(1, "one", "st"), (2, "two", "rs")], OUTSIDE, "192.168.7.1:30080", &["10.7.9.1"])]
+#[case::no_local_is_serving(&[(1, "one", "t"), (2, "two", "rs")], OUTSIDE, "192.168.7.1:30080", &["dropped"])]
 fn terminating_endpoints_are_used_only_without_ready_ones(
     #[case] endpoints: &[(u8, &str, &str)],
     #[case] from: &str,

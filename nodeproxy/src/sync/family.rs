@@ -72,7 +72,7 @@ pub(super) struct FamilySync {
     /// Whether the chains that all Services share may be out of date.
     pub base_changed: bool,
     pub waiting: BTreeSet<ServiceKey>,
-    pub refused: BTreeMap<ServiceKey, Retry>,
+    pub rejected: BTreeMap<ServiceKey, Retry>,
     /// Empty chains to delete, and since when they have been unused.
     pub stale: HashMap<Name, Instant>,
     /// UDP frontends that a full sync found in the kernel and removed.
@@ -97,7 +97,7 @@ impl FamilySync {
             support: Support::Unknown,
             base_changed: true,
             waiting: BTreeSet::new(),
-            refused: BTreeMap::new(),
+            rejected: BTreeMap::new(),
             stale: HashMap::new(),
             removed_fronts: BTreeSet::new(),
             needs_full_sync: true,
@@ -120,8 +120,8 @@ impl FamilySync {
             return self.stopped.map(|retry| retry.at).into_iter().chain(self.repair_at).min();
         }
         let stale = self.stale.values().map(|since| *since + STALE);
-        let refused = self.refused.iter().filter(|(key, _)| !self.waiting.contains(*key));
-        stale.chain(refused.map(|(_, retry)| retry.at)).chain(self.repair_at).min()
+        let rejected = self.rejected.iter().filter(|(key, _)| !self.waiting.contains(*key));
+        stale.chain(rejected.map(|(_, retry)| retry.at)).chain(self.repair_at).min()
     }
 
     /// Schedules a repair if another process may have changed the table. Returns whether it certainly did.
@@ -179,7 +179,7 @@ impl FamilySync {
         let result = if keys.len() == 1 { writer.commit_or_split(&steps) } else { writer.commit(&steps) };
         let Err(error) = result else {
             for key in keys {
-                self.refused.remove(key);
+                self.rejected.remove(key);
             }
             self.track_stale_chains(writer, &steps, &change);
             return Ok(());
@@ -191,7 +191,7 @@ impl FamilySync {
         if let [key] = keys {
             // A split change may be half applied.
             self.needs_full_sync |= writer.report.transactions > transactions;
-            self.refuse(key, error, writer);
+            self.record_rejection(key, error, writer);
             return Ok(());
         }
         keys.chunks(keys.len().div_ceil(2)).try_for_each(|half| {
@@ -213,9 +213,9 @@ impl FamilySync {
         }
     }
 
-    pub(super) fn refuse(&mut self, key: &ServiceKey, error: RunError, writer: &mut Writer<'_>) {
-        let retry = Retry::after(self.refused.get(key).copied(), writer.now, LONGEST_SERVICE_RETRY);
-        self.refused.insert(key.clone(), retry);
+    pub(super) fn record_rejection(&mut self, key: &ServiceKey, error: RunError, writer: &mut Writer<'_>) {
+        let retry = Retry::after(self.rejected.get(key).copied(), writer.now, LONGEST_SERVICE_RETRY);
+        self.rejected.insert(key.clone(), retry);
         writer.report.refused.push((key.clone(), error));
     }
 

@@ -22,16 +22,16 @@ impl FamilySync {
             return Ok(());
         }
         let steps = writer.report.steps;
-        let refused = writer.report.refused.len();
+        let rejected = writer.report.refused.len();
         let actual = self.read(writer)?;
         self.table.routes_loopback = writer.kernel.routes_loopback();
         self.plan_all(known, &actual);
         self.removed_fronts.extend(self.compare(&actual).removed_fronts());
         writer.commit_or_split(&self.compare(&actual).base())?;
         self.write_services(writer, &actual)?;
-        if writer.report.refused.len() > refused {
+        if writer.report.refused.len() > rejected {
             // Other Services may inherit their frontends, so the next step compares again.
-            for (key, _) in &writer.report.refused[refused..] {
+            for (key, _) in &writer.report.refused[rejected..] {
                 self.table.put(key, None);
             }
         } else {
@@ -83,14 +83,14 @@ impl FamilySync {
         if let Some(capacity) = &mut self.table.capacity {
             capacity.adopt(|name| actual.chains.contains_key(name));
         }
-        self.refused.retain(|key, _| known.cluster.service(key).is_some());
-        self.waiting.retain(|key| self.refused.contains_key(key));
+        self.rejected.retain(|key, _| known.cluster.service(key).is_some());
+        self.waiting.retain(|key| self.rejected.contains_key(key));
         self.base_changed = false;
         let planned = self.table.services().map(|(key, _)| key);
         let deleted: Vec<ServiceKey> =
             planned.filter(|key| known.cluster.service(key).is_none()).cloned().collect();
         let keys = known.cluster.services().map(|(key, _)| key).chain(&deleted);
-        for key in keys.filter(|key| !self.refused.contains_key(*key)) {
+        for key in keys.filter(|key| !self.rejected.contains_key(*key)) {
             let mut part = known.part(key, &self.table, self.family);
             if let Some(part) = &mut part {
                 let previous = actual.shared_part(&part.shared);
@@ -156,7 +156,7 @@ impl FamilySync {
             return Err(error);
         }
         if let [(key, _)] = services {
-            self.refuse(key, error, writer);
+            self.record_rejection(key, error, writer);
             return Ok(());
         }
         services.chunks(services.len().div_ceil(2)).try_for_each(|half| self.write_batch(writer, steps, half))

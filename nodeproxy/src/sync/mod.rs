@@ -77,7 +77,7 @@ impl<K: Kernel> Syncer<K> {
                 sync.support = Support::Unknown;
             }
             // A full sync plans every Service except the rejected ones anyway.
-            if sync.needs_full_sync && sync.refused.is_empty() {
+            if sync.needs_full_sync && sync.rejected.is_empty() {
                 continue;
             }
             sync.waiting.extend(touched.services.iter().cloned());
@@ -110,7 +110,7 @@ impl<K: Kernel> Syncer<K> {
 
     /// The Services that the kernel rejects.
     pub fn refused(&self) -> impl Iterator<Item = &ServiceKey> {
-        self.families.iter().flat_map(|sync| sync.refused.keys())
+        self.families.iter().flat_map(|sync| sync.rejected.keys())
     }
 
     /// Returns and resets the UDP frontends that full syncs removed. There may be no watch event for their Services.
@@ -137,7 +137,7 @@ impl<K: Kernel> Syncer<K> {
     /// Deletes unused chains, and queues the retries and repairs that are due.
     pub fn overdue(&mut self, now: Instant) -> Report {
         self.write(now, |sync, writer| {
-            let due = sync.refused.iter().filter(|(_, retry)| retry.at <= now);
+            let due = sync.rejected.iter().filter(|(_, retry)| retry.at <= now);
             sync.waiting.extend(due.map(|(key, _)| key.clone()));
             if !sync.needs_full_sync {
                 sync.sweep(writer);

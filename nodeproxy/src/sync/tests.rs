@@ -20,7 +20,7 @@ struct Fake {
     kernel: FakeKernel,
     generation: u32,
     /// Steps whose debug output contains this text are rejected.
-    refuses: Option<String>,
+    rejects: Option<String>,
     /// The error for those steps, if not `EINVAL`.
     errno: Option<i32>,
     /// Whether the next transaction fails as if another process had changed the table.
@@ -34,7 +34,7 @@ impl Kernel for Fake {
         if std::mem::take(&mut self.differs) {
             return Err(RunError::Differs { step: String::new(), needs: None, source: source() });
         }
-        let bad = |op: &&Op| self.refuses.as_ref().is_some_and(|text| format!("{op:?}").contains(text));
+        let bad = |op: &&Op| self.rejects.as_ref().is_some_and(|text| format!("{op:?}").contains(text));
         if let Some(op) = ops.iter().find(bad) {
             return Err(RunError::from_socket(
                 SocketError::Refused { sequence: 0, source: source() },
@@ -111,7 +111,7 @@ impl Fixture {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings };
             report.merge(self.syncer.step(known, self.now));
         }
-        panic!("it does not settle: {report:?}");
+        panic!("the syncer does not settle: {report:?}");
     }
 
     fn later(&mut self, seconds: u64) -> Report {
@@ -189,7 +189,7 @@ fn a_rejected_service_does_not_block_the_others() {
     let mut fixture = Fixture::new();
     fixture.put(0, 1);
     fixture.settle();
-    fixture.syncer.kernel.refuses = Some("demo/s00002".to_owned());
+    fixture.syncer.kernel.rejects = Some("demo/s00002".to_owned());
     for n in 1..4 {
         fixture.put(n, 1);
     }
@@ -200,7 +200,7 @@ fn a_rejected_service_does_not_block_the_others() {
     // The Service is retried with exponential backoff.
     assert_eq!(fixture.later(1).refused.len(), 1);
     assert!(fixture.later(1).refused.is_empty());
-    fixture.syncer.kernel.refuses = None;
+    fixture.syncer.kernel.rejects = None;
     assert!(fixture.later(1).refused.is_empty());
     assert_eq!(fixture.chains(), 8);
 }
@@ -212,7 +212,7 @@ fn a_rejected_service_does_not_stop_a_full_sync(
 ) {
     let mut fixture = Fixture::new();
     // Only its rule is rejected, as by a kernel that lacks a feature (ENOENT) or has a limit (ERANGE).
-    fixture.syncer.kernel.refuses = Some("ip: 10.0.0.0,".to_owned());
+    fixture.syncer.kernel.rejects = Some("ip: 10.0.0.0,".to_owned());
     fixture.syncer.kernel.errno = Some(errno);
     for n in 0..services {
         fixture.put(n, 200 / services + 1);
@@ -232,7 +232,7 @@ fn a_rejected_service_keeps_its_last_rules_through_a_full_sync() {
     let mut fixture = Fixture::new();
     fixture.put(1, 1);
     fixture.settle();
-    fixture.syncer.kernel.refuses = Some("ip: 10.0.1.1,".to_owned());
+    fixture.syncer.kernel.rejects = Some("ip: 10.0.1.1,".to_owned());
     fixture.put(1, 2);
     assert_eq!(fixture.settle().refused.len(), 1);
     fixture.syncer.kernel.generation += 1;

@@ -258,9 +258,9 @@ impl Cluster {
             }
             Seen::ListEnds => {
                 let Some(listed) = self.services_listed.take() else { return touched };
-                let gone: Vec<_> =
+                let deleted: Vec<_> =
                     self.services.keys().filter(|key| !listed.contains(*key)).cloned().collect();
-                for key in gone {
+                for key in deleted {
                     self.put_service(key, None, &mut touched);
                 }
             }
@@ -304,9 +304,9 @@ impl Cluster {
             }
             Seen::ListEnds => {
                 let Some(listed) = self.slices_listed.take() else { return touched };
-                let gone: Vec<_> =
+                let deleted: Vec<_> =
                     self.owners.keys().filter(|path| !listed.contains(*path)).cloned().collect();
-                for path in gone {
+                for path in deleted {
                     self.drop_slice(&path, &mut touched);
                 }
             }

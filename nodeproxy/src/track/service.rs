@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The default timeout of session affinity, in seconds: three hours, as in the API.
-const STAY: u32 = 10_800;
+const DEFAULT_AFFINITY_SECONDS: u32 = 10_800;
 
 /// The cached fields of a Service that has a cluster IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,9 @@ impl ServiceInfo {
             internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
             affinity: (spec.session_affinity.as_deref() == Some("ClientIP")).then(|| {
                 let config = spec.session_affinity_config.as_ref();
-                config.and_then(|config| config.client_ip.as_ref()?.timeout_seconds).unwrap_or(STAY)
+                config
+                    .and_then(|config| config.client_ip.as_ref()?.timeout_seconds)
+                    .unwrap_or(DEFAULT_AFFINITY_SECONDS)
             }),
             health_port: spec
                 .health_check_node_port

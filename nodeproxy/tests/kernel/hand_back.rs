@@ -8,7 +8,7 @@ use crate::{
     kube_proxy,
     layouts::traffic,
     namespace::repeating,
-    network::{Network, ask},
+    network::{Network, request},
     proxy::{frontends, start, sweep},
     rules::{listed, normal},
     scene::{full, ready},
@@ -28,8 +28,8 @@ fn kube_proxy_syncs_both_families_on_a_single_stack_node(
         scene.slice("plain", "TCP", &json!([ready(ip, "one")]));
     }
     drop(kube_proxy::KubeProxy::start(&network, &scene));
-    assert_eq!(ask(&network.pod, "10.96.0.1:80", false), "client from 10.7.0.2");
-    assert_eq!(ask(&network.pod, "[fd00:96::1]:80", false), "client from fd00:70::2");
+    assert_eq!(request(&network.pod, "10.96.0.1:80", false), "client from 10.7.0.2");
+    assert_eq!(request(&network.pod, "[fd00:96::1]:80", false), "client from fd00:70::2");
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn a_pod_with_affinity_still_reaches_itself(#[values(KubeProxy, Shared)] layout:
     scene.slice("sticky", "TCP", &json!([{"addresses": ["fd00:70::2"]}]));
     start(&network.node, layout, &scene);
     drop(kube_proxy::KubeProxy::start(&network, &scene));
-    assert_eq!(ask(&network.pod, "10.96.0.6:80", false), "pod from 192.168.7.1");
-    assert_eq!(ask(&network.pod, "[fd00:96::6]:80", false), "pod from fd00:7::1");
+    assert_eq!(request(&network.pod, "10.96.0.6:80", false), "pod from 192.168.7.1");
+    assert_eq!(request(&network.pod, "[fd00:96::6]:80", false), "pod from fd00:7::1");
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_pod_with_affinity_still_reaches_itself(#[values(KubeProxy, Shared)] layout:
 fn the_abandoned_maps_are_not_shown() {
     let (network, mut scene) = (Network::new(), full());
     start(&network.node, Shared, &scene);
-    scene.gone("plain");
+    scene.delete_service("plain");
     drop(kube_proxy::KubeProxy::start(&network, &scene));
     assert_eq!(frontends(&network.node, "plain"), []);
     assert_eq!(frontends(&network.node, "np").len(), 4);

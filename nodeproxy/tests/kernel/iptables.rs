@@ -12,7 +12,7 @@ use service_nodeproxy::{
 
 use crate::{
     namespace::Namespace,
-    network::{Network, ask},
+    network::{Network, request},
     proxy::BOTH,
     scene::{Scene, full, ready, remote_endpoints},
 };
@@ -62,7 +62,7 @@ fn other_tables_are_not_read() {
         "table ip mangle {{ chain FORWARD {{ type filter hook forward priority -150; {UNPARSABLE}; }}; }}"
     ));
     Iptables::start(&network.node, &full());
-    assert!(ask(&network.client, "10.96.0.1:80", false).ends_with("from 10.7.0.9"));
+    assert!(request(&network.client, "10.96.0.1:80", false).ends_with("from 10.7.0.9"));
 }
 
 /// Without its jumps in `nat` the back end does nothing, so only that table fails the sync.
@@ -87,7 +87,7 @@ fn an_unreadable_table_gets_no_more_jumps(
             error.is_none_or(|error| error.contains("table nat") && error.contains("--backend=nftables"))
         );
     }
-    assert_eq!(ask(&network.pod, "10.96.0.1:80", false), "client from 10.7.0.2");
+    assert_eq!(request(&network.pod, "10.96.0.1:80", false), "client from 10.7.0.2");
     // The firewall is reloaded without that rule.
     network.node.load("flush ruleset");
     proxy.resync(&scene);
@@ -123,10 +123,10 @@ fn a_reloaded_older_ruleset_is_repaired() {
     network.node.run("iptables-restore", &[file.path().to_str().unwrap()]);
     assert!(proxy.resync(&scene).put_right > 0);
     assert_eq!(rules(), wanted);
-    assert_eq!(ask(&network.client, "10.96.0.2:80", false), "pod from 10.7.0.9");
-    assert_eq!(ask(&network.outside, "192.168.7.1:30002", false), "pod from 192.168.7.1");
-    assert_eq!(ask(&network.client, "192.0.2.5:80", false), "pod from 192.168.7.1");
-    assert_eq!(ask(&network.outside, "192.0.2.5:80", true), "nothing");
+    assert_eq!(request(&network.client, "10.96.0.2:80", false), "pod from 10.7.0.9");
+    assert_eq!(request(&network.outside, "192.168.7.1:30002", false), "pod from 192.168.7.1");
+    assert_eq!(request(&network.client, "192.0.2.5:80", false), "pod from 192.168.7.1");
+    assert_eq!(request(&network.outside, "192.0.2.5:80", true), "nothing");
 }
 
 /// `iptables-save` rewords almost every rule.
@@ -164,8 +164,8 @@ fn the_nodes_tcp_be_liberal_allows_asymmetric_routes() {
     }
     client.ip(&["route", "add", "10.7.1.2", "dev", "direct"]);
     let mut proxy = Iptables::start(node, &scene);
-    assert_eq!(ask(client, "10.7.1.2:8080", true), "nothing");
+    assert_eq!(request(client, "10.7.1.2:8080", true), "nothing");
     node.run("sysctl", &["-qw", "net.netfilter.nf_conntrack_tcp_be_liberal=1"]);
     proxy.resync(&scene);
-    assert_eq!(ask(client, "10.7.1.2:8080", false), "remote from 10.7.0.9");
+    assert_eq!(request(client, "10.7.1.2:8080", false), "remote from 10.7.0.9");
 }

@@ -13,7 +13,7 @@ use service_nodeproxy::{
 use crate::{
     kube_proxy,
     namespace::{Namespace, repeating},
-    network::{Network, ask},
+    network::{Network, request},
     proxy::{apply, start, sweep},
     rules::{listed, normal},
     scene::{Scene, full, ready, remote_endpoints},
@@ -76,7 +76,7 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
     let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
     let assert_sticks_to = |name| {
         for _ in 0..20 {
-            assert_eq!(ask(&network.client, "10.96.0.6:80", false), format!("{name} from 10.7.0.9"));
+            assert_eq!(request(&network.client, "10.96.0.6:80", false), format!("{name} from 10.7.0.9"));
         }
     };
     // The client does not return to an endpoint that was removed and added again.
@@ -101,12 +101,12 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
 fn affinity_survives_a_change_of_the_port_number(#[values(KubeProxy, Shared)] layout: RuleLayout) {
     let (network, mut scene) = (Network::new(), full());
     let mut syncer = start(&network.node, layout, &scene);
-    let first = ask(&network.client, "10.96.0.6:80", false);
+    let first = request(&network.client, "10.96.0.6:80", false);
     for port in 81..100 {
         let spec = json!({"clusterIPs": ["10.96.0.6"], "ports": [{"name": "http", "port": port}],
             "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 7200}}});
         apply(&mut syncer, &mut scene, |scene| scene.service("sticky", &spec));
-        assert_eq!(ask(&network.client, &format!("10.96.0.6:{port}"), false), first);
+        assert_eq!(request(&network.client, &format!("10.96.0.6:{port}"), false), first);
     }
 }
 
@@ -124,8 +124,8 @@ fn the_shared_maps_serve_clients_that_affinity_does_not() {
     start(&network.node, Shared, &scene);
     let port = port_base(&ServiceKey::new("demo", "sticky"), Protocol::Tcp, "http");
     network.node.load(&format!("flush chain ip kube-proxy service-{port}"));
-    assert_eq!(ask(&network.client, "10.96.0.6:80", false), "pod from 10.7.0.9");
-    assert_eq!(ask(&network.outside, "192.168.7.1:30080", false), "pod from 192.168.7.1");
+    assert_eq!(request(&network.client, "10.96.0.6:80", false), "pod from 10.7.0.9");
+    assert_eq!(request(&network.outside, "192.168.7.1:30080", false), "pod from 192.168.7.1");
 }
 
 #[rstest]
@@ -133,7 +133,7 @@ fn the_shared_maps_serve_clients_that_affinity_does_not() {
 fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: RuleLayout) {
     let network = Network::new();
     start(&network.node, layout, &full());
-    ask(&network.client, "10.96.0.6:80", false);
+    request(&network.client, "10.96.0.6:80", false);
     let listing = listed(&network.node, "ip");
     let clients: Vec<_> = listing.lines().filter(|line| line.contains("10.7.0.9")).collect();
     assert!(
@@ -151,7 +151,7 @@ pub(crate) fn traffic(network: &Network) {
         (&network.outside, "192.168.7.1:30080", "192.168.7.1"),
         (&network.outside, "192.168.7.1:30081", "203.0.113.9"),
     ] {
-        let answer = ask(from, to, false);
+        let answer = request(from, to, false);
         assert!(answer.ends_with(source), "{to}: {answer}");
     }
 }

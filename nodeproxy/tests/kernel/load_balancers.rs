@@ -18,7 +18,7 @@ use crate::{
     iptables::Iptables,
     kube_proxy,
     namespace::Namespace,
-    network::{Network, ask},
+    network::{Network, request},
     proxy::{apply, assert_programmed, start, sweep},
     rules::{listed, normal},
     scene::{Scene, ready},
@@ -90,7 +90,7 @@ fn an_assigned_address_answers_ping_and_rejects_unused_ports(
         for from in [&network.outside, &network.client, &network.node] {
             assert!(ping(from, ip, wait), "{ip} from {}", from.name());
             assert_eq!(
-                ask(from, &SocketAddr::new(ip, 22).to_string(), false),
+                request(from, &SocketAddr::new(ip, 22).to_string(), false),
                 "refused",
                 "{ip} from {}",
                 from.name()
@@ -101,8 +101,8 @@ fn an_assigned_address_answers_ping_and_rejects_unused_ports(
         udp.connect((ip, 53)).and_then(|()| udp.send(b"?")).unwrap();
         assert_eq!(udp.recv(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionRefused, "{ip}");
     }
-    assert_eq!(ask(&network.outside, "203.0.113.50:80", false), "pod from 203.0.113.9");
-    assert_eq!(ask(&network.outside, "[2001:db8:9::50]:80", true), "nothing", "no local endpoint");
+    assert_eq!(request(&network.outside, "203.0.113.50:80", false), "pod from 203.0.113.9");
+    assert_eq!(request(&network.outside, "[2001:db8:9::50]:80", true), "nothing", "no local endpoint");
     network.outside.enter(|| std::net::TcpStream::connect("192.168.7.1:22").unwrap());
 }
 

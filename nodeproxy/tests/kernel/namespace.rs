@@ -9,7 +9,7 @@ use std::{
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-static MADE: AtomicU32 = AtomicU32::new(0);
+static CREATED: AtomicU32 = AtomicU32::new(0);
 
 /// A network namespace, which is deleted with all its contents when this is dropped.
 pub(crate) struct Namespace {
@@ -19,7 +19,7 @@ pub(crate) struct Namespace {
 impl Namespace {
     /// Creates a namespace whose loopback interface is up.
     pub(crate) fn new() -> Self {
-        let name = format!("scm-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
+        let name = format!("scm-{}-{}", std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
         run("ip", &["netns", "add", &name]);
         let namespace = Self { name };
         namespace.ip(&["link", "set", "lo", "up"]);

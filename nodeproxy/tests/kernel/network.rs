@@ -10,9 +10,9 @@ use std::{
 use crate::namespace::Namespace;
 
 /// How long to wait for a response that is expected not to come.
-const NOTHING: Duration = Duration::from_millis(700);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long an expected response may take on a busy machine.
-const SOMETHING: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The namespaces.
 pub(crate) struct Network {
@@ -88,13 +88,13 @@ fn canonical(peer: SocketAddr) -> IpAddr {
 }
 
 /// Connects from a namespace, and returns the server's response, or `refused`, or `nothing` after a timeout.
-pub(crate) fn ask(from: &Namespace, to: &str, expect_nothing: bool) -> String {
+pub(crate) fn request(from: &Namespace, to: &str, expect_nothing: bool) -> String {
     let to: SocketAddr = to.parse().unwrap();
-    let wait = if expect_nothing { NOTHING } else { SOMETHING };
+    let wait = if expect_nothing { SILENCE_TIMEOUT } else { RESPONSE_TIMEOUT };
     from.enter(|| match TcpStream::connect_timeout(&to, wait) {
         Ok(mut stream) => {
             let mut answer = String::new();
-            stream.set_read_timeout(Some(SOMETHING)).unwrap();
+            stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
             stream.read_to_string(&mut answer).unwrap();
             answer
         }

@@ -19,7 +19,7 @@ use crate::{
     iptables::Iptables,
     kube_proxy::KubeProxy,
     namespace::Namespace,
-    network::{Network, ask, udp_answers},
+    network::{Network, request, udp_answers},
     proxy::{apply, frontends, settle, start},
     scene::{Scene, full, ready},
 };
@@ -45,7 +45,7 @@ impl Backend {
 
 /// Returns the distinct responses to a few connections.
 fn answers(from: &Namespace, to: &str) -> BTreeSet<String> {
-    (0..12).map(|_| ask(from, to, false)).collect()
+    (0..12).map(|_| request(from, to, false)).collect()
 }
 
 /// Asserts the exact set of responses. Endpoints are chosen at random, so more connections are made while one is missing.
@@ -107,26 +107,26 @@ fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
     // A pod connects to its own Service.
     assert_answers(pod, "10.96.0.20:80", &["pod from 192.168.7.1"]);
     // No endpoints.
-    assert_eq!(ask(client, "10.96.0.7:80", false), "refused");
-    assert_eq!(ask(outside, "192.168.7.1:30083", false), "refused");
-    assert_eq!(ask(client, "[fd00:96::7]:80", false), "refused");
+    assert_eq!(request(client, "10.96.0.7:80", false), "refused");
+    assert_eq!(request(outside, "192.168.7.1:30083", false), "refused");
+    assert_eq!(request(client, "[fd00:96::7]:80", false), "refused");
 
     // Node ports under both policies.
     assert_answers(outside, "192.168.7.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_answers(outside, "192.168.7.1:30081", &["pod from 203.0.113.9"]);
     assert_answers(client, "192.168.7.1:30081", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
     assert_answers(outside, "[fd00:7::1]:30081", &["pod from 2001:db8:9::9"]);
-    assert_eq!(ask(node, "127.0.0.1:30080", false), "refused");
+    assert_eq!(request(node, "127.0.0.1:30080", false), "refused");
     // With `internalTrafficPolicy: Local`, traffic to the cluster IP stays on the node, but traffic to the external IP does not.
     assert_answers(client, "10.96.0.4:80", &["pod from 10.7.0.9"]);
     assert_answers(outside, "192.0.2.4:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     // A load balancer with source ranges.
     assert_answers(node, "192.0.2.5:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
-    assert_eq!(ask(outside, "192.0.2.5:80", true), "nothing");
+    assert_eq!(request(outside, "192.0.2.5:80", true), "nothing");
     // With session affinity, a client keeps its endpoint.
     assert_eq!(answers(client, "10.96.0.6:80").len(), 1);
     assert_eq!(answers(client, "[fd00:96::6]:80").len(), 1);
-    assert_answers(outside, "192.168.7.1:30025", &[&ask(outside, "10.96.0.25:80", false)]);
+    assert_answers(outside, "192.168.7.1:30025", &[&request(outside, "10.96.0.25:80", false)]);
     // An endpoint without a nodeName reaches itself.
     assert_answers(client, "10.96.0.21:80", &["client from 192.168.7.1"]);
     // UDP.
@@ -137,15 +137,15 @@ fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
         udp_answers(&from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()), to, wanted).unwrap();
     }
     // Local policies drop without a local endpoint, and use a terminating one.
-    assert_eq!(ask(outside, "192.168.7.1:30023", true), "nothing");
-    assert_eq!(ask(client, "10.96.0.23:80", true), "nothing");
+    assert_eq!(request(outside, "192.168.7.1:30023", true), "nothing");
+    assert_eq!(request(client, "10.96.0.23:80", true), "nothing");
     assert_answers(client, "192.168.7.1:30023", &["remote from 10.7.0.9"]);
     assert_answers(outside, "192.168.7.1:30024", &["pod from 203.0.113.9"]);
     // Like kube-proxy's iptables mode, the iptables back end has no rules for unused ports and unallocated cluster IPs.
     if backend != Backend::Iptables {
-        assert_eq!(ask(client, "10.96.0.1:81", false), "refused");
-        assert_eq!(ask(node, "10.96.0.1:81", false), "refused");
-        assert_eq!(ask(client, "10.96.9.9:80", true), "nothing");
+        assert_eq!(request(client, "10.96.0.1:81", false), "refused");
+        assert_eq!(request(node, "10.96.0.1:81", false), "refused");
+        assert_eq!(request(client, "10.96.9.9:80", true), "nothing");
         assert_eq!(inspect::table(&frontends(node, "s24")), ENDPOINTS_OF_S24);
     }
 }
@@ -156,7 +156,7 @@ fn route_loopback(Network { node, outside, .. }: &Network) {
         namespace.run("sysctl", &["-qw", "net.ipv4.conf.all.route_localnet=1"]);
     }
     outside.ip(&["route", "add", "127.0.0.9", "via", "192.168.7.1", "table", "local"]);
-    assert_eq!(ask(outside, "127.0.0.9:1", false), "refused");
+    assert_eq!(request(outside, "127.0.0.9:1", false), "refused");
 }
 
 #[rstest]
@@ -168,8 +168,8 @@ fn loopback_stays_guarded_without_localhost_node_ports(#[case] backend: Backend)
     let network = Network::new();
     route_loopback(&network);
     backend.program(&network, &full());
-    assert_eq!(ask(&network.outside, "127.0.0.9:1", true), "nothing");
-    assert_eq!(ask(&network.node, "127.0.0.1:30080", false), "refused");
+    assert_eq!(request(&network.outside, "127.0.0.9:1", true), "nothing");
+    assert_eq!(request(&network.node, "127.0.0.1:30080", false), "refused");
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn the_loopback_guard_follows_the_sysctl() {
     route_loopback(&network);
     syncer.suspect().unwrap();
     settle(&mut syncer, &scene, Instant::now());
-    assert_eq!(ask(&network.outside, "127.0.0.9:1", true), "nothing");
+    assert_eq!(request(&network.outside, "127.0.0.9:1", true), "nothing");
 }
 
 /// `first` has the node's address as its external IP, on the number of the node port of `second`.
@@ -209,7 +209,7 @@ fn an_address_precedes_a_node_port(#[case] backend: Backend) {
         scene.slice(&second, "TCP", &json!([ready("10.7.0.2", "one")]));
     }
     backend.program(&network, &scene);
-    let answers = [1, 2, 3].map(|n| ask(&network.outside, &format!("192.168.7.1:3000{n}"), n > 1));
+    let answers = [1, 2, 3].map(|n| request(&network.outside, &format!("192.168.7.1:3000{n}"), n > 1));
     assert_eq!(answers, ["remote from 192.168.7.1", "nothing", "nothing"]);
 }
 
@@ -242,7 +242,7 @@ fn localhost_node_ports_do_not_expose_loopback(
     route_loopback(&network);
     start(node, layout, &scene);
     assert_answers(node, "127.0.0.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
-    assert_eq!(ask(outside, "127.0.0.9:1", true), "nothing");
+    assert_eq!(request(outside, "127.0.0.9:1", true), "nothing");
 }
 
 #[rstest]

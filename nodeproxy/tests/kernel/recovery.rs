@@ -67,7 +67,7 @@ async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout:
         syncer.overdue(now);
         assert!(settle(&mut syncer, &scene, now).put_right > 0, "{edit}");
         assert_programmed(&namespace, layout, &scene);
-        assert_eq!(syncer.due(), None, "the repair itself is no interference");
+        assert_eq!(syncer.due(), None, "the repair itself does not count as interference");
     }
 }
 

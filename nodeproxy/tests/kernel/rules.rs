@@ -108,7 +108,7 @@ fn a_readiness_change_is_one_transaction_of_two_steps() {
         assert_eq!((report.transactions, report.steps), (1, 2), "{report:?}");
         let chain = namespace.run("nft", &["list", "table", "ip", "kube-proxy"]);
         assert!(chain.contains("numgen random mod 1 map { 0 : 10.7.0.2 . 8080 }"), "{chain}");
-        syncer.touch(&scene.gone("plain"), scene.known());
+        syncer.touch(&scene.delete_service("plain"), scene.known());
         settle(&mut syncer, &scene, now);
         syncer.overdue(now + Duration::from_secs(2));
         assert!(!listed(&namespace, "ip").contains("demo/plain"));

@@ -96,7 +96,7 @@ impl Scene {
         touched
     }
 
-    pub(crate) fn gone(&mut self, name: &str) -> Touched {
+    pub(crate) fn delete_service(&mut self, name: &str) -> Touched {
         self.objects.remove(&("Service", name.to_owned()));
         let service = json!({"metadata": {"namespace": "demo", "name": name}});
         self.cluster.on_service(Seen::Gone(serde_json::from_value(service).unwrap()))

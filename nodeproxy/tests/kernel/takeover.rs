@@ -50,7 +50,7 @@ fn echo(at: &Namespace, port: u16) {
     });
 }
 
-fn says(stream: &mut TcpStream, word: [u8; 4]) -> [u8; 4] {
+fn round_trip(stream: &mut TcpStream, word: [u8; 4]) -> [u8; 4] {
     let mut back = [0; 4];
     stream.write_all(&word).unwrap();
     stream.read_exact(&mut back).unwrap();
@@ -67,14 +67,14 @@ fn kube_proxys_table_is_taken_over_without_breaking_connections() {
     echo(&network.pod, 9090);
     let front: SocketAddr = "10.96.0.30:80".parse().unwrap();
     let mut stream = network.client.enter(|| TcpStream::connect(front).unwrap());
-    assert_eq!(says(&mut stream, *b"old?"), *b"old?");
+    assert_eq!(round_trip(&mut stream, *b"old?"), *b"old?");
     let (report, mut syncer) = network.node.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
         (settle(&mut syncer, &scene, Instant::now()), syncer)
     });
     assert!(report.put_right > 0);
-    assert_eq!(says(&mut stream, *b"new!"), *b"new!");
-    assert!(crate::network::ask(&network.client, "10.96.0.30:80", false).ends_with("from 10.7.0.9"));
+    assert_eq!(round_trip(&mut stream, *b"new!"), *b"new!");
+    assert!(crate::network::request(&network.client, "10.96.0.30:80", false).ends_with("from 10.7.0.9"));
     // Unused chains are deleted a moment later. The table then equals one that was written from scratch.
     syncer.overdue(Instant::now() + std::time::Duration::from_secs(2));
     fresh.enter(|| settle(&mut Syncer::new(Netlink::open().unwrap(), &[Family::V4]), &scene, Instant::now()));
@@ -93,10 +93,10 @@ fn a_table_that_is_neither_ours_nor_kube_proxys_is_left_alone() {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
         let scene = web();
         let report = syncer.step(scene.known(), Instant::now());
-        let error = report.stopped.expect("the table is somebody's");
+        let error = report.stopped.expect("the table belongs to another program");
         assert!(matches!(error, RunError::Foreign { .. }), "{error}");
         assert!(error.to_string().contains("\"mine\""), "{error}");
-        assert!(syncer.clean_up().is_err(), "nor is it removed");
+        assert!(syncer.clean_up().is_err(), "the cleanup must not remove the table");
     });
     assert_eq!(listed(&namespace, "ip"), before);
 }
@@ -144,7 +144,10 @@ fn the_next_proxy_completes_the_table_that_a_killed_one_left() {
             assert!(report.stopped.is_some(), "{left}");
             let mut next = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
             let report = settle(&mut next, &scene, now);
-            assert!(report.transactions <= transactions - left, "what is there stays: {report:?}");
+            assert!(
+                report.transactions <= transactions - left,
+                "committed rules are not written again: {report:?}"
+            );
         });
         assert_eq!(normal(&listed(&namespace, "ip")), wanted, "after {left} transactions");
     }

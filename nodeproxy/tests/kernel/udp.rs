@@ -134,7 +134,7 @@ fn the_flows_of_a_service_deleted_during_a_restart_are_removed(
         _ => drop(start(&network.node, layout, &scene)),
     }
     let flows = ["10.96.0.1:53", "192.168.7.1:30001"].map(|to| (flow(&network.client, to, "pod"), to));
-    scene.gone("dns-1");
+    scene.delete_service("dns-1");
     let _agent = Agent::start(&network, &scene, backend, layout);
     for (socket, to) in flows {
         // The request is rejected or times out. Both are reported as errors of the operating system.

@@ -14,7 +14,7 @@ const MAX_MISSES: u8 = 4;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Check {
-    asked: Option<Millis>,
+    requested: Option<Millis>,
     pub(super) answered: Option<Millis>,
     misses: u8,
     is_used: bool,
@@ -60,19 +60,19 @@ impl Hops {
 impl Check {
     /// When the last request was sent, if it has had no reply.
     pub(super) fn unanswered(&self) -> Option<Millis> {
-        self.asked.filter(|_| self.answered < self.asked)
+        self.requested.filter(|_| self.answered < self.requested)
     }
 
     /// When the next request is due. A request that was sent before `since` does not count.
     pub(super) fn next_request(&self, since: Millis) -> Millis {
         let pause = if self.unanswered().is_some() { RETRY } else { INTERVAL };
-        self.asked.filter(|asked| *asked >= since).map_or(0, |asked| asked + pause)
+        self.requested.filter(|requested| *requested >= since).map_or(0, |requested| requested + pause)
     }
 
     /// Records a request, and whether the previous one counts as missed.
-    pub(super) fn ask(&mut self, has_missed: bool, now: Millis) {
+    pub(super) fn record_request(&mut self, has_missed: bool, now: Millis) {
         self.misses = self.misses.saturating_add(has_missed.into());
-        self.asked = Some(now);
+        self.requested = Some(now);
     }
 
     pub(super) const fn has_failed(&self) -> bool {

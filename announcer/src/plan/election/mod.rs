@@ -27,8 +27,8 @@ pub(crate) use round::Notice;
 use round::Round;
 
 use super::model::{
-    Claim, Families, Forward, Heartbeat, Holder, LinkId, Mac, Membership, Neighbour, NodeId, Page,
-    Predecessor, ProcessId, Stage, Standing,
+    Claim, ElectionResult, Families, Forward, Heartbeat, Holder, LinkId, Mac, Membership, Neighbour, NodeId,
+    Page, Predecessor, ProcessId, Stage,
 };
 use super::rank::{Health, ProxyState};
 use super::timers::{Millis, Timers};
@@ -51,7 +51,7 @@ pub(crate) struct Output {
     pub(crate) gateway_probes: BTreeSet<LinkId>,
     /// All forwarding rules, if they have changed. Report their installation with [`Election::set_installed`].
     pub(crate) forwards: Option<Vec<Forward>>,
-    pub(crate) standings: Vec<(IpAddr, Standing)>,
+    pub(crate) election_results: Vec<(IpAddr, ElectionResult)>,
     pub(crate) membership: Option<Membership>,
 }
 
@@ -304,10 +304,10 @@ impl Election {
             self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
         }
         self.hear_arrivals(heartbeat.arrivals);
-        let news = self.peers.hear(link, from, heartbeat, now);
-        if news.has_yielded {
+        let change = self.peers.hear(link, from, heartbeat, now);
+        if change.has_yielded {
             self.announce_again(link, now);
-        } else if news.is_change {
+        } else if change.is_change {
             self.changed();
         }
     }
@@ -439,7 +439,9 @@ impl Election {
         let mut predecessors = Vec::new();
         let mut forwards = Vec::new();
         for (&address, known) in &mut self.addresses {
-            output.standings.extend(known.advance(address, &mut round).map(|standing| (address, standing)));
+            output
+                .election_results
+                .extend(known.advance(address, &mut round).map(|election_result| (address, election_result)));
             claims.extend(known.claim().map(|claim| (address, claim)));
             predecessors.extend(known.predecessors().map(|one| (address, one)));
             forwards.extend_from_slice(known.forwards());

@@ -83,7 +83,7 @@ impl PeerClaim {
 
 /// What a heartbeat changed.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct PeerChange {
     pub(super) is_change: bool,
     pub(super) has_yielded: bool,
 }
@@ -99,11 +99,17 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn hear(&mut self, link: LinkId, from: Neighbour, heartbeat: Heartbeat, now: Millis) -> News {
+    pub(super) fn hear(
+        &mut self,
+        link: LinkId,
+        from: Neighbour,
+        heartbeat: Heartbeat,
+        now: Millis,
+    ) -> PeerChange {
         let Heartbeat { sender, stage, health, can_forward, lifetime, has_yielded, generation, page, .. } =
             heartbeat;
         if self.alive.len() >= MAX_PEERS && !self.alive.contains_key(&sender) {
-            return News::default();
+            return PeerChange::default();
         }
         if self.neighbours.len() >= MAX_PEERS {
             self.neighbours.pop_first();
@@ -137,7 +143,7 @@ impl Peers {
         });
         let since = peer.links.get(&link).map_or(now, |known| known.since);
         let is_new_link = peer.links.insert(link, Presence { since, expiry: now + lifetime }).is_none();
-        let mut news = News {
+        let mut change = PeerChange {
             is_change: is_new_link || has_new_address || peer.stage != stage,
             has_yielded: has_yielded && !peer.has_yielded,
         };
@@ -160,10 +166,10 @@ impl Peers {
                 peer.claims =
                     std::mem::take(&mut peer.pages).into_values().flat_map(|page| page.claims).collect();
                 peer.is_current = true;
-                news.is_change = true;
+                change.is_change = true;
             }
         }
-        news
+        change
     }
 
     /// Records that a node has answered for an address.

@@ -131,10 +131,10 @@ impl Round<'_> {
         let check = self.hops.check(link, hop);
         if self.now >= check.next_request(since) {
             let unanswered = check.unanswered();
-            let has_missed = unanswered.is_some_and(|asked| {
-                asked >= settled_at.max(since) && self.links.has_worked_since(link, asked)
+            let has_missed = unanswered.is_some_and(|requested| {
+                requested >= settled_at.max(since) && self.links.has_worked_since(link, requested)
             });
-            check.ask(has_missed, self.now);
+            check.record_request(has_missed, self.now);
             self.notices.push((link, hop, Notice::Resolve(contact.neighbour.mac)));
             // The gateway's reply shows whether the link is at fault.
             self.gateway_probes.extend(unanswered.map(|_| link));

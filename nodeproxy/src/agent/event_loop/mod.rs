@@ -27,8 +27,8 @@ use super::{
     listeners::Listeners,
     local,
     node_problem::NodeProblem,
+    port_handback::PortHandback,
     report::Reporter,
-    stand_in::StandIn,
     watches::{self, Input, Synced, watches},
 };
 use crate::{
@@ -61,7 +61,7 @@ pub(super) struct Agent {
     role: Role,
     takeover: Takeover,
     listeners: Listeners,
-    stand_in: StandIn,
+    port_handback: PortHandback,
     cluster: Cluster,
     node: NodeView,
     dataplane: Dataplane,
@@ -121,7 +121,7 @@ impl Agent {
             role: Role::Starting,
             takeover: Takeover::Unchecked,
             listeners,
-            stand_in: StandIn::default(),
+            port_handback: PortHandback::default(),
             ports: HealthPorts::new(health.clone()).on(runtime.clone()),
             reporter: Reporter::new(client.clone(), settings.node_name.clone(), series.metrics.clone()),
             cleaner: Cleaner::observed(&settings.families, observe).map_err(AgentError::Thread)?,
@@ -156,13 +156,13 @@ impl Agent {
             timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
             timer
         });
-        self.see_node();
+        self.update_node_view();
         loop {
             let writes = self.role.writes_rules();
             if writes && !self.dataplane.is_settled() {
                 self.health.queued(Instant::now());
             }
-            let retries = self.ports.failures() > 0 || self.stand_in.is_pending();
+            let retries = self.ports.failures() > 0 || self.port_handback.is_pending();
             let due = self.due();
             tokio::select! {
                 () = shutdown.cancelled() => break,
@@ -172,7 +172,7 @@ impl Agent {
                 },
                 () = sleep_until(due.into()), if writes && self.synced.complete() => {
                     let report = self.dataplane.overdue();
-                    self.handover.look(report.transactions);
+                    self.handover.check(report.transactions);
                     self.report(&report);
                 }
                 () = self.dataplane.notified(), if self.role != Role::Waiting => {}
@@ -181,9 +181,9 @@ impl Agent {
                 },
                 () = sleep_until(self.drain_due.into()), if self.drain.is_some() => {
                     // A step would delete the virtual servers that a returning kube-proxy has just created.
-                    self.handover.look(0);
+                    self.handover.check(0);
                     if self.started.is_some() {
-                        self.handover.look_closely().await;
+                        self.handover.check_thoroughly().await;
                     }
                     self.step_drain();
                 }
@@ -197,7 +197,7 @@ impl Agent {
             if self.synced.complete() {
                 self.handover.set_used(|family| self.cluster.has_services(family));
             }
-            self.handover.look(0);
+            self.handover.check(0);
             self.follow_role().await?;
             if !self.synced.complete() {
                 continue;
@@ -255,7 +255,7 @@ impl Agent {
             }
             Input::Node(seen) => {
                 let mut touched = self.cluster.on_node(seen);
-                touched.everything |= self.see_node();
+                touched.everything |= self.update_node_view();
                 touched
             }
             Input::Cidr(seen) => self.cluster.on_cidr(seen),
@@ -269,7 +269,7 @@ impl Agent {
             return;
         }
         if !self.role.holds_health_ports() && !touched.services.is_empty() {
-            self.stand_in.close(&mut self.ports, self.settings.min_sync_period);
+            self.port_handback.close(&mut self.ports, self.settings.min_sync_period);
         }
         if self.role == Role::Waiting {
             self.changed.extend(touched.services);
@@ -283,7 +283,7 @@ impl Agent {
     }
 
     /// Updates the planner's view of the node, and returns whether a change of its interfaces affects the rules.
-    fn see_node(&mut self) -> bool {
+    fn update_node_view(&mut self) -> bool {
         let mut info = self.cluster.node().cloned().unwrap_or_default();
         info.addresses.splice(0..0, self.options.node_ip);
         // A recreated Node has no addresses at first, but the machine still has them.
@@ -332,7 +332,7 @@ impl Agent {
             self.step_drain();
         }
         let mut report = self.dataplane.overdue();
-        self.handover.look(report.transactions);
+        self.handover.check(report.transactions);
         let mut stepped = false;
         while self.dataplane.has_work() && self.handover.role().writes_rules() && !shutdown.is_cancelled() {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
@@ -340,7 +340,7 @@ impl Agent {
             stepped = true;
             // Lets the task that waits for signals run.
             tokio::task::yield_now().await;
-            self.handover.look(step.transactions);
+            self.handover.check(step.transactions);
             let failed = step.stopped.is_some();
             report.merge(step);
             if failed {
@@ -409,7 +409,7 @@ impl Agent {
     async fn migrate(&mut self) {
         let families: Vec<Family> =
             self.unmigrated.iter().copied().filter(|family| !self.lagging.contains(family)).collect();
-        self.handover.look(0);
+        self.handover.check(0);
         let is_replaced = self.started.is_some() && self.takeover != Takeover::Partial;
         if families.is_empty() || !is_replaced || self.handover.role() != Role::Serving {
             return;
@@ -504,11 +504,11 @@ impl Agent {
         if self.started.is_none() || !self.role.writes_rules() {
             return;
         }
-        self.handover.look_closely().await;
+        self.handover.check_thoroughly().await;
         self.migrate().await;
         self.allow_forwarding(false).await;
         self.dataplane.resync();
-        let everything = self.see_node();
+        let everything = self.update_node_view();
         self.touch(Touched { everything, ..Touched::default() });
         if self.dataplane.is_settled() {
             self.series.up_to_date();

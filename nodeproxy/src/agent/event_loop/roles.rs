@@ -2,7 +2,7 @@
 
 use super::{Agent, takeover::Takeover};
 use crate::{
-    agent::{AgentError, backend::Dataplane, stand_in::StandIn},
+    agent::{AgentError, backend::Dataplane, port_handback::PortHandback},
     conntrack::UdpServices,
     handover::Role,
     sync::Known,
@@ -18,10 +18,10 @@ impl Agent {
         }
         if before.holds_health_ports() && !role.holds_health_ports() {
             match role {
-                Role::Releasing => self.stand_in.close_briefly(&mut self.ports),
+                Role::Releasing => self.port_handback.close_briefly(&mut self.ports),
                 // kube-proxy has already tried to bind the ports, and tries again only after the next change.
                 Role::Waiting => self.ports.forget_failures(),
-                _ => self.stand_in.close(&mut self.ports, self.settings.min_sync_period),
+                _ => self.port_handback.close(&mut self.ports, self.settings.min_sync_period),
             }
             self.series.metrics.health_ports_failed.set(0);
         }
@@ -32,7 +32,7 @@ impl Agent {
             self.forget_rules().await?;
         }
         if role.holds_health_ports() && !before.holds_health_ports() {
-            self.stand_in = StandIn::default();
+            self.port_handback = PortHandback::default();
             self.full = true;
         }
         if role == Role::Waiting {
@@ -65,7 +65,7 @@ impl Agent {
         // This closes the ports of Services that are deleted before the next sync.
         self.changed.extend(self.ports.services().chain(self.unserved.keys()).cloned());
         self.series.metrics.refused.set(0);
-        self.see_node();
+        self.update_node_view();
         Ok(())
     }
 
@@ -91,7 +91,7 @@ impl Agent {
             }
         } else {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-            self.stand_in.reopen(&mut self.ports, known).await;
+            self.port_handback.reopen(&mut self.ports, known).await;
         }
     }
 
@@ -103,8 +103,8 @@ impl Agent {
                  change; restart kube-proxy to open them now"
             );
         }
-        self.handover.look(0);
-        self.handover.look_closely().await;
+        self.handover.check(0);
+        self.handover.check_thoroughly().await;
         if self.handover.role() != Role::Serving {
             // Stopping servers cannot fail.
             let _ = self.listeners.follow(Role::Waiting);

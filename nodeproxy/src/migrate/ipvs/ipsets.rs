@@ -126,7 +126,7 @@ fn request(
         push(attrs, ATTR_PROTOCOL, &[PROTOCOL_MIN]);
         push_text(attrs, ATTR_SETNAME, &name);
     });
-    let result = socket.ask(&buffer, |_, body| {
+    let result = socket.request(&buffer, |_, body| {
         let entries = body.get(Nfgenmsg::len()..).and_then(|attrs| find_attr(attrs, ATTR_ADT));
         items(entries.unwrap_or_default()).for_each(&mut each);
     });

@@ -124,7 +124,7 @@ impl Ipvs {
     ) -> Result<Vec<T>, SocketError> {
         let request = message(self.id, flags, &[&[command, GENL_VERSION, 0, 0], attrs].concat());
         let mut found = Vec::new();
-        self.socket.ask(&request, |_, body| found.extend(body.get(GENL_HDRLEN..).and_then(&decode)))?;
+        self.socket.request(&request, |_, body| found.extend(body.get(GENL_HDRLEN..).and_then(&decode)))?;
         Ok(found)
     }
 }

@@ -80,25 +80,25 @@ const DIGITS: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
 /// large table this is most of the cost of adding a rule, so the names are short and differ in their first characters. If the kernel chose
 /// the names, it would search all sets for a free number, which costs more.
 #[derive(Debug)]
-pub(crate) struct OwnNames {
-    ending: String,
+pub(crate) struct AnonymousSetNames {
+    suffix: String,
     next: u32,
 }
 
-impl OwnNames {
-    /// Returns a generator whose names differ from all the existing set names in `there`.
-    pub(crate) fn beside<'a>(there: &(impl Iterator<Item = &'a str> + Clone)) -> Self {
-        let mut ending = String::new();
+impl AnonymousSetNames {
+    /// Returns a generator whose names differ from all the existing set names in `existing`.
+    pub(crate) fn avoiding<'a>(existing: &(impl Iterator<Item = &'a str> + Clone)) -> Self {
+        let mut suffix = String::new();
         loop {
             // Find a suffix that no existing name has. If every letter is taken, try again with a longer suffix.
             let free = ('A'..='Z').find(|letter| {
-                let ending = format!("{letter}{ending}");
-                !there.clone().any(|name| name.ends_with(&ending))
+                let suffix = format!("{letter}{suffix}");
+                !existing.clone().any(|name| name.ends_with(&suffix))
             });
             if let Some(letter) = free {
-                return Self { ending: format!("{letter}{ending}"), next: 0 };
+                return Self { suffix: format!("{letter}{suffix}"), next: 0 };
             }
-            ending.insert(0, 'Z');
+            suffix.insert(0, 'Z');
         }
     }
 
@@ -115,7 +115,7 @@ impl OwnNames {
                 break;
             }
         }
-        name + &self.ending
+        name + &self.suffix
     }
 }
 
@@ -141,12 +141,12 @@ pub(crate) struct Batch<'a> {
     steps: Vec<u32>,
     step: u32,
     sets: u32,
-    names: &'a mut OwnNames,
+    names: &'a mut AnonymousSetNames,
 }
 
 impl<'a> Batch<'a> {
     /// Begins a transaction for one table.
-    pub(crate) fn begin(family: u8, table: &'a str, names: &'a mut OwnNames) -> Self {
+    pub(crate) fn begin(family: u8, table: &'a str, names: &'a mut AnonymousSetNames) -> Self {
         let mut batch = Self {
             buffer: Vec::with_capacity(4096),
             table: table.as_bytes(),
@@ -207,13 +207,13 @@ mod tests {
 
     use super::*;
 
-    fn beside(there: &[&str]) -> OwnNames {
-        OwnNames::beside(&there.iter().copied())
+    fn avoiding(existing: &[&str]) -> AnonymousSetNames {
+        AnonymousSetNames::avoiding(&existing.iter().copied())
     }
 
     #[test]
     fn names_are_short_and_differ_in_their_first_character() {
-        let mut names = beside(&[]);
+        let mut names = avoiding(&[]);
         let all: Vec<String> = (0..40_000).map(|_| names.next()).collect();
         assert_eq!(all[..2], ["0A", "1A"]);
         assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), all.len());
@@ -223,13 +223,13 @@ mod tests {
 
     #[test]
     fn new_names_differ_from_existing_ones() {
-        let mut first = beside(&["service-ips", "__map0"]);
-        let there: Vec<String> = (0..100).map(|_| first.next()).collect();
-        let mut second = OwnNames::beside(&there.iter().map(String::as_str));
+        let mut first = avoiding(&["service-ips", "__map0"]);
+        let existing: Vec<String> = (0..100).map(|_| first.next()).collect();
+        let mut second = AnonymousSetNames::avoiding(&existing.iter().map(String::as_str));
         let more: Vec<String> = (0..100).map(|_| second.next()).collect();
-        assert!(more.iter().all(|name| !there.contains(name)));
+        assert!(more.iter().all(|name| !existing.contains(name)));
         // This also holds if every letter is already the suffix of a name.
         let letters: Vec<String> = ('A'..='Z').map(String::from).collect();
-        assert_eq!(OwnNames::beside(&letters.iter().map(String::as_str)).next(), "0AZ");
+        assert_eq!(AnonymousSetNames::avoiding(&letters.iter().map(String::as_str)).next(), "0AZ");
     }
 }

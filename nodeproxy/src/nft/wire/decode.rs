@@ -199,7 +199,7 @@ impl Snapshot {
     fn expr(&self, elem: &IterableExprAttrs<'_>, rule: &mut KernelRule) -> Decoded<Expr> {
         let kind = elem.get_name()?.to_bytes();
         let unknown = || Expr::Unknown(String::from_utf8_lossy(kind).into_owned());
-        if let Some(expr) = self.by_hand(kind, elem.get_buf(), rule) {
+        if let Some(expr) = self.decode_manually(kind, elem.get_buf(), rule) {
             return Ok(expr);
         }
         Ok(match elem.get_data()? {
@@ -265,7 +265,7 @@ impl Snapshot {
     }
 
     /// Decodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
-    fn by_hand(&self, kind: &[u8], elem: &[u8], rule: &mut KernelRule) -> Option<Expr> {
+    fn decode_manually(&self, kind: &[u8], elem: &[u8], rule: &mut KernelRule) -> Option<Expr> {
         let attrs = find_attr(elem, 2)?;
         let number =
             |of: u16| find_attr(attrs, of).and_then(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?)));

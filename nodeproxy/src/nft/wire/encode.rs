@@ -13,7 +13,7 @@ use super::super::{
     shared::{AFFINITY_CLIENTS, Field, SharedSet},
     step::Step,
 };
-use super::batch::{APPEND, Batch, CREATE, EXCLUSIVE, Kind, OwnNames, OwnRef};
+use super::batch::{APPEND, AnonymousSetNames, Batch, CREATE, EXCLUSIVE, Kind, OwnRef};
 use super::digest::digest;
 use super::elements::{Raw, raw_element};
 use super::expr::{LoweredRule, OwnKey, OwnSet, family_number, lower, lower_terms};
@@ -73,17 +73,22 @@ pub(crate) fn encode(
     steps: &[Step],
     family: Family,
     table: &str,
-    names: &mut OwnNames,
+    names: &mut AnonymousSetNames,
 ) -> (Vec<u8>, Vec<u32>) {
     batch_of(steps, family, table, names).end()
 }
 
 /// The messages of the steps without the one that commits them. The kernel checks such a transaction and then discards it.
 pub(crate) fn encode_trial(steps: &[Step], family: Family, table: &str) -> Vec<u8> {
-    batch_of(steps, family, table, &mut OwnNames::beside(&std::iter::empty())).buffer
+    batch_of(steps, family, table, &mut AnonymousSetNames::avoiding(&std::iter::empty())).buffer
 }
 
-fn batch_of<'a>(steps: &[Step], family: Family, table: &'a str, names: &'a mut OwnNames) -> Batch<'a> {
+fn batch_of<'a>(
+    steps: &[Step],
+    family: Family,
+    table: &'a str,
+    names: &'a mut AnonymousSetNames,
+) -> Batch<'a> {
     let mut batch = Batch::begin(family_number(family), table, names);
     let mut done = 0;
     for run in

@@ -4,7 +4,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use service_api::address::Family;
 
 use super::{
-    OwnNames, Snapshot, encode, generation_of, is_our_table, lower_step,
+    AnonymousSetNames, Snapshot, encode, generation_of, is_our_table, lower_step,
     socket::{Messages, error_of},
 };
 use crate::{
@@ -54,7 +54,13 @@ fn corpus(family: Family) -> Vec<Step> {
 }
 
 fn encoded(family: Family) -> Vec<u8> {
-    encode(&corpus(family), family, crate::names::TABLE, &mut OwnNames::beside(&std::iter::empty())).0
+    encode(
+        &corpus(family),
+        family,
+        crate::names::TABLE,
+        &mut AnonymousSetNames::avoiding(&std::iter::empty()),
+    )
+    .0
 }
 
 fn decode(bytes: &[u8], family: Family) -> Snapshot {

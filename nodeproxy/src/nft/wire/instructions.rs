@@ -113,14 +113,14 @@ pub(super) fn push_expr<P: Pusher>(
         | Expr::Masquerade
         | Expr::Update { .. }
         | Expr::Unknown(_) => {
-            return by_hand(elem, expr, own).end_nested();
+            return encode_manually(elem, expr, own).end_nested();
         }
     }
     .end_nested()
 }
 
 /// Encodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
-fn by_hand<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprAttrs<P> {
+fn encode_manually<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprAttrs<P> {
     match expr {
         Expr::Lookup { from, set, to, absent } => raw(elem, b"lookup", |buffer| {
             match set {

@@ -23,7 +23,7 @@ mod system;
 pub use snapshot::Snapshot;
 pub use socket::SocketError;
 
-pub(crate) use batch::{APPEND, Batch, CREATE, Kind, OwnNames, message, of_family};
+pub(crate) use batch::{APPEND, AnonymousSetNames, Batch, CREATE, Kind, message, of_family};
 pub(crate) use decode::{generation_of, is_our_table};
 pub(crate) use elements::{RawVerdict, address_bytes, raw_element};
 pub(crate) use encode::{container_key_type, encode, encode_trial, fields_type};

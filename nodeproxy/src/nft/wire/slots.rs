@@ -116,7 +116,7 @@ fn fill(
     map: &str,
     family: Family,
 ) -> Result<bool, SocketError> {
-    let (mut buffer, mut asked, mut replies) = (Vec::new(), 0, Vec::new());
+    let (mut buffer, mut requested, mut replies) = (Vec::new(), 0, Vec::new());
     let mut send = |buffer: &mut Vec<u8>| {
         let sent = socket.look_up(buffer, |reply| replies.push(reply.and_then(endpoint_in)));
         buffer.clear();
@@ -125,16 +125,16 @@ fn fill(
     for slots in &*all {
         let start = request_start(table, map, family, slots.frontend);
         for slot in 0..slots.class {
-            if asked > 0 && asked % LOOKUPS_PER_CALL == 0 {
+            if requested > 0 && requested % LOOKUPS_PER_CALL == 0 {
                 send(&mut buffer)?;
             }
             buffer.extend_from_slice(&start);
             buffer.extend_from_slice(&slot.to_ne_bytes());
-            asked += 1;
+            requested += 1;
         }
     }
     send(&mut buffer)?;
-    if replies.len() != asked {
+    if replies.len() != requested {
         return Ok(false);
     }
     let mut replies = replies.into_iter();

@@ -107,13 +107,13 @@ impl Socket {
     /// Sends a transaction. The kernel processes it within the system call and replies only with errors.
     pub(crate) fn transact(&mut self, buffer: &[u8]) -> Result<(), SocketError> {
         self.send(buffer)?;
-        let mut refused = None;
+        let mut rejection = None;
         let complete = self.drain(|head, body| {
-            if head.r#type == NLMSG_ERROR && refused.is_none() {
-                refused = error_of(body).map(|source| SocketError::Refused { sequence: head.seq, source });
+            if head.r#type == NLMSG_ERROR && rejection.is_none() {
+                rejection = error_of(body).map(|source| SocketError::Refused { sequence: head.seq, source });
             }
         })?;
-        match refused {
+        match rejection {
             Some(error) => Err(error),
             None if complete => Ok(()),
             None => Err(Errno::NOBUFS.into()),
@@ -156,7 +156,11 @@ impl Socket {
     }
 
     /// Sends one request and passes each message of its response to `each`.
-    pub(crate) fn ask(&mut self, buffer: &[u8], mut each: impl FnMut(u16, &[u8])) -> Result<(), SocketError> {
+    pub(crate) fn request(
+        &mut self,
+        buffer: &[u8],
+        mut each: impl FnMut(u16, &[u8]),
+    ) -> Result<(), SocketError> {
         self.sequence = self.sequence.wrapping_add(1);
         let sequence = self.sequence;
         let mut request = buffer.to_vec();

@@ -63,7 +63,7 @@ fn an_unknown_node_is_named_in_the_error() {
 }
 
 /// Asserts that a program accepts the rules, in a new network namespace whose tables are empty.
-fn is_taken(program: &str, arguments: &[&str], text: &str) {
+fn assert_accepted(program: &str, arguments: &[&str], text: &str) {
     let input = std::env::temp_dir().join(format!("scm-dry-run-{}-{}", std::process::id(), arguments.len()));
     std::fs::write(&input, text).unwrap();
     let output = Command::new("unshare")
@@ -80,7 +80,7 @@ fn is_taken(program: &str, arguments: &[&str], text: &str) {
 #[test]
 #[ignore = "needs root, unshare and nft"]
 fn nft_accepts_the_output() {
-    is_taken("nft", &["--check", "-f", "-"], &rules(OutputFormat::Nft, "one").unwrap());
+    assert_accepted("nft", &["--check", "-f", "-"], &rules(OutputFormat::Nft, "one").unwrap());
 }
 
 #[test]
@@ -88,6 +88,6 @@ fn nft_accepts_the_output() {
 fn iptables_restore_accepts_the_output() {
     let text = rules(OutputFormat::Iptables, "one").unwrap();
     let (v4, v6) = text.split_once("# for ip6tables-restore --noflush\n").unwrap_or((&text, ""));
-    is_taken("iptables-restore", &["--test", "--noflush"], v4);
-    is_taken("ip6tables-restore", &["--test", "--noflush"], v6);
+    assert_accepted("iptables-restore", &["--test", "--noflush"], v4);
+    assert_accepted("ip6tables-restore", &["--test", "--noflush"], v6);
 }

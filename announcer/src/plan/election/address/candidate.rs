@@ -81,7 +81,7 @@ impl Address {
             return self.stand_by();
         }
         if self.placement(round.own.node).is_none() {
-            self.look_for_unheard_holder(address, round);
+            self.probe_for_unheard_holder(address, round);
             return self.stand_by();
         }
         // A packet that arrives before the proxy's rules can get a conntrack entry without NAT, and its connection then hangs.
@@ -137,7 +137,7 @@ impl Address {
     }
 
     /// Without any heartbeats, only a probe can show that the address has a holder.
-    fn look_for_unheard_holder(&mut self, address: IpAddr, round: &mut Round<'_>) {
+    fn probe_for_unheard_holder(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let is_alone = round.connected_since.is_none();
         if is_alone && !self.setup.eligible.candidates.is_empty() && round.may_send_at(self.next_check) {
             round.send(address, &self.setup.links, Notice::Probe(self.blocked_by));

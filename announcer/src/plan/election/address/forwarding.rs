@@ -107,8 +107,8 @@ impl Address {
         let mut targets = rules.iter().flat_map(|rule| &rule.previous);
         let is_served =
             self.vacant_since.is_none() || targets.any(|(node, _)| Some(*node) == self.last_holder);
-        let patience = if is_served { INSTALLATION } else { round.timers.probe() };
-        rules.iter().all(is_installed) || round.is_due(since + patience)
+        let timeout = if is_served { INSTALLATION } else { round.timers.probe() };
+        rules.iter().all(is_installed) || round.is_due(since + timeout)
     }
 
     pub(super) fn update_forwarding(&mut self, address: IpAddr, round: &mut Round<'_>) {

@@ -26,8 +26,8 @@ use super::peers::{PeerClaim, Peers};
 use super::round::Round;
 use crate::plan::candidates::Eligible;
 use crate::plan::model::{
-    Candidate, Claim, Forward, Holder, Intent, Lack, LinkId, Mac, NodeId, Predecessor, ProcessId, Stage,
-    Standing,
+    Candidate, Caveat, Claim, ElectionResult, Forward, Holder, Intent, LinkId, Mac, NodeId, Predecessor,
+    ProcessId, Stage,
 };
 use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
 use crate::plan::timers::{Millis, Timers};
@@ -113,7 +113,7 @@ struct Rival {
 #[derive(Debug, Default)]
 pub(super) struct Address {
     setup: Setup,
-    standing: Option<Standing>,
+    election_result: Option<ElectionResult>,
     phase: Phase,
     highest_term: u32,
     last_holder: Option<NodeId>,
@@ -152,7 +152,11 @@ pub(super) struct Address {
 impl Address {
     pub(super) fn set(&mut self, setup: Setup, now: Millis) {
         // A vacancy is reported again, and new candidates first get the time to fill it.
-        if self.standing.take_if(|standing| matches!(standing, Standing::Vacant { .. })).is_some() {
+        if self
+            .election_result
+            .take_if(|election_result| matches!(election_result, ElectionResult::Vacant { .. }))
+            .is_some()
+        {
             self.electing_since = None;
         }
         if setup.links.iter().any(|link| !self.is_on(*link)) {
@@ -245,8 +249,8 @@ impl Address {
             Phase::Holding(hold) => return hold.restart_series(now),
             _ => {}
         }
-        let was_asked = matches!(self.phase, Phase::Probing { .. });
-        let valid = if was_asked { PROBE_AGAIN.max(timers.timeout) } else { timers.timeout };
+        let was_requested = matches!(self.phase, Phase::Probing { .. });
+        let valid = if was_requested { PROBE_AGAIN.max(timers.timeout) } else { timers.timeout };
         self.answered = Some((other, now + valid));
     }
 
@@ -275,7 +279,7 @@ impl Address {
     }
 
     /// Advances the election, and returns its result for this address if that has changed.
-    pub(super) fn advance(&mut self, address: IpAddr, round: &mut Round<'_>) -> Option<Standing> {
+    pub(super) fn advance(&mut self, address: IpAddr, round: &mut Round<'_>) -> Option<ElectionResult> {
         let claims = round.peers.claims(address, &self.setup.links);
         let claim = claims.iter().copied().max_by_key(|claim| (claim.is_on_link, claim.holder));
         self.remember_term(claim.map_or(0, |claim| claim.holder.term));
@@ -295,9 +299,10 @@ impl Address {
             }
             self.phase = self.compete(address, claim, round);
         }
-        let standing = self.current_standing(address, claim, round);
+        let election_result = self.current_result(address, claim, round);
         self.update_forwarding(address, round);
-        (self.standing.as_ref() != Some(&standing)).then(|| self.standing.insert(standing).clone())
+        (self.election_result.as_ref() != Some(&election_result))
+            .then(|| self.election_result.insert(election_result).clone())
     }
 
     /// Records what this process needs from the holder's claim, either to succeed the holder or to act as a previous holder.
@@ -320,29 +325,29 @@ impl Address {
         self.forwarding.adopt(nodes.into_iter(), round.now);
     }
 
-    fn current_standing(
+    fn current_result(
         &mut self,
         address: IpAddr,
         claim: Option<PeerClaim>,
         round: &mut Round<'_>,
-    ) -> Standing {
+    ) -> ElectionResult {
         let peers = round.peers;
         let rival = self.rival.map(|rival| peers.host(rival.mac));
         if let Phase::Holding(Hold { rank, term, .. }) = self.phase {
             self.set_holder(Holder { term, process: round.own }, rank.attachment, round.now);
             let is_attached = rank.attachment == Attachment::Attached;
-            let lack = if round.links.is_cut_off(&self.setup.links) {
-                Some(Lack::Reception)
+            let caveat = if round.links.is_cut_off(&self.setup.links) {
+                Some(Caveat::Reception)
             } else if round.proxy == ProxyState::Failed {
-                Some(Lack::Proxy)
+                Some(Caveat::Proxy)
             } else if self.setup.is_broadcast {
-                Some(Lack::HostAddress)
+                Some(Caveat::HostAddress)
             } else {
-                self.subnet_lack(rank.attachment)
+                self.subnet_caveat(rank.attachment)
             };
             let interfaces = self.setup.link_names.clone();
             let is_doubtful = !is_attached || !rank.receives;
-            return Standing::Held { interfaces, rival, lack, is_doubtful };
+            return ElectionResult::Held { interfaces, rival, caveat, is_doubtful };
         }
         let holder = claim.map(|claim| claim.holder).max(self.answered.map(|(holder, _)| holder));
         if let Some(holder) = holder {
@@ -353,38 +358,38 @@ impl Address {
             if attachment >= self.setup.attachment {
                 self.set_holder(holder, attachment, round.now);
             }
-            return Standing::HeldBy(holder.process.node, self.subnet_lack(attachment));
+            return ElectionResult::HeldBy(holder.process.node, self.subnet_caveat(attachment));
         }
         self.vacant_since.get_or_insert(round.now);
         let has_candidate = self.placement(round.own.node).is_some() || self.has_successor(peers);
-        if has_candidate && self.standing == Some(Standing::Vacant { has_candidate: false }) {
+        if has_candidate && self.election_result == Some(ElectionResult::Vacant { has_candidate: false }) {
             self.electing_since = None;
         }
         let since = *self.electing_since.get_or_insert(round.now);
         let conflict = rival.or_else(|| peers.conflicts(address).next().map(|(_, mac)| peers.host(mac)));
         if let Some(host) = conflict.filter(|_| self.is_new()) {
             self.electing_since = None;
-            return Standing::Conflict(host);
+            return ElectionResult::Conflict(host);
         }
         let is_competing = !matches!(self.phase, Phase::Standby);
-        let patience =
+        let timeout =
             if self.setup.eligible.candidates.is_empty() { 0 } else { self.longest_election(round) };
-        if !is_competing && round.stage != Stage::Starting && round.is_due(since + patience) {
+        if !is_competing && round.stage != Stage::Starting && round.is_due(since + timeout) {
             let interface = self.setup.configured_on.clone();
-            return interface.map_or(Standing::Vacant { has_candidate }, Standing::Configured);
+            return interface.map_or(ElectionResult::Vacant { has_candidate }, ElectionResult::Configured);
         }
         // A holder whose heartbeats are blocked is probed repeatedly, which must not be reported as a new election.
-        let last = self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(..)));
-        last.unwrap_or(Standing::Electing)
+        let last = self.election_result.clone().filter(|last| matches!(last, ElectionResult::HeldBy(..)));
+        last.unwrap_or(ElectionResult::Electing)
     }
 
     /// Returns why the interface of a holder with this attachment may not lead to the clients. Heartbeats do not distinguish a direct route
     /// from a subnet, so this node's routes stand in for those of another holder.
-    fn subnet_lack(&self, attachment: Attachment) -> Option<Lack> {
+    fn subnet_caveat(&self, attachment: Attachment) -> Option<Caveat> {
         if attachment == Attachment::Attached {
-            self.setup.is_routed.then_some(Lack::RoutedSubnet)
+            self.setup.is_routed.then_some(Caveat::RoutedSubnet)
         } else {
-            Some(Lack::Subnet)
+            Some(Caveat::Subnet)
         }
     }
 

@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use super::world::{LAN, SIDE, Service, World, ipv4, ipv6};
 use crate::plan::candidates::Endpoint;
 use crate::plan::election::REFRESH;
-use crate::plan::model::{NodeId, Standing};
+use crate::plan::model::{ElectionResult, NodeId};
 use crate::plan::timers::Millis;
 
 /// The longest outage that one fault may cause.
@@ -35,7 +35,7 @@ const fn has_rivals(seed: u64) -> bool {
 
 fn topology(seed: u64) -> World {
     let mut world = World::new(seed, 2 + seed % 5, 0);
-    world.clients_ask = true;
+    world.clients_send_requests = true;
     world.has_gateway = world.random.random_bool(0.8);
     for node in world.nodes.values_mut() {
         node.is_unranked = is_mixed(seed) && world.random.random();
@@ -121,7 +121,10 @@ fn check(world: &World, address: IpAddr) -> Result<(), &'static str> {
     }
     // These processes write the condition as `True`, without any caveat in the message.
     let mut confident = with_api().filter(|process| {
-        matches!(process.standings[&address], Standing::Held { lack: None, is_doubtful: false, .. })
+        matches!(
+            process.election_results[&address],
+            ElectionResult::Held { caveat: None, is_doubtful: false, .. }
+        )
     });
     // A node that hears other nodes cannot know that a partition or a one-way fault hides it from the clients.
     let cannot_know = |node: u64| world.nodes[&node].is_cut || world.nodes[&node].is_mute;
@@ -138,11 +141,11 @@ fn run(seed: u64) -> Result<(), String> {
     for _ in 0..FAULTS {
         for address in world.services.keys() {
             check(&world, *address).map_err(|problem| {
-                let standings: Vec<_> =
-                    world.processes.values().map(|one| (one.node, &one.standings[address])).collect();
+                let election_results: Vec<_> =
+                    world.processes.values().map(|one| (one.node, &one.election_results[address])).collect();
                 let cached = world.cache.get(address);
                 format!(
-                    "seed {seed}: {address}: {problem}\n{history:?}\n{standings:?}\n{cached:?}\n{:?}",
+                    "seed {seed}: {address}: {problem}\n{history:?}\n{election_results:?}\n{cached:?}\n{:?}",
                     world.nodes
                 )
             })?;

@@ -8,7 +8,8 @@ use super::world::{LAN, RIVAL, SETTLE, SIDE, Service, World, ipv4, neighbour};
 use crate::plan::candidates::Endpoint::{NotServing, Ready, Terminating};
 use crate::plan::election::REFRESH;
 use crate::plan::model::{
-    Claim, Families, Forward, Heartbeat, Host, Intent, Lack, Mac, NodeId, Page, ProcessId, Stage, Standing,
+    Caveat, Claim, ElectionResult, Families, Forward, Heartbeat, Host, Intent, Mac, NodeId, Page, ProcessId,
+    Stage,
 };
 
 fn first_address() -> IpAddr {
@@ -143,7 +144,7 @@ fn nodes_agree_on_one_holder_although_heartbeats_are_blocked() {
     world.set_endpoints(ipv4(LAN, 1), &[(2, Ready)]);
     world.settle();
     assert!(world.is_consistent());
-    assert_eq!(world.standings(ipv4(LAN, 1))[..2], [&Standing::HeldBy(NodeId(2), None); 2]);
+    assert_eq!(world.election_results(ipv4(LAN, 1))[..2], [&ElectionResult::HeldBy(NodeId(2), None); 2]);
     world.services.get_mut(&ipv4(LAN, 1)).unwrap().endpoints = None;
     world.update_all();
     world.kill(world.cache[&first_address()]);
@@ -389,9 +390,9 @@ fn a_fault_of_every_node_and_the_restart_of_a_proxy_move_nothing() {
     world.run_without_gap(30_000);
     assert!(
         world
-            .standings(first_address())
+            .election_results(first_address())
             .iter()
-            .any(|one| matches!(one, Standing::Held { lack: Some(Lack::Proxy), .. }))
+            .any(|one| matches!(one, ElectionResult::Held { caveat: Some(Caveat::Proxy), .. }))
     );
     // The holder is the last to reach the API server again.
     world.edit_node((holder + 1) % 3, |node| node.is_stale = false);
@@ -427,7 +428,7 @@ fn the_only_attached_node_keeps_or_regains_its_address_on_a_quiet_link() {
     let resume = world.now + 3000;
     world.on(0).for_each(|process| process.paused_until = resume);
     world.run_without_gap(SETTLE);
-    assert_eq!(world.standings(address)[..2], [&Standing::HeldBy(NodeId(0), None); 2]);
+    assert_eq!(world.election_results(address)[..2], [&ElectionResult::HeldBy(NodeId(0), None); 2]);
 }
 
 #[test]
@@ -513,8 +514,10 @@ fn a_node_that_cannot_hear_the_other_host_does_not_take_its_address() {
 fn another_host_blocks_a_new_address_but_not_a_working_one() {
     let host = Host { mac: RIVAL, node: None };
     let rivals = |world: &World| {
-        let rival = |one: &Standing| if let Standing::Held { rival, .. } = one { Some(*rival) } else { None };
-        world.standings(first_address()).into_iter().filter_map(rival).collect::<Vec<_>>()
+        let rival = |one: &ElectionResult| {
+            if let ElectionResult::Held { rival, .. } = one { Some(*rival) } else { None }
+        };
+        world.election_results(first_address()).into_iter().filter_map(rival).collect::<Vec<_>>()
     };
     let mut world = World::new(0, 3, 1);
     world.start_all();
@@ -523,7 +526,7 @@ fn another_host_blocks_a_new_address_but_not_a_working_one() {
         set_rival(&mut world, has_rival);
         world.run_checking(time, |world| assert!(world.holders(first_address()).is_empty()));
     }
-    assert_eq!(world.standings(first_address()), [&Standing::Conflict(host); 3]);
+    assert_eq!(world.election_results(first_address()), [&ElectionResult::Conflict(host); 3]);
     set_rival(&mut world, false);
     world.run(SETTLE);
     assert!(world.is_consistent());
@@ -576,11 +579,14 @@ fn a_starting_candidate_is_not_reported_as_lacking_an_interface() {
     // The address is new only at the first start.
     for _ in 0..2 {
         world.run(SETTLE);
-        assert_eq!(world.standings(first_address()), [&Standing::Vacant { has_candidate: false }]);
+        assert_eq!(
+            world.election_results(first_address()),
+            [&ElectionResult::Vacant { has_candidate: false }]
+        );
         world.start(0);
         world.run_checking(SETTLE, |world| {
-            let mut standings = world.processes.values().flat_map(|process| process.standings.values());
-            assert!(standings.all(|standing| *standing != Standing::Vacant { has_candidate: true }));
+            let mut election_results = world.processes.values().flat_map(|process| process.election_results.values());
+            assert!(election_results.all(|election_result| *election_result != ElectionResult::Vacant { has_candidate: true }));
         });
         assert!(world.is_consistent());
         world.kill(0);
@@ -599,7 +605,7 @@ fn a_lone_holder_on_a_silent_link_announces_after_a_client_request() {
     // Its announcements could take the traffic from a holder that it cannot hear.
     world.run(2 * REFRESH);
     assert_eq!(world.cache[&first_address()], holder);
-    world.clients_ask = true;
+    world.clients_send_requests = true;
     world.run(SETTLE);
     assert!(world.is_consistent());
 }
@@ -635,8 +641,8 @@ fn a_device_that_only_probes_delays_the_first_announcement_and_owns_nothing() {
                 process.election.hear_check(LAN, first_address(), RIVAL, world.now);
             }
             world.run_checking(period, |world| {
-                let standings = world.standings(first_address());
-                assert!(!standings.iter().any(|one| matches!(one, Standing::Conflict(_))));
+                let election_results = world.election_results(first_address());
+                assert!(!election_results.iter().any(|one| matches!(one, ElectionResult::Conflict(_))));
                 assert!(world.now > 9000 || world.cache.is_empty(), "period {period}");
                 assert!(world.now < 40_000 || world.is_consistent(), "period {period}");
             });

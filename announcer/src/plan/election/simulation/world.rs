@@ -8,12 +8,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use service_allocators::load_balancer::{Advertisement, Labels};
 
-use crate::plan::candidates::{Eligible, Endpoint, NodeFacts, User, eligible};
+use crate::plan::candidates::{CachedNode, Eligible, Endpoint, User, eligible};
 use crate::plan::election::{Election, Notice, Setup};
 use crate::plan::interfaces::{Allowed, Interface};
 use crate::plan::model::{
-    Candidate, Claim, Families, Forward, Heartbeat, Holder, LinkId, Mac, Neighbour, NodeId, ProcessId,
-    Standing,
+    Candidate, Claim, ElectionResult, Families, Forward, Heartbeat, Holder, LinkId, Mac, Neighbour, NodeId,
+    ProcessId,
 };
 use crate::plan::rank::ProxyState;
 use crate::plan::timers::{Millis, Timers};
@@ -107,7 +107,7 @@ pub(super) struct Process {
     inbox: Vec<(LinkId, Option<u64>, Frame)>,
     pub(super) paused_until: Millis,
     candidates: BTreeMap<IpAddr, Vec<Candidate>>,
-    pub(super) standings: BTreeMap<IpAddr, Standing>,
+    pub(super) election_results: BTreeMap<IpAddr, ElectionResult>,
     pub(super) forwards: Vec<Forward>,
     pub(super) blocked_peers: usize,
 }
@@ -132,7 +132,7 @@ pub(super) struct World {
     /// The node to which the clients send the traffic of each address. Only an announcement changes it.
     pub(super) cache: BTreeMap<IpAddr, u64>,
     /// Whether clients broadcast requests for an address once its entry has failed. They still ignore the replies.
-    pub(super) clients_ask: bool,
+    pub(super) clients_send_requests: bool,
     /// When the node in each entry of the cache last answered for the address.
     confirmed: BTreeMap<IpAddr, Millis>,
     next_requests: Millis,
@@ -160,7 +160,7 @@ impl World {
             has_records: true,
             rival: RIVAL,
             cache: BTreeMap::new(),
-            clients_ask: false,
+            clients_send_requests: false,
             confirmed: BTreeMap::new(),
             next_requests: 0,
             moves: 0,
@@ -203,7 +203,7 @@ impl World {
             inbox: Vec::new(),
             paused_until: 0,
             candidates: BTreeMap::new(),
-            standings: BTreeMap::new(),
+            election_results: BTreeMap::new(),
             forwards: Vec::new(),
             blocked_peers: 0,
         };
@@ -254,7 +254,7 @@ impl World {
     }
 
     pub(super) fn candidates(&self, address: IpAddr) -> Vec<Candidate> {
-        let facts = self.nodes.iter().map(|(number, node)| NodeFacts {
+        let cached_nodes = self.nodes.iter().map(|(number, node)| CachedNode {
             id: NodeId(*number),
             labels: Labels::new(),
             addresses: Vec::new(),
@@ -262,11 +262,11 @@ impl World {
             is_cordoned: node.is_cordoned,
             is_ready: !node.is_not_ready,
         });
-        let facts: Vec<_> = facts.collect();
+        let cached_nodes: Vec<_> = cached_nodes.collect();
         let user =
             User { labels: &Labels::new(), local_endpoints: self.services[&address].endpoints.clone() };
         let seed = xxhash_rust::xxh3::xxh3_64(address.to_string().as_bytes());
-        let found = eligible(&[user], &[Advertisement::default()], facts.iter(), (NodeId(0), seed));
+        let found = eligible(&[user], &[Advertisement::default()], cached_nodes.iter(), (NodeId(0), seed));
         let mut candidates = found.unwrap_or_default().candidates;
         for candidate in &mut candidates {
             candidate.placement.weight = self.nodes[&candidate.node.0].weight;
@@ -378,7 +378,7 @@ impl World {
         if node.lacks_uplink {
             election.hear_link(LAN, CLIENT, now);
         }
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         for (link, from, frame) in std::mem::take(&mut process.inbox) {
             if from != Some(number) {
                 let source = match frame {
@@ -390,7 +390,7 @@ impl World {
             let sender = neighbour(from.unwrap_or_default(), link);
             match frame {
                 Frame::Heartbeat(heartbeat) => election.hear_heartbeat(link, sender, heartbeat, now),
-                Frame::Probe(asker, address) => questions.push((link, asker, address)),
+                Frame::Probe(requester, address) => queries.push((link, requester, address)),
                 Frame::Signed(address, holder) => {
                     election.hear_answer(link, address, sender.mac, Some(holder), now);
                 }
@@ -401,10 +401,10 @@ impl World {
         }
         let output = election.advance(now);
         let farewell = election.farewell(now);
-        let answers = questions.into_iter().filter_map(|(link, asker, address)| {
+        let answers = queries.into_iter().filter_map(|(link, requester, address)| {
             Some((
                 link,
-                Some(BTreeSet::from([asker])),
+                Some(BTreeSet::from([requester])),
                 Frame::Signed(address, election.answer(link, address)?),
             ))
         });
@@ -415,7 +415,7 @@ impl World {
             // The report of the installation wakes the process.
             process.inbox.push((LAN, Some(number), Frame::Request));
         }
-        process.standings.extend(output.standings);
+        process.election_results.extend(output.election_results);
         process.blocked_peers = output.membership.map_or(process.blocked_peers, |now| now.blocked_peers);
         let reaches_hosts = !node.is_cut && !node.is_mute && !node.lacks_uplink;
         let gets_replies = reaches_hosts && !node.is_deaf;
@@ -514,7 +514,7 @@ impl World {
                 }
             }
             is_first = false;
-            if self.clients_ask && self.now >= self.next_requests {
+            if self.clients_send_requests && self.now >= self.next_requests {
                 self.next_requests = self.now + REQUEST_INTERVAL;
                 self.send_requests();
             }
@@ -562,8 +562,8 @@ impl World {
         self.services.keys().all(|address| self.is_reached(*address))
     }
 
-    pub(super) fn standings(&self, address: IpAddr) -> Vec<&Standing> {
-        self.processes.values().map(|process| &process.standings[&address]).collect()
+    pub(super) fn election_results(&self, address: IpAddr) -> Vec<&ElectionResult> {
+        self.processes.values().map(|process| &process.election_results[&address]).collect()
     }
 }
 

@@ -12,7 +12,7 @@ use service_allocators::load_balancer::{
 use service_api::service::spec_of;
 use service_client::watch::cache::ObjectName;
 
-use crate::plan::candidates::{Endpoint, NodeFacts};
+use crate::plan::candidates::{CachedNode, Endpoint};
 use crate::plan::condition::NO_ANNOUNCER;
 use crate::plan::model::NodeId;
 
@@ -30,7 +30,7 @@ pub(crate) struct Scope {
 
 /// The cached fields of a LoadBalancer Service of the announcer's class.
 #[derive(Debug, PartialEq)]
-pub(super) struct ServiceFacts {
+pub(super) struct CachedService {
     pub(super) uid: Option<String>,
     pub(super) resource_version: Option<String>,
     pub(super) labels: Labels,
@@ -47,15 +47,15 @@ pub(super) struct ServiceFacts {
 
 /// The endpoints of a slice, by node.
 #[derive(Debug, PartialEq)]
-pub(super) struct SliceFacts {
+pub(super) struct CachedSlice {
     pub(super) service: ObjectName,
     pub(super) is_ipv4: bool,
     pub(super) endpoints: Vec<(NodeId, Endpoint)>,
 }
 
 impl Scope {
-    pub(super) fn service(&self, service: Service) -> Option<ServiceFacts> {
-        is_served(&service, self.class.as_deref()).then(|| ServiceFacts {
+    pub(super) fn service(&self, service: Service) -> Option<CachedService> {
+        is_served(&service, self.class.as_deref()).then(|| CachedService {
             addresses: virtual_addresses(&service).into_iter().filter(|one| is_unicast(*one)).collect(),
             is_local: spec_of(&service).external_traffic_policy.as_deref() == Some("Local"),
             health_check_port: spec_of(&service).health_check_node_port.and_then(|port| port.try_into().ok()),
@@ -70,7 +70,7 @@ impl Scope {
         })
     }
 
-    pub(super) fn node(&self, node: Node) -> NodeFacts {
+    pub(super) fn node(&self, node: Node) -> CachedNode {
         let labels = node.metadata.labels.unwrap_or_default();
         let status = node.status.unwrap_or_default();
         let is_true = |type_| {
@@ -78,7 +78,7 @@ impl Scope {
             found.map(|one| one.status == "True")
         };
         let is_unavailable = is_true("NetworkUnavailable") == Some(true);
-        NodeFacts {
+        CachedNode {
             id: NodeId::of(&node.metadata.name.unwrap_or_default()),
             addresses: own_addresses(status.addresses.as_deref().unwrap_or_default()),
             is_excluded: is_unavailable || (labels.contains_key(EXCLUDE_LABEL) && !self.ignore_exclude_label),
@@ -114,7 +114,7 @@ const fn is_unicast(address: IpAddr) -> bool {
     !(address.is_unspecified() || address.is_multicast() || address.is_loopback())
 }
 
-pub(super) fn slice(slice: EndpointSlice) -> Option<SliceFacts> {
+pub(super) fn slice(slice: EndpointSlice) -> Option<CachedSlice> {
     let service = slice.metadata.labels?.remove(SERVICE_NAME_LABEL)?;
     let is_ipv4 = match &*slice.address_type {
         "IPv4" => true,
@@ -134,5 +134,5 @@ pub(super) fn slice(slice: EndpointSlice) -> Option<SliceFacts> {
     endpoints.sort_unstable();
     endpoints.dedup();
     let service = ObjectName::new(slice.metadata.namespace.unwrap_or_default(), service);
-    Some(SliceFacts { service, is_ipv4, endpoints })
+    Some(CachedSlice { service, is_ipv4, endpoints })
 }

@@ -17,13 +17,13 @@ const SYNC: Duration = Duration::from_secs(2);
 const BIND: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
-pub(super) struct StandIn {
+pub(super) struct PortHandback {
     /// The Services whose ports we closed, and kube-proxy may not have bound.
     closed: BTreeSet<ServiceKey>,
     reopen_at: Option<Instant>,
 }
 
-impl StandIn {
+impl PortHandback {
     /// Closes the ports before a sync that kube-proxy has not done yet.
     pub(super) fn close(&mut self, ports: &mut HealthPorts, min_sync_period: Duration) {
         self.close_for(ports, SYNC + min_sync_period);

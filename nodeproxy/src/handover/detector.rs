@@ -16,7 +16,7 @@ use crate::{
 
 /// Detects signs of a starting kube-proxy. It detects nothing in nftables on a kernel that lacks it.
 #[derive(Debug)]
-pub(super) struct Lookout {
+pub(super) struct Detector {
     backend: Backend,
     reader: Option<Reader>,
     /// Set only for the iptables back end. The nftables back end wakes the event loop itself.
@@ -25,7 +25,7 @@ pub(super) struct Lookout {
     traces: Vec<(Family, Traces)>,
 }
 
-impl Lookout {
+impl Detector {
     pub(super) fn new(families: &[Family], backend: Backend) -> Self {
         let kernel = (backend == Backend::Iptables).then(Netlink::open).and_then(Result::ok);
         Self {
@@ -48,7 +48,7 @@ impl Lookout {
     }
 
     /// Returns the strongest sign since the last call. `own` is the number of transactions that this proxy has committed since then.
-    pub(super) fn look(&mut self, own: usize) -> Option<Sign> {
+    pub(super) fn check(&mut self, own: usize) -> Option<Sign> {
         let reader = self.reader.as_mut()?;
         let generation = reader.generation().ok()?;
         let commits =
@@ -75,14 +75,14 @@ impl Lookout {
         strongest
     }
 
-    /// Returns a family's traces as of the last call of [`Self::look`].
+    /// Returns a family's traces as of the last call of [`Self::check`].
     pub(super) fn traces(&self, family: Family) -> Traces {
         self.traces.iter().find(|(of, _)| *of == family).map(|(_, traces)| *traces).unwrap_or_default()
     }
 
     /// Checks legacy iptables for the canary chain. Legacy iptables has no notifications, so the iptables back end must list it. That back
     /// end deletes the canary in its second sync after the canary appeared.
-    pub(super) fn look_at_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
+    pub(super) fn check_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
         let family =
             self.traces.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);
         async move {
