@@ -10,7 +10,7 @@ use super::report::{
     PolicyFacts, PortFacts, ServiceFacts, SliceFacts, Unknown,
 };
 
-/// Why the endpoints of a Service are what they are.
+/// The explanation of a Service: its findings, addresses, pods and endpoints.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -19,38 +19,38 @@ pub struct ServiceExplanation {
     pub api_version: &'static str,
     /// `ServiceExplanation`.
     pub kind: &'static str,
-    /// What the Service asks for.
+    /// The Service's settings.
     pub service: ServiceFacts,
-    /// What is worth knowing first, the most urgent before the rest.
+    /// Its findings, the most severe first.
     pub findings: Vec<Finding>,
     /// Its addresses, and where each comes from.
     pub addresses: Vec<AddressFacts>,
     /// Its ports, and where the node ports come from.
     pub ports: Vec<PortFacts>,
-    /// How many pods there are in each state.
+    /// The number of selected pods in each state.
     pub counts: PodCounts,
-    /// Every pod that its selector matches, by name.
+    /// Every pod that its selector matches, sorted by name.
     pub pods: Vec<PodVerdict>,
     /// Pods that it nearly selects.
     pub near_misses: Vec<NearMiss>,
-    /// Its slices as they are, and what the controllers would change.
+    /// Its current EndpointSlices, and the changes that the controllers would make.
     pub slices: Vec<SliceFacts>,
-    /// Whether endpoints have hints, family by family.
+    /// Whether its endpoints have topology hints, for each IP family.
     pub hints: Vec<HintFacts>,
-    /// The `Endpoints` object of its name.
+    /// Its `Endpoints` object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoints: Option<EndpointsFacts>,
-    /// Policies by which nodes without an endpoint of their own drop traffic.
+    /// Its `Local` traffic policies, under which nodes without a local endpoint drop traffic.
     pub traffic_policies: Vec<PolicyFacts>,
-    /// Who changed what, the latest first, as far as the objects tell.
+    /// Who changed the Service and its endpoints according to their managed fields, the latest change first.
     pub changes: Vec<Change>,
-    /// Events about it, the latest first.
+    /// Its Events, the latest first.
     pub events: Vec<EventFacts>,
-    /// What cannot be known, and what that means for the rest.
+    /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }
 
-/// Why a pod is an endpoint of Services, or is not.
+/// The explanation of a pod: whether it is an endpoint of each Service that selects it, and why.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -59,23 +59,23 @@ pub struct PodExplanation {
     pub api_version: &'static str,
     /// `PodExplanation`.
     pub kind: &'static str,
-    /// What the pod is.
+    /// The pod.
     pub pod: PodFacts,
-    /// What is worth knowing first.
+    /// Its findings.
     pub findings: Vec<Finding>,
-    /// Every Service that selects it, and what it is there.
+    /// Every Service that selects it, with the pod's state in that Service.
     pub services: Vec<PodInService>,
     /// Services that nearly select it.
     pub near_services: Vec<NearService>,
-    /// Who changed it, the latest first.
+    /// Who changed it and when, the latest change first.
     pub changes: Vec<Change>,
-    /// Events about it, the latest first.
+    /// Its Events, the latest first.
     pub events: Vec<EventFacts>,
-    /// What cannot be known.
+    /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }
 
-/// What is in a slice, and why.
+/// The explanation of an EndpointSlice: its endpoints, and the reasons for their conditions.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -84,20 +84,20 @@ pub struct SliceExplanation {
     pub api_version: &'static str,
     /// `EndpointSliceExplanation`.
     pub kind: &'static str,
-    /// Namespace.
+    /// Its namespace.
     pub namespace: String,
-    /// The slice, and what the controllers would do with it.
+    /// The slice, and the change that the controllers would make.
     pub slice: SliceFacts,
     /// The Service that its label names.
     pub service: String,
-    /// What is worth knowing first.
+    /// Its findings.
     pub findings: Vec<Finding>,
-    /// Its endpoints; of a slice that is somebody else's none are shown.
+    /// Its endpoints. The list is empty for a slice that a user or another controller manages.
     pub endpoints: Vec<SliceEndpoint>,
-    /// Who changed it, the latest first.
+    /// Who changed it and when, the latest change first.
     pub changes: Vec<Change>,
-    /// Events about it, the latest first.
+    /// Its Events, the latest first.
     pub events: Vec<EventFacts>,
-    /// What cannot be known.
+    /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }

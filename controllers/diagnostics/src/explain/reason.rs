@@ -9,36 +9,36 @@ use serde::Serialize;
 
 use crate::verdict::LeftOut;
 
-/// Why a pod is an endpoint or is not, or is nearly one.
+/// Why a pod is or is not a ready endpoint, or why a Service does not quite select it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, JsonSchema)]
 pub enum Reason {
-    /// Its condition Ready is True and it is not being deleted: it is sent to.
+    /// The pod is ready and is not being deleted, so it receives traffic.
     Ready,
-    /// It is not ready, or is being deleted, and the Service has `publishNotReadyAddresses`: it is sent to.
+    /// The pod is not ready or is being deleted, but it receives traffic because the Service sets `publishNotReadyAddresses`.
     Published,
-    /// A condition of its own is not True, such as ContainersReady: it is not sent to.
+    /// A condition of the pod, such as Ready or ContainersReady, is not True, so it receives no traffic.
     ConditionNotTrue,
-    /// One of its readiness gates is not True: it is not sent to.
+    /// A readiness gate of the pod is not True, so it receives no traffic.
     ReadinessGate,
-    /// It is being deleted: it is not sent to, unless no endpoint is ready and it still serves.
+    /// The pod is being deleted. It receives traffic only while it is still serving and no endpoint is ready.
     Terminating,
-    /// Its phase is Succeeded or Failed.
+    /// The pod's phase is Succeeded or Failed.
     TerminalPhase,
-    /// It has no address yet.
+    /// The pod has no IP address yet.
     NoAddress,
-    /// It has an address, and none of a family of the Service.
+    /// The pod has no address in any IP family of the Service.
     NoAddressOfFamily,
-    /// It is bound to no node yet.
+    /// The pod is not scheduled yet.
     NoNode,
-    /// The node that it is bound to does not exist.
+    /// The pod's node does not exist.
     NodeUnknown,
-    /// No container of it names a port of the Service: it is an endpoint without that port.
+    /// No container has a named target port of the Service, so the pod's endpoint lacks that port.
     NamedPortMissing,
-    /// There are more addresses than the object may have: it is not in `Endpoints`, or not in the mirror of one.
+    /// The pod is omitted from the `Endpoints` object or from its mirrored slices, because they have reached their limit of addresses.
     OverCapacity,
-    /// All labels but one are as the selector wants them.
+    /// The pod matches all labels of the selector except one.
     OneLabelOff,
-    /// Its labels are as the selector wants them, in another namespace.
+    /// The pod matches the selector, but is in another namespace.
     OtherNamespace,
 }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::explain::report::Unknown;
 
-/// What the controllers would write, step by step.
+/// The writes that the controllers would make, in steps.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Simulation {
@@ -17,27 +17,27 @@ pub struct Simulation {
     pub api_version: &'static str,
     /// `Simulation`.
     pub kind: &'static str,
-    /// The steps: the objects as they are, then one for each part of an edit.
+    /// One step for the initial state, and then one for each stage of each edit.
     pub steps: Vec<Step>,
-    /// What cannot be known.
+    /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }
 
-/// A change, and what the controllers would write after it.
+/// A change, and the writes that the controllers would make after it.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// What was changed.
+    /// A description of the change.
     pub name: String,
     /// The writes, in a fixed order.
     pub writes: Vec<Write>,
-    /// What they cost.
+    /// The cost of the writes.
     pub totals: Totals,
-    /// What else is worth knowing.
+    /// Assumptions and side effects of the step.
     pub notes: Vec<String>,
 }
 
-/// A write.
+/// A request that creates, updates or deletes an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Write {
@@ -45,37 +45,37 @@ pub struct Write {
     pub verb: &'static str,
     /// The kind of the object.
     pub kind: &'static str,
-    /// Its namespace; empty for a cluster-wide one.
+    /// Its namespace, which is empty for a cluster-scoped object.
     pub namespace: String,
-    /// Its name; of one that is made, a made-up one.
+    /// Its name. A name that the API server would generate is only an example.
     pub name: String,
     /// The Service that it is written for, as `namespace/name`.
     pub service: String,
-    /// What changes, in words.
+    /// A summary of the change.
     pub message: String,
-    /// What changes, endpoint by endpoint: `+`, `-` or `~` before each.
+    /// One line for each endpoint that is added (`+`), removed (`-`) or changed (`~`).
     pub lines: Vec<String>,
-    /// The size of the request's body.
+    /// The size of the request's body, in bytes.
     pub bytes: usize,
-    /// The size of the object as the watches are told of it.
+    /// The size of the object in a watch event, in bytes.
     pub event_bytes: usize,
-    /// How many nodes are told of it, by the watch of their proxy.
+    /// The number of nodes whose proxy receives that watch event.
     pub nodes: usize,
 }
 
-/// What writes cost.
+/// The total cost of a step's writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Totals {
-    /// How many there are.
+    /// The number of writes.
     pub writes: usize,
-    /// How many of each kind of object.
+    /// The number of writes for each kind of object.
     pub by_kind: BTreeMap<&'static str, usize>,
-    /// Bytes that are sent to the API server.
+    /// The number of bytes sent to the API server.
     pub bytes: usize,
-    /// Events that the API server sends to nodes.
+    /// The number of watch events that the API server sends to nodes.
     pub events_to_nodes: usize,
-    /// Bytes of those events.
+    /// The total size of those events, in bytes.
     pub bytes_to_nodes: usize,
 }
 

@@ -18,46 +18,46 @@ pub use crate::compat::{Finding, ServiceExplanation};
 /// The version of the schema.
 pub const API_VERSION: &str = "explain.service-control-plane.io/v1";
 
-/// The first few of many.
+/// A list that is shortened to its first items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Many<T> {
-    /// How many there are.
+    /// The total number of items.
     pub count: usize,
-    /// The first of them, in the order of their names.
+    /// The first items, sorted by name.
     pub first: Vec<T>,
 }
 
-/// What a Service asks for, as far as endpoints depend on it.
+/// The settings of a Service that affect its endpoints.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceFacts {
-    /// Namespace.
+    /// Its namespace.
     pub namespace: String,
-    /// Name.
+    /// Its name.
     pub name: String,
     /// `ClusterIP`, `NodePort`, `LoadBalancer` or `ExternalName`.
     pub r#type: String,
-    /// When it was made.
+    /// Its creation time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// Whether its deletion was asked for.
+    /// Whether it is being deleted.
     pub deleting: bool,
     /// Its selector; empty if it has none.
     pub selector: BTreeMap<String, String>,
-    /// The families of its slices, the first one first.
+    /// The IP families of its slices, the primary family first.
     pub families: Vec<String>,
     /// Whether its `clusterIP` is `None`. A Service that is waiting for its address is not headless.
     pub headless: bool,
-    /// Whether pods count as ready whatever they say.
+    /// Whether its endpoints are published as ready even if their pods are not.
     pub publish_not_ready_addresses: bool,
-    /// What its hints come from: `Off`, `TopologyMode`, `PreferClose`, `PreferSameZone` or `PreferSameNode`.
+    /// The setting that determines its topology hints: `Off`, `TopologyMode`, `PreferClose`, `PreferSameZone` or `PreferSameNode`.
     pub hinting: String,
-    /// The name that an `ExternalName` Service stands for.
+    /// The DNS name for which an `ExternalName` Service is an alias.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_name: Option<String>,
 }
 
-/// How many pods there are in each state.
+/// The number of selected pods in each state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodCounts {
@@ -67,28 +67,28 @@ pub struct PodCounts {
     pub ready: usize,
     /// Endpoints that are not ready.
     pub not_ready: usize,
-    /// Pods that are no endpoints.
+    /// Pods that are not endpoints.
     pub left_out: usize,
-    /// The same by reason.
+    /// The number of selected pods with each reason.
     pub by_reason: BTreeMap<Reason, usize>,
 }
 
-/// What a pod is to a Service.
+/// The state of a pod as an endpoint of a Service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub enum PodState {
-    /// An endpoint that is sent to.
+    /// The pod is an endpoint that receives traffic.
     Ready,
-    /// An endpoint that is not sent to, unless there is no other.
+    /// The pod is an endpoint that is not ready. It receives traffic only if it is terminating but still serving, and no endpoint is ready.
     NotReady,
-    /// No endpoint.
+    /// The pod is not an endpoint.
     LeftOut,
 }
 
-/// What a pod is to a Service that selects it, and why.
+/// The state of a pod in a Service that selects it, with the reason.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodVerdict {
-    /// Name.
+    /// Its name.
     pub name: String,
     /// The node that it is bound to.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,45 +98,45 @@ pub struct PodVerdict {
     pub zone: Option<String>,
     /// Its addresses.
     pub addresses: Vec<String>,
-    /// What it is in the family where it is most.
+    /// Its best state in any IP family of the Service.
     pub state: PodState,
-    /// The one reason for that.
+    /// The reason for that state.
     pub reason: Reason,
-    /// The reason in words, with what decided it.
+    /// The reason as text, with details such as the failing container.
     pub message: String,
-    /// What it is in each of the Service's families.
+    /// Its state in each IP family of the Service.
     pub families: Vec<FamilyVerdict>,
-    /// Ports of the Service that it does not have, by name and protocol.
+    /// The named target ports that it lacks, as `name/protocol`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_ports: Vec<String>,
-    /// Why the `Endpoints` object does not have it, where that is made from pods and slices have it.
+    /// Why the controller omits it from the `Endpoints` object, if it is in a slice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_in_endpoints: Option<Reason>,
-    /// Since when its condition Ready is what it is.
+    /// When its condition Ready last changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_since: Option<String>,
 }
 
-/// What a pod is in one family.
+/// The state of a pod in one IP family of a Service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FamilyVerdict {
     /// `IPv4` or `IPv6`.
     pub family: String,
-    /// What it is.
+    /// The pod's state.
     pub state: PodState,
-    /// Why.
+    /// The reason for that state.
     pub reason: Reason,
-    /// The slice that it is in.
+    /// The slice that lists the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slice: Option<String>,
-    /// The conditions that it has there.
+    /// The conditions of its endpoint in that slice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<EndpointConditions>,
-    /// Whom it should serve, as it stands there.
+    /// The topology hints of its endpoint in that slice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hints: Option<EndpointHints>,
-    /// What the controllers would change of it; none if it is as it should be or slices are not known.
+    /// The change that the controllers would make to its endpoint. It is absent if the endpoint is up to date or the slices are unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending: Option<String>,
 }
@@ -144,24 +144,24 @@ pub struct FamilyVerdict {
 /// The conditions of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct EndpointConditions {
-    /// Sent to.
+    /// Whether the endpoint receives traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
-    /// Ready by itself.
+    /// Whether its pod is ready, even if it is terminating.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serving: Option<bool>,
-    /// Being deleted.
+    /// Whether its pod is being deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terminating: Option<bool>,
 }
 
-/// Whom an endpoint should serve.
+/// The topology hints of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct EndpointHints {
-    /// Zones.
+    /// The zones whose clients should use the endpoint.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub zones: Vec<String>,
-    /// Nodes.
+    /// The nodes whose clients should use the endpoint.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
 }
@@ -171,34 +171,34 @@ pub struct EndpointHints {
 pub struct NearMiss {
     /// `OneLabelOff` or `OtherNamespace`.
     pub reason: Reason,
-    /// What is missing, in words.
+    /// Why the Service does not select them, as text.
     pub message: String,
     /// Their namespace.
     pub namespace: String,
-    /// The label that differs, if that is it.
+    /// The label that differs, if the reason is `OneLabelOff`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<LabelDifference>,
     /// The pods.
     pub pods: Many<String>,
 }
 
-/// A label that is not as the selector wants it.
+/// A label that does not match the selector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct LabelDifference {
     /// Its key.
     pub key: String,
-    /// What the selector wants.
+    /// The value in the selector.
     pub wanted: String,
-    /// What the pods have; none if they lack the label.
+    /// The value on the pods. It is absent if they lack the label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
 }
 
-/// A slice, and what the controllers would change of it.
+/// An EndpointSlice, and the change that the controllers would make.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SliceFacts {
-    /// Its name; the beginning of it, if it does not exist yet.
+    /// Its name, or the prefix of its name followed by `*` if it does not exist yet.
     pub name: String,
     /// `IPv4`, `IPv6` or `FQDN`.
     pub family: String,
@@ -207,64 +207,64 @@ pub struct SliceFacts {
     pub managed_by: Option<String>,
     /// Its ports, as `name:number/protocol`.
     pub ports: Vec<String>,
-    /// How many endpoints are in it.
+    /// The number of its endpoints.
     pub endpoints: usize,
-    /// How many of them are ready.
+    /// The number of its ready endpoints.
     pub ready: usize,
-    /// How many are put into one slice at most.
+    /// The maximum number of endpoints in a slice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capacity: Option<usize>,
-    /// What the controllers would do with it.
+    /// Whether the controllers would change it.
     pub state: SliceState,
-    /// What that is, in words.
+    /// That change as text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<String>,
-    /// When the pod or Service changed that it was last written for.
+    /// The time of the pod or Service change that caused its last write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger_time: Option<String>,
 }
 
-/// What the controllers would do with a slice.
+/// Whether the controllers would change a slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub enum SliceState {
-    /// Nothing: it is right.
+    /// The slice is up to date.
     Right,
-    /// Write it anew.
+    /// The slice would be updated.
     ToUpdate,
-    /// Make it.
+    /// The slice would be created.
     ToCreate,
-    /// Delete it.
+    /// The slice would be deleted.
     ToDelete,
-    /// Nothing: it is somebody else's.
+    /// A user or another controller manages the slice.
     NotOurs,
 }
 
-/// Whether the endpoints of a family have hints.
+/// Whether the endpoints of an IP family have topology hints.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HintFacts {
     /// `IPv4` or `IPv6`.
     pub family: String,
-    /// Whether readers can go by them.
+    /// Whether proxies can use the hints.
     pub given: bool,
-    /// Why not, in a word.
+    /// `Given`, or the reason why there are no usable hints.
     pub reason: &'static str,
-    /// The same in words, with the numbers that decided.
+    /// The reason as text, with the numbers that it is based on.
     pub message: String,
-    /// Each zone with the numbers behind that.
+    /// The numbers for each zone.
     pub zones: Vec<ZoneFacts>,
 }
 
-/// A zone, as far as hints depend on it.
+/// The numbers from which the hints for a zone are computed.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ZoneFacts {
     /// Its name; empty for endpoints in no zone.
     pub zone: String,
-    /// Its share of the cluster's CPU, from 0 to 1, where the mode asks for it.
+    /// Its share of the cluster's CPU, from 0 to 1. It is present only for `TopologyMode`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_share: Option<f64>,
-    /// The fewest endpoints that have to serve it, where the mode asks for that.
+    /// The minimum number of endpoints that must serve it. It is present only for `TopologyMode`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_least: Option<usize>,
     /// Ready endpoints in it.
@@ -273,66 +273,66 @@ pub struct ZoneFacts {
     pub hinted: usize,
 }
 
-/// The `Endpoints` object of a Service beside its slices.
+/// The `Endpoints` object of a Service, compared with its pods and slices.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EndpointsFacts {
-    /// Whether there is one.
+    /// Whether the object exists.
     pub exists: bool,
-    /// What it is: `Right`, `ToUpdate`, `ToCreate`, `ToDelete`, `Mirrored`, `NotMirrored`, `None` or `Unknown`.
+    /// Its state: `Right` (up to date), `ToUpdate`, `ToCreate`, `ToDelete`, `Mirrored`, `NotMirrored`, `None` or `Unknown`.
     pub state: &'static str,
-    /// The same in words.
+    /// Its state as text.
     pub message: String,
     /// Ready addresses.
     pub ready: usize,
     /// Addresses that are not ready.
     pub not_ready: usize,
-    /// Whether addresses are left out because there are more than the object may have.
+    /// Whether addresses are omitted because the object has reached its limit.
     pub over_capacity: bool,
-    /// Addresses that are in slices and not in it.
+    /// The addresses that only the slices list.
     pub only_in_slices: Many<String>,
-    /// Addresses that are in it and not in slices.
+    /// The addresses that only the `Endpoints` object lists.
     pub only_in_endpoints: Many<String>,
 }
 
-/// A policy by which a node without an endpoint of its own drops traffic.
+/// A `Local` traffic policy, under which a node without a local endpoint drops traffic.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicyFacts {
     /// `internalTrafficPolicy` or `externalTrafficPolicy`.
     pub policy: &'static str,
-    /// Nodes that have an endpoint that is used.
+    /// The number of nodes that have a usable endpoint.
     pub nodes_with_endpoints: usize,
-    /// Nodes that have none: the proxy there drops what comes.
+    /// The nodes without a usable endpoint, whose proxies drop the traffic.
     pub nodes_that_drop: Many<String>,
-    /// The same in words.
+    /// The effect of the policy as text.
     pub message: String,
 }
 
-/// Where a value comes from and who holds it.
+/// Where an IP address or node port comes from, and the record of its allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Origin {
-    /// The ServiceCIDR or NodePortRange that has it.
+    /// The ServiceCIDR or NodePortRange that contains it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub range: Option<String>,
-    /// The part of it: a CIDR or ports.
+    /// The CIDR or the ports of that range.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub span: Option<String>,
-    /// `Upper`, or `Lower`, which is left for requests until the upper band is full. For a value from a pool, it is the band of the pool.
+    /// `Upper` or `Lower`. The lower band is kept for explicit requests until the upper band is full. For a value from a pool, it is the band of the pool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub band: Option<&'static str>,
-    /// The ServicePool that has it.
+    /// The ServicePool that contains it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// The object that holds it, an IPAddress or NodePort.
+    /// The IPAddress or NodePort object that records its allocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ledger: Option<LedgerFacts>,
-    /// All of that in words.
+    /// The origin as text.
     pub message: String,
 }
 
-/// The object by which a value is taken.
+/// The object that records the allocation of an IP address or node port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LedgerFacts {
@@ -342,10 +342,10 @@ pub struct LedgerFacts {
     pub name: String,
     /// The object that it names as the holder, as `resource/namespace/name`.
     pub holder: String,
-    /// Since when.
+    /// Its creation time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// Whether that object has the value.
+    /// Whether the holder actually uses the address or port.
     pub agrees: bool,
 }
 
@@ -366,56 +366,56 @@ pub struct AddressFacts {
 pub struct PortFacts {
     /// Its name; empty if it has none.
     pub name: String,
-    /// The number at the cluster IP; for the health check the node port.
+    /// The Service port. For `healthCheckNodePort`, it is the node port.
     pub port: i32,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
-    /// The port of the pods, by number or name.
+    /// The target port, as a number or a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_port: Option<String>,
-    /// The port of every node.
+    /// The node port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_port: Option<i32>,
-    /// Where that comes from.
+    /// Where the node port comes from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
 }
 
-/// A change, as an object's managed fields tell it.
+/// A change that an object's metadata records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Change {
-    /// When.
+    /// The time of the change.
     pub time: String,
-    /// What: kind and name.
+    /// The kind and name of the changed object.
     pub object: String,
-    /// By whom.
+    /// The field manager that made the change.
     pub manager: String,
-    /// `Apply` or `Update`; with `/status` for that part; `Create` for the object's beginning.
+    /// `Create`, `Apply` or `Update`, followed by the subresource if there is one, as in `Update/status`.
     pub operation: String,
 }
 
 /// An Event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct EventFacts {
-    /// When it was last seen.
+    /// When it last occurred.
     pub time: String,
     /// `Normal` or `Warning`.
     pub r#type: String,
     /// The reason.
     pub reason: String,
-    /// What it says.
+    /// The message.
     pub message: String,
-    /// How often it was seen.
+    /// How often it occurred.
     pub count: i64,
 }
 
-/// A kind of object that could not be looked at.
+/// A gap in the input, such as a kind of object that could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Unknown {
-    /// The kind.
+    /// The kind of object, or the subject of the gap.
     pub kind: &'static str,
-    /// Why.
+    /// Why it could not be read or checked.
     pub why: String,
-    /// What that means for the rest.
+    /// The consequence for the result.
     pub means: &'static str,
 }

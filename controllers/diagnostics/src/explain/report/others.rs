@@ -12,15 +12,15 @@ use super::{
 };
 pub use crate::compat::{PodExplanation, SliceExplanation};
 
-/// What a pod is, as far as endpoints depend on it.
+/// The properties of a pod that affect its endpoints.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodFacts {
-    /// Namespace.
+    /// Its namespace.
     pub namespace: String,
-    /// Name.
+    /// Its name.
     pub name: String,
-    /// Labels.
+    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// The node that it is bound to.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,16 +31,16 @@ pub struct PodFacts {
     pub ready: bool,
     /// Whether it is being deleted.
     pub terminating: bool,
-    /// Its ports with names, as `name:number/protocol`.
+    /// Its named ports, as `name:number/protocol`.
     pub named_ports: Vec<String>,
 }
 
-/// What a pod is to a Service that selects it.
+/// The state of a pod in a Service that selects it.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct PodInService {
     /// The Service's name.
     pub service: String,
-    /// What the pod is there.
+    /// The pod's state in that Service, with the reason.
     pub verdict: PodVerdict,
 }
 
@@ -49,7 +49,7 @@ pub struct PodInService {
 pub struct NearService {
     /// The Service's name.
     pub service: String,
-    /// What is missing, in words.
+    /// Why the Service does not select the pod, as text.
     pub message: String,
     /// The label that differs.
     pub label: LabelDifference,
@@ -61,34 +61,34 @@ pub struct NearService {
 pub struct SliceEndpoint {
     /// Its addresses.
     pub addresses: Vec<String>,
-    /// The pod that it stands for.
+    /// The pod that it refers to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
     /// Its conditions.
     pub conditions: EndpointConditions,
-    /// Whom it should serve.
+    /// Its topology hints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hints: Option<EndpointHints>,
-    /// What the pod is to the Service; none if it is not selected, or no pod.
+    /// The state of its pod in the Service. It is absent if the endpoint refers to no pod that the Service selects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<PodVerdict>,
 }
 
-/// Whether a value is taken, and by whom.
+/// The allocation state of an IP address or node port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(transform = allow_unknown)]
 pub enum Holding {
-    /// A Service has it, and the object by which it is taken says so.
+    /// A Service uses it, and the record of its allocation agrees.
     Held,
-    /// A Service has it, and no object says so.
+    /// A Service uses it, but no IPAddress or NodePort object records that.
     Unrecorded,
-    /// An object says that it is taken, and the Service that it names does not have it.
+    /// An IPAddress or NodePort object records it for a Service that does not use it.
     Orphaned,
-    /// Several Services have it.
+    /// Several Services use it, or it is recorded for another Service than the one that uses it.
     Contested,
     /// No Service is known to use it.
     Free,
-    /// Nobody can have it: it is in no range, or kept from all.
+    /// It cannot be allocated, for example because it is outside every range, excluded or reserved.
     Unavailable,
     /// It is the address of a pod.
     Pod,
@@ -112,7 +112,7 @@ fn allow_unknown(schema: &mut schemars::Schema) {
     }
 }
 
-/// Where an address comes from and who has it.
+/// The explanation of an IP address: where it comes from, and what uses it.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AddressExplanation {
@@ -122,25 +122,25 @@ pub struct AddressExplanation {
     pub kind: &'static str,
     /// The address.
     pub address: String,
-    /// Whether it is taken.
+    /// Its allocation state.
     pub holding: Holding,
-    /// The same in words.
+    /// That state as text.
     pub message: String,
     /// Where it comes from.
     pub origin: Origin,
-    /// The Services that have it, and as what.
+    /// The Services that use it, each with the role of the address.
     pub services: Vec<String>,
     /// The pods that have it.
     pub pods: Vec<String>,
-    /// What would free it, or how it can be had.
+    /// How to free it, or how to request it.
     pub frees: String,
-    /// What is known of its past, the latest first.
+    /// The changes of its Service and of its allocation record, the latest first.
     pub changes: Vec<Change>,
-    /// What cannot be known.
+    /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }
 
-/// Where a node port comes from and who has it.
+/// The explanation of a node port: where it comes from, and what uses it.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodePortExplanation {
@@ -150,25 +150,25 @@ pub struct NodePortExplanation {
     pub kind: &'static str,
     /// The port.
     pub port: u16,
-    /// Whether it is taken.
+    /// Its allocation state.
     pub holding: Holding,
-    /// The same in words.
+    /// That state as text.
     pub message: String,
     /// Where it comes from.
     pub origin: Origin,
-    /// The Services that have it, and for what.
+    /// The Services that use it, each with its Service port or health check.
     pub services: Vec<String>,
-    /// What else on a node may take it.
+    /// Other possible uses of the port on a node, such as outgoing connections.
     pub clashes: Vec<String>,
-    /// What would free it, or how it can be had.
+    /// How to free it, or how to request it.
     pub frees: String,
-    /// What is known of its past, the latest first.
+    /// The changes of its Service and of its allocation record, the latest first.
     pub changes: Vec<Change>,
-    /// What cannot be known.
+    /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }
 
-/// How full a ServiceCIDR is, and what holds it.
+/// The explanation of a ServiceCIDR: its usage, and the Services that block its deletion.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CidrExplanation {
@@ -178,27 +178,27 @@ pub struct CidrExplanation {
     pub kind: &'static str,
     /// Its name.
     pub name: String,
-    /// Whether addresses are given from it.
+    /// Whether addresses can be allocated from it.
     pub usable: bool,
-    /// The same in words.
+    /// Its state as text.
     pub message: String,
-    /// What its condition Ready says, if it has one.
+    /// Its condition Ready as text, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub condition: Option<String>,
-    /// Since when it is being deleted.
+    /// Its deletion timestamp.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted: Option<String>,
-    /// Its parts.
+    /// Its CIDRs.
     pub parts: Vec<CidrPart>,
-    /// The Services whose addresses are in it and in no other range: it cannot go before them.
+    /// The Services that block its deletion, because no other range contains their addresses.
     pub blockers: Many<String>,
-    /// What would free it.
+    /// What is needed to delete it.
     pub frees: String,
-    /// Who changed it, the latest first.
+    /// Who changed it and when, the latest change first.
     pub changes: Vec<Change>,
-    /// Events about it, the latest first.
+    /// Its Events, the latest first.
     pub events: Vec<EventFacts>,
-    /// What cannot be known.
+    /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }
 
@@ -208,10 +208,10 @@ pub struct CidrExplanation {
 pub struct CidrPart {
     /// The CIDR.
     pub cidr: String,
-    /// Taken addresses of the lower band, and all of that.
+    /// The number of allocated addresses in the lower band, and the size of that band.
     pub lower: [u64; 2],
-    /// Taken addresses of the upper band, and all of that.
+    /// The number of allocated addresses in the upper band, and the size of that band.
     pub upper: [u64; 2],
-    /// What it overlaps with.
+    /// Its overlaps with pod networks and node addresses.
     pub clashes: Vec<String>,
 }
