@@ -1,7 +1,7 @@
 //! Counts and lists in messages.
 
 /// The maximum number of items that a message lists.
-const NAMED: usize = 8;
+const MAX_LISTED: usize = 8;
 
 /// `1 pod`, `2 pods`, `3 addresses`.
 #[must_use]
@@ -18,8 +18,8 @@ pub(crate) fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
     let mut items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     items.sort();
     items.dedup();
-    if items.len() > NAMED {
-        format!("{} and {} more", items[..NAMED].join(", "), items.len() - NAMED)
+    if items.len() > MAX_LISTED {
+        format!("{} and {} more", items[..MAX_LISTED].join(", "), items.len() - MAX_LISTED)
     } else {
         items.join(", ")
     }

@@ -30,7 +30,7 @@ use tower::ServiceExt as _;
 
 use super::{
     CommandError, controllers,
-    explain::Explains,
+    explain::ClusterExplainer,
     lab_demo::Demo,
     lab_network,
     private_directory::{self, PrivateDirectory},
@@ -204,7 +204,7 @@ fn page(
         shutdown,
     };
     let holders = Arc::new(page::HoldersOf(bound.token().clone()));
-    let explains = Explains::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
+    let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
     Page::new(client, holders, Some(Arc::new(explains)), reconciles, settings)
 }
 

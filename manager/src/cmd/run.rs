@@ -16,7 +16,7 @@ use service_controllers::{
 };
 use service_page::{Page, Reconciles};
 
-use super::{CommandError, controllers, explain::Explains, lab::reachable, shadow};
+use super::{CommandError, controllers, explain::ClusterExplainer, lab::reachable, shadow};
 use crate::{
     admin::{self, Access, Certificate, Shown},
     args::{LeaseArgs, RunArgs, ServingArgs},
@@ -95,7 +95,7 @@ pub(super) async fn run(
             shutdown: shutdown.child_token(),
         };
         let reviewed = Arc::new(page::Reviewed(Arc::clone(&access)));
-        let explains = Explains::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
+        let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
         Page::new(client.clone(), reviewed, Some(Arc::new(explains)), reconciles, settings)
     });
     let shown = Shown {

@@ -149,7 +149,9 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     let is_backend = |id: &ObjectId| {
         related.templates.get(id).filter(|_| scope.selector.is_some()).is_none_or(|template| {
             let local = checked.iter().filter(|service| *service.namespace == *id.key.0);
-            local.filter_map(|service| service.selector.as_ref()).any(|own| template.labels.contain_all(own))
+            local
+                .filter_map(|service| service.selector.as_ref())
+                .any(|selector| template.labels.contain_all(selector))
         })
     };
     for (id, findings) in &related.findings {
@@ -207,7 +209,11 @@ impl CheckReport {
         self.sort();
         self.unread.extend(other.unread);
         for gap in other.unknown {
-            if !self.unknown.iter().any(|own| *own == gap || (gap.is_next_step() && own.kind == gap.kind)) {
+            if !self
+                .unknown
+                .iter()
+                .any(|known| *known == gap || (gap.is_next_step() && known.kind == gap.kind))
+            {
                 self.unknown.push(gap);
             }
         }
@@ -217,7 +223,7 @@ impl CheckReport {
     /// to a finding that several files for which `is_rendered` is true, such as the overlays of one base, have in common.
     pub fn merge_sets(&mut self, reports: Vec<Self>, is_rendered: &dyn Fn(&str) -> bool) {
         let mut kept: Vec<(Diagnostic, BTreeSet<String>)> = Vec::new();
-        let mut places = foldhash::HashMap::default();
+        let mut positions = foldhash::HashMap::default();
         for mut report in reports {
             for mut finding in std::mem::take(&mut report.findings) {
                 let rendered = finding.file.clone().filter(|file| is_rendered(file));
@@ -226,10 +232,10 @@ impl CheckReport {
                 let file = finding.file.clone().filter(|_| rendered.is_none());
                 let object = (finding.kind.clone(), finding.namespace.clone(), finding.name.clone());
                 let key = (finding.severity.to_string(), finding.code, object, finding.message.clone(), file);
-                let place = *places.entry(key).or_insert(kept.len());
-                match kept.get_mut(place) {
+                let position = *positions.entry(key).or_insert(kept.len());
+                match kept.get_mut(position) {
                     Some((first, others)) => {
-                        others.extend(rendered.filter(|own| Some(own) != first.file.as_ref()));
+                        others.extend(rendered.filter(|path| Some(path) != first.file.as_ref()));
                     }
                     None => kept.push((finding, BTreeSet::new())),
                 }
@@ -302,7 +308,7 @@ impl CheckReport {
             return;
         }
         let source = snapshot.related.sources.get(id);
-        let place = source.filter(|source| !source.file.is_empty());
+        let location = source.filter(|source| !source.file.is_empty());
         for finding in findings {
             // A note without a fix describes the Service; only `explain` shows it.
             let Some(fix) = finding.fix else { continue };
@@ -317,11 +323,11 @@ impl CheckReport {
                 continue;
             }
             let mut of_manifest = snapshot.related.findings.get(id).into_iter().flatten();
-            let exact = of_manifest.find(|(own, _)| *own == finding).and_then(|(_, line)| *line);
+            let exact = of_manifest.find(|(candidate, _)| *candidate == finding).and_then(|(_, line)| *line);
             let field = Code::named(finding.reason).and_then(Code::field);
-            let line = place.map(|place| {
-                let of_field = place.fields.iter().find(|(name, _)| Some(*name) == field);
-                exact.or(of_field.map(|(_, line)| *line)).unwrap_or(place.line)
+            let line = location.map(|location| {
+                let of_field = location.fields.iter().find(|(name, _)| Some(*name) == field);
+                exact.or(of_field.map(|(_, line)| *line)).unwrap_or(location.line)
             });
             self.findings.push(Diagnostic {
                 severity: finding.severity,
@@ -331,7 +337,7 @@ impl CheckReport {
                 name: id.key.1.clone(),
                 message: finding.message,
                 fix,
-                file: place.map(|place| place.file.to_string()),
+                file: location.map(|location| location.file.to_string()),
                 line,
             });
         }

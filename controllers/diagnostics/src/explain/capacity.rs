@@ -48,7 +48,7 @@ pub struct Usage {
     pub size: u64,
     /// The number of values that a new Service can get. For a pool, that excludes those that are reserved or cooling down.
     pub free: u64,
-    /// The usage as text. If no value is free, it also says what that means for new Services.
+    /// The usage as text. If no value is free, it includes the consequence for new Services.
     pub message: String,
     /// Whether new Services can get their values elsewhere once none is free here.
     #[serde(skip)]
@@ -177,7 +177,7 @@ impl Capacity {
             match chosen {
                 Some(Value::Address(_)) => {}
                 Some(Value::Port(port)) => {
-                    node_ports.insert(node_ports.partition_point(|own| *own < port), port);
+                    node_ports.insert(node_ports.partition_point(|taken| *taken < port), port);
                 }
                 // The chooser gives a cause only if a pool withholds values.
                 None => {
@@ -301,8 +301,10 @@ fn pool_usage(object: &ServicePool, pools: &Pools, allocations: &Allocations, no
     } else {
         "It forbids fallback, so its new Services get none"
     };
-    let usable =
-        pools.availability(&name, allocations, now).into_iter().filter(|(_, own)| own.total_size() > 0);
+    let usable = pools
+        .availability(&name, allocations, now)
+        .into_iter()
+        .filter(|(_, availability)| availability.total_size() > 0);
     let usage = usable.map(|(values, availability)| {
         let (noun, size, free) = (values.noun(), availability.total_size(), availability.total_free());
         let withheld = availability.withheld;

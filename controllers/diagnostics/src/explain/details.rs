@@ -65,7 +65,7 @@ impl From<PodDetailWire> for PodDetail {
             has_ready_containers: is_true("ContainersReady"),
             phase: wire.status.phase.unwrap_or_default(),
             reason: wire.status.reason.unwrap_or_default(),
-            not_true: conditions.into_iter().filter(|own| own.status != "True").collect(),
+            not_true: conditions.into_iter().filter(|condition| condition.status != "True").collect(),
         }
     }
 }
@@ -74,7 +74,7 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<Failing
     let unready = statuses.iter().filter(|status| !status.ready);
     let states = unready.filter_map(|status| Some((status, status.state.as_ref()?)));
     let failing =
-        states.filter(|(_, own)| !init || own.terminated.as_ref().is_none_or(|end| end.exit_code != 0));
+        states.filter(|(_, state)| !init || state.terminated.as_ref().is_none_or(|end| end.exit_code != 0));
     // Init containers run in order. Among the other containers, one that is not running is more informative than one that fails a probe.
     let (status, state) = failing.min_by_key(|(_, state)| !init && state.running.is_some())?;
     let container = format!("{}container {}", if init { "init " } else { "" }, status.name);
@@ -108,7 +108,7 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<Failing
 #[derive(Debug)]
 pub(super) struct ForeignSlice {
     pub service: String,
-    pub facts: SliceFacts,
+    pub summary: SliceFacts,
     pub is_labeled_headless: bool,
     /// The address and the Node of each ready endpoint that names its Node.
     pub ready_on_nodes: Vec<(String, String)>,
@@ -120,10 +120,10 @@ impl ForeignSlice {
             let number = port.port.map_or("*".to_owned(), |number| number.to_string());
             let name = port.name.as_deref().unwrap_or_default();
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
-            spelt(name, &number, protocol)
+            format_port(name, &number, protocol)
         };
         let ready = || wire.endpoints.iter().filter(|endpoint| endpoint.conditions.ready != Some(false));
-        let facts = SliceFacts {
+        let summary = SliceFacts {
             name: wire.metadata.name.clone(),
             managed_by: label(&wire.metadata, keys::MANAGED_BY).map(ToOwned::to_owned),
             family: wire.address_type.clone(),
@@ -137,7 +137,7 @@ impl ForeignSlice {
         };
         Self {
             service: label(&wire.metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned(),
-            facts,
+            summary,
             is_labeled_headless: label(&wire.metadata, keys::HEADLESS).is_some(),
             ready_on_nodes: ready()
                 .filter_map(|endpoint| {
@@ -149,11 +149,11 @@ impl ForeignSlice {
 }
 
 pub(super) fn describe_port(port: &NamedPort) -> String {
-    spelt(&port.name, &port.number.to_string(), port.protocol.name())
+    format_port(&port.name, &port.number.to_string(), port.protocol.name())
 }
 
 /// Formats a port as `name:number/protocol`.
-pub(super) fn spelt(name: &str, number: &str, protocol: &str) -> String {
+pub(super) fn format_port(name: &str, number: &str, protocol: &str) -> String {
     if name.is_empty() { format!("{number}/{protocol}") } else { format!("{name}:{number}/{protocol}") }
 }
 

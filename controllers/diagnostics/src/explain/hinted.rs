@@ -11,11 +11,15 @@ use crate::endpointslice::plan::hints::{self, HintOutcome};
 use crate::index::topology::Topology;
 
 /// Describes the hints for each IP family.
-pub(super) fn facts(service: &Service, planned: &Planned, topology: &Topology) -> Vec<HintFacts> {
+pub(super) fn describe(service: &Service, planned: &Planned, topology: &Topology) -> Vec<HintFacts> {
     if !service.selects_pods() {
         return Vec::new();
     }
-    service.slice_families().iter().map(|family| of_family(service, *family, planned, topology)).collect()
+    service
+        .slice_families()
+        .iter()
+        .map(|family| describe_family(service, *family, planned, topology))
+        .collect()
 }
 
 #[derive(Default)]
@@ -24,10 +28,15 @@ struct Zone {
     hinted: usize,
 }
 
-fn of_family(service: &Service, family: AddressType, planned: &Planned, topology: &Topology) -> HintFacts {
+fn describe_family(
+    service: &Service,
+    family: AddressType,
+    planned: &Planned,
+    topology: &Topology,
+) -> HintFacts {
     let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
     let (mut ready, mut hinted) = (0, 0);
-    for endpoint in planned.then().filter(|s| s.family == family).flat_map(|s| s.endpoints.iter()) {
+    for endpoint in planned.desired_slices().filter(|s| s.family == family).flat_map(|s| s.endpoints.iter()) {
         if !endpoint.is_ready() {
             continue;
         }
@@ -47,7 +56,7 @@ fn of_family(service: &Service, family: AddressType, planned: &Planned, topology
     for zone in shares.keys() {
         zones.entry(zone.clone()).or_default();
     }
-    let (given, reason, message) = said(service.hinting(), family, planned, ready, hinted);
+    let (given, reason, message) = outcome(service.hinting(), family, planned, ready, hinted);
     HintFacts {
         family: family.name().to_owned(),
         given,
@@ -66,7 +75,7 @@ fn of_family(service: &Service, family: AddressType, planned: &Planned, topology
     }
 }
 
-fn said(
+fn outcome(
     hinting: Hinting,
     family: AddressType,
     planned: &Planned,

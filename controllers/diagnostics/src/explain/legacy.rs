@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use foldhash::HashSet;
 
-use super::details::spelt;
+use super::details::format_port;
 use super::kind::Kind;
 use super::planned::{Planned, pairs};
 use super::report::{EndpointsFacts, Many, SliceState};
@@ -24,9 +24,9 @@ use crate::verdict;
 use crate::words::{self, counted};
 
 /// The maximum number of addresses listed for a difference between the `Endpoints` object and the slices.
-const SHOWN: usize = 5;
+const MAX_LISTED: usize = 5;
 /// The mirroring controller's default limit of addresses per subset.
-const MIRRORED: usize = 1000;
+const MAX_MIRRORED: usize = 1000;
 
 /// Computes the desired `Endpoints` content from a Service's pods. Returns `None` if the Service selects no pods or they are unknown.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
@@ -46,77 +46,79 @@ pub(super) fn listed(desired: &Desired) -> HashSet<Text> {
 }
 
 /// The state of the object. With `planned`, also how it differs from the slices.
-pub(super) fn facts(
+pub(super) fn describe(
     snapshot: &Snapshot,
     service: &Service,
     desired: Option<&Desired>,
     planned: Option<&Planned>,
 ) -> EndpointsFacts {
-    let known = snapshot.index.endpoints(&service.namespace, &service.name);
+    let cached = snapshot.index.endpoints(&service.namespace, &service.name);
     let subsets = snapshot.subsets.get(&(service.namespace.to_string(), service.name.to_string()));
     let count = |of: fn(&Subset) -> usize| subsets.into_iter().flatten().map(of).sum();
-    let mut facts = EndpointsFacts {
-        exists: known.is_some(),
+    let mut summary = EndpointsFacts {
+        exists: cached.is_some(),
         ready: count(|subset| subset.ready.len()),
         not_ready: count(|subset| subset.not_ready.len()),
         ..EndpointsFacts::default()
     };
     match desired {
-        Some(desired) => of_pods(&mut facts, service, desired, known, subsets.map_or(&[], Vec::as_slice)),
+        Some(desired) => {
+            describe_generated(&mut summary, service, desired, cached, subsets.map_or(&[], Vec::as_slice))
+        }
         None if service.selects_pods() => {
-            (facts.state, facts.message) =
+            (summary.state, summary.message) =
                 ("Unknown", "not compared, because the pods or their addresses are unknown".to_owned());
         }
-        None => of_hand(&mut facts, snapshot, service, known),
+        None => describe_manual(&mut summary, snapshot, service, cached),
     }
     if let (Some(subsets), Some(planned), true) =
         (subsets, planned, desired.is_some() && snapshot.knows(Kind::EndpointSlice))
     {
-        compare(&mut facts, service, subsets, planned);
+        compare(&mut summary, service, subsets, planned);
     }
-    facts
+    summary
 }
 
-fn of_pods(
-    facts: &mut EndpointsFacts,
+fn describe_generated(
+    summary: &mut EndpointsFacts,
     service: &Service,
     desired: &Desired,
-    known: Option<&EndpointsObject>,
+    cached: Option<&EndpointsObject>,
     published: &[Subset],
 ) {
     let total = counted(desired.subsets.iter().map(Subset::len).sum(), "address");
-    facts.over_capacity = desired.truncated;
+    summary.over_capacity = desired.truncated;
     // Before Kubernetes 1.33 the object has no managed-by label, which makes no difference to its readers.
-    let after = endpoints_plan::after(known, desired, None);
-    let right = after.is_none_or(|after| known.is_some_and(|known| known.digest == after.digest));
-    let is_truncated = desired.truncated && facts.ready + facts.not_ready == CAPACITY;
+    let after = endpoints_plan::after(cached, desired, None);
+    let is_current = after.is_none_or(|after| cached.is_some_and(|cached| cached.digest == after.digest));
+    let is_truncated = desired.truncated && summary.ready + summary.not_ready == CAPACITY;
     let mut differences =
-        if right || is_truncated { Vec::new() } else { differences(published, &desired.subsets) };
-    differences.extend(known.and_then(|known| headless_label_difference(service, known)));
-    (facts.state, facts.message) = match known {
+        if is_current || is_truncated { Vec::new() } else { differences(published, &desired.subsets) };
+    differences.extend(cached.and_then(|cached| headless_label_difference(service, cached)));
+    (summary.state, summary.message) = match cached {
         None => ("ToCreate", format!("missing; expected with {total}")),
         Some(_) if differences.is_empty() => ("Right", format!("up to date, with {total}")),
         Some(_) => ("ToUpdate", format!("out of date; {}", differences.join("; "))),
     };
     if desired.truncated {
         let _ = write!(
-            facts.message,
+            summary.message,
             "; truncated to {CAPACITY} (annotation {}), while the EndpointSlices are complete",
             crate::keys::OVER_CAPACITY
         );
     }
     if service.families.len() > 1 {
         let family = verdict::endpoints_family(service).name();
-        let _ = write!(facts.message, "; {family} only");
+        let _ = write!(summary.message, "; {family} only");
     }
 }
 
 /// The change that the controller would make to the headless label. Excerpts often omit all labels, so it counts as missing
 /// only if the object has the controller's `managed-by` label.
-fn headless_label_difference(service: &Service, known: &EndpointsObject) -> Option<String> {
-    match (service.headless, known.labels.get(HEADLESS).is_some()) {
+fn headless_label_difference(service: &Service, cached: &EndpointsObject) -> Option<String> {
+    match (service.headless, cached.labels.get(HEADLESS).is_some()) {
         (false, true) => Some(format!("should not have the label {HEADLESS}")),
-        (true, false) if known.is_made_here() => Some(format!("lacks the label {HEADLESS}")),
+        (true, false) if cached.is_made_here() => Some(format!("lacks the label {HEADLESS}")),
         _ => None,
     }
 }
@@ -131,7 +133,7 @@ fn by_address(subsets: &[Subset]) -> BTreeMap<String, [BTreeSet<String>; 3]> {
                 states.insert(state.to_owned());
                 hosts.extend(address.hostname.as_ref().map(ToString::to_string));
                 ports.extend(subset.ports.iter().map(|port| {
-                    spelt(&port.name, &port.port.unwrap_or_default().to_string(), port.protocol.name())
+                    format_port(&port.name, &port.port.unwrap_or_default().to_string(), port.protocol.name())
                 }));
             }
         }
@@ -151,27 +153,28 @@ fn differences(published: &[Subset], desired: &[Subset]) -> Vec<String> {
     let describe =
         |set: &BTreeSet<String>| if set.is_empty() { "<none>".to_owned() } else { words::listed(set) };
     for (part, verb) in ["is listed as", "has host name", "has ports"].into_iter().enumerate() {
-        found.extend(published.iter().find_map(|(ip, have)| {
-            let (have, want) = (&have[part], &desired.get(ip)?[part]);
-            (have != want).then(|| format!("{ip} {verb} {} instead of {}", describe(have), describe(want)))
+        found.extend(published.iter().find_map(|(ip, actual)| {
+            let (actual, expected) = (&actual[part], &desired.get(ip)?[part]);
+            (actual != expected)
+                .then(|| format!("{ip} {verb} {} instead of {}", describe(actual), describe(expected)))
         }));
     }
     found
 }
 
-fn of_hand(
-    facts: &mut EndpointsFacts,
+fn describe_manual(
+    summary: &mut EndpointsFacts,
     snapshot: &Snapshot,
     service: &Service,
-    known: Option<&EndpointsObject>,
+    cached: Option<&EndpointsObject>,
 ) {
-    let Some(object) = known else {
-        (facts.state, facts.message) = ("None", "does not exist".to_owned());
+    let Some(object) = cached else {
+        (summary.state, summary.message) = ("None", "does not exist".to_owned());
         return;
     };
     if service.external_name {
-        let left = object.is_made_here();
-        (facts.state, facts.message) = if left {
+        let is_left_over = object.is_made_here();
+        (summary.state, summary.message) = if is_left_over {
             ("ToDelete", "left over from before the Service became an ExternalName".to_owned())
         } else {
             ("None", "unused, because the Service is an ExternalName".to_owned())
@@ -181,38 +184,39 @@ fn of_hand(
     if !mirroring_plan::is_mirrored(object) {
         let why =
             if object.is_lock() { "it is a leader election lock" } else { "it has the skip-mirror label" };
-        (facts.state, facts.message) = ("NotMirrored", format!("not mirrored: {why}"));
+        (summary.state, summary.message) = ("NotMirrored", format!("not mirrored: {why}"));
         return;
     }
     let subsets = object.subsets.as_deref().map(Vec::as_slice).unwrap_or_default();
     let space = snapshot.index.namespace(&service.namespace);
     let mirrors = space.map_or(&[][..], |space| space.slices_of(SliceManager::Mirrors, &service.name));
-    let plan = mirroring_plan::plan(&service.name, object, subsets, mirrors, MIRRORED);
-    let wrong = pairs(mirrors, &plan.writes).iter().filter(|pair| pair.state() != SliceState::Right).count();
-    facts.over_capacity = plan.skipped > 0;
-    facts.state = "Mirrored";
+    let plan = mirroring_plan::plan(&service.name, object, subsets, mirrors, MAX_MIRRORED);
+    let outdated =
+        pairs(mirrors, &plan.writes).iter().filter(|pair| pair.state() != SliceState::Right).count();
+    summary.over_capacity = plan.skipped > 0;
+    summary.state = "Mirrored";
     // An API server stores only valid addresses, so any other in a stored object is a placeholder.
     let key = (service.namespace.to_string(), service.name.to_string());
     let redacted = plan.invalid > 0 && !snapshot.related.manual_endpoints.contains(&key);
     let slices_known = snapshot.knows(Kind::EndpointSlice);
-    facts.message = if slices_known {
+    summary.message = if slices_known {
         format!("managed manually and mirrored to {}", counted(mirrors.len(), "slice"))
     } else {
         "managed manually; its EndpointSlices are unknown".to_owned()
     };
-    if wrong > 0 && slices_known && !redacted {
-        let _ = write!(facts.message, "; {wrong} to be written");
+    if outdated > 0 && slices_known && !redacted {
+        let _ = write!(summary.message, "; {outdated} to be written");
     }
     if plan.skipped > 0 {
         let _ = write!(
-            facts.message,
-            "; {} addresses exceed the mirroring limit of {MIRRORED} per subset",
+            summary.message,
+            "; {} addresses exceed the mirroring limit of {MAX_MIRRORED} per subset",
             plan.skipped
         );
     }
     if plan.invalid > 0 {
         let _ = write!(
-            facts.message,
+            summary.message,
             "; {}",
             counted(plan.invalid, if redacted { "redacted address" } else { "invalid address" })
         );
@@ -220,20 +224,20 @@ fn of_hand(
 }
 
 /// Records the addresses that are only in the slices, and those that are only in the `Endpoints` object.
-fn compare(facts: &mut EndpointsFacts, service: &Service, subsets: &[Subset], planned: &Planned) {
+fn compare(summary: &mut EndpointsFacts, service: &Service, subsets: &[Subset], planned: &Planned) {
     let family = verdict::endpoints_family(service);
     let addresses = subsets.iter().flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));
-    let there: BTreeSet<String> = addresses.map(|address| address.ip.to_string()).collect();
+    let in_endpoints: BTreeSet<String> = addresses.map(|address| address.ip.to_string()).collect();
     let slices = planned.pairs.iter().filter_map(|pair| pair.old.as_ref());
     let endpoints = slices.filter(|slice| slice.family == family).flat_map(|slice| slice.endpoints.iter());
-    let here: BTreeSet<String> =
+    let in_slices: BTreeSet<String> =
         endpoints.flat_map(|endpoint| &endpoint.addresses).map(ToString::to_string).collect();
-    facts.only_in_slices = first(here.difference(&there));
-    facts.only_in_endpoints = first(there.difference(&here));
+    summary.only_in_slices = first(in_slices.difference(&in_endpoints));
+    summary.only_in_endpoints = first(in_endpoints.difference(&in_slices));
 }
 
 fn first<'a>(all: impl Iterator<Item = &'a String> + Clone) -> Many<String> {
-    Many { count: all.clone().count(), first: all.take(SHOWN).cloned().collect() }
+    Many { count: all.clone().count(), first: all.take(MAX_LISTED).cloned().collect() }
 }
 
 /// The pods of a Service, by name.

@@ -93,6 +93,6 @@ fn near_services(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<String
     let all = || snapshot.services.keys();
     let same = all().filter(|(other, _)| other != namespace).filter(|(_, other)| other == name);
     let elsewhere = same.map(|(namespace, name)| format!("{namespace}/{name}"));
-    let own = all().filter(|(other, _)| other == namespace).map(|(_, name)| name.as_str());
-    near::near_names(name, own).into_iter().chain(elsewhere).take(5).collect()
+    let local = all().filter(|(other, _)| other == namespace).map(|(_, name)| name.as_str());
+    near::near_names(name, local).into_iter().chain(elsewhere).take(5).collect()
 }

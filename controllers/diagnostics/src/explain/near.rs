@@ -11,11 +11,11 @@ use crate::index::Index;
 use crate::text::{Labels, Text};
 
 /// The maximum number of pods named in a near miss.
-const NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 /// The maximum number of near misses for one Service.
-const SHOWN: usize = 20;
+const MAX_NEAR_MISSES: usize = 20;
 /// The maximum edit distance between values that count as similar.
-const ALIKE: usize = 2;
+const MAX_EDIT_DISTANCE: usize = 2;
 
 /// Returns the pods that a Service nearly selects. Other namespaces are searched only if the Service selects no pod in its own, because the
 /// same labels are often used in many namespaces.
@@ -24,21 +24,23 @@ pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss
     let Some(selector) = service.and_then(|service| service.selector.as_ref()) else { return Vec::new() };
     let has_pods = index.pods_of(home, name) > 0;
     let mut groups: BTreeMap<(&str, Option<Difference>), Many<String>> = BTreeMap::new();
-    for (namespace, space) in index.namespaces.iter().filter(|(own, _)| !has_pods || ***own == *home) {
+    for (namespace, space) in
+        index.namespaces.iter().filter(|(namespace, _)| !has_pods || ***namespace == *home)
+    {
         for (labels, pods) in space.pods.by_labels() {
             let is_home = **namespace == *home;
-            let difference = if is_home { label_off(selector, labels) } else { None };
+            let difference = if is_home { single_difference(selector, labels) } else { None };
             if difference.is_some() || (!is_home && labels.contain_all(selector)) {
                 let group = groups.entry((&**namespace, difference)).or_default();
                 group.count += pods.len();
-                group.first.extend(pods.take(NAMED).map(|pod| pod.name.to_string()));
+                group.first.extend(pods.take(MAX_NAMED).map(|pod| pod.name.to_string()));
             }
         }
     }
     let mut found = Vec::new();
     for ((namespace, difference), mut pods) in groups {
         pods.first.sort();
-        pods.first.truncate(NAMED);
+        pods.first.truncate(MAX_NAMED);
         let elsewhere = format!("in namespace {namespace}; a Service selects only in its own namespace");
         let (reason, message, label) = match difference.map(describe) {
             Some((message, label)) => (Reason::OneLabelOff, message, Some(label)),
@@ -47,7 +49,7 @@ pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss
         found.push(NearMiss { reason, message, namespace: namespace.to_owned(), label, pods });
     }
     found.sort_by_key(|near| std::cmp::Reverse(near.label.as_ref().map(|_| near.pods.count)));
-    found.truncate(SHOWN);
+    found.truncate(MAX_NEAR_MISSES);
     found
 }
 
@@ -55,53 +57,56 @@ pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss
 pub(super) type Difference = (Text, Text, Option<(Text, Text)>);
 
 /// Returns the only label of the selector that `labels` does not match. Returns `None` if the selector matches or several labels differ.
-pub(super) fn label_off(selector: &Labels, labels: &Labels) -> Option<Difference> {
+pub(super) fn single_difference(selector: &Labels, labels: &Labels) -> Option<Difference> {
     let mut differing = selector.iter().filter(|(key, value)| labels.get(key) != Some(value));
     let (Some((key, wanted)), None) = (differing.next(), differing.next()) else { return None };
-    let there = labels.get(key).map(|value| (key.clone(), value.clone()));
-    let there =
-        there.or_else(|| misspelt(labels, key, wanted).filter(|(other, _)| selector.get(other).is_none()));
-    if selector.iter().len() == 1 && !is_alike(key, wanted, there.as_ref()) {
+    let actual = labels.get(key).map(|value| (key.clone(), value.clone()));
+    let actual = actual
+        .or_else(|| with_other_key(labels, key, wanted).filter(|(other, _)| selector.get(other).is_none()));
+    if selector.iter().len() == 1 && !is_likely_mistake(key, wanted, actual.as_ref()) {
         return None;
     }
-    Some((key.clone(), wanted.clone(), there))
+    Some((key.clone(), wanted.clone(), actual))
 }
 
 /// A difference as a message and as data.
-pub(super) fn describe((key, wanted, there): Difference) -> (String, LabelDifference) {
-    let message = match &there {
+pub(super) fn describe((key, wanted, actual): Difference) -> (String, LabelDifference) {
+    let message = match &actual {
         None => format!("missing label {key}={wanted}"),
         Some((other, value)) => format!("labeled {other}={value} instead of {key}={wanted}"),
     };
-    let found = there.filter(|(other, _)| *other == key).map(|(_, value)| value.to_string());
+    let found = actual.filter(|(other, _)| *other == key).map(|(_, value)| value.to_string());
     (message, LabelDifference { key: key.to_string(), wanted: wanted.to_string(), found })
 }
 
 /// A label with the wanted value under another key, preferably a similar one.
-fn misspelt(labels: &Labels, key: &str, wanted: &Text) -> Option<(Text, Text)> {
+fn with_other_key(labels: &Labels, key: &str, wanted: &Text) -> Option<(Text, Text)> {
     let last = |key: &str| key.rsplit_once('/').map_or(key.to_owned(), |(_, name)| name.to_owned());
-    let alike = |other: &str| last(other) == last(key) || damerau_levenshtein(other, key) <= ALIKE;
-    labels.iter().filter(|(_, value)| value == wanted).min_by_key(|(other, _)| !alike(other)).cloned()
+    let is_similar =
+        |other: &str| last(other) == last(key) || damerau_levenshtein(other, key) <= MAX_EDIT_DISTANCE;
+    labels.iter().filter(|(_, value)| value == wanted).min_by_key(|(other, _)| !is_similar(other)).cloned()
 }
 
 /// Whether a differing label looks like a mistake. This filters the near misses of a selector with a single label, from which every other
 /// pod of the namespace differs by one label.
-fn is_alike(key: &str, wanted: &str, there: Option<&(Text, Text)>) -> bool {
-    there.is_some_and(|(other, value)| {
-        **other != *key || value.eq_ignore_ascii_case(wanted) || damerau_levenshtein(value, wanted) <= ALIKE
+fn is_likely_mistake(key: &str, wanted: &str, actual: Option<&(Text, Text)>) -> bool {
+    actual.is_some_and(|(other, value)| {
+        **other != *key
+            || value.eq_ignore_ascii_case(wanted)
+            || damerau_levenshtein(value, wanted) <= MAX_EDIT_DISTANCE
     })
 }
 
 /// Returns up to three names that are similar to `name`, the most similar first.
 pub(super) fn near_names<'a>(name: &str, all: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let farthest = (name.len() / 3).clamp(1, 4);
+    let max_distance = (name.len() / 3).clamp(1, 4);
     let distance = |other: &str| {
         let part = other.contains(name) || (name.contains(other) && other.len() > 2);
         let distance = damerau_levenshtein(name, other);
         if part { distance.min(1) } else { distance }
     };
     let mut near: Vec<(usize, &str)> =
-        all.map(|other| (distance(other), other)).filter(|(distance, _)| *distance <= farthest).collect();
+        all.map(|other| (distance(other), other)).filter(|(distance, _)| *distance <= max_distance).collect();
     near.sort_unstable();
     near.dedup();
     near.into_iter().take(3).map(|(_, name)| name.to_owned()).collect()

@@ -47,7 +47,8 @@ impl Operators {
         // A cluster of several components has these fields for each.
         let mut components = spec.as_object().into_iter().flatten().map(|(_, component)| component);
         let has_pods = (POD_FIELDS.iter().any(|field| spec.get(field).is_some())
-            || components.any(|own| COMPONENT_FIELDS.iter().any(|field| own.get(field).is_some())))
+            || components
+                .any(|component| COMPONENT_FIELDS.iter().any(|field| component.get(field).is_some())))
             && !WITHOUT_PODS.iter().any(|ending| kind.ends_with(ending));
         // Flux and Argo CD install into another namespace than their own.
         let target = spec["targetNamespace"].as_str().or(spec["destination"]["namespace"].as_str());

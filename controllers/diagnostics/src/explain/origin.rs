@@ -59,7 +59,8 @@ impl<'a> Origins<'a> {
             let nets = cidr.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
             nets.iter().filter_map(move |net| Some((name, net.parse::<ServicePrefix>().ok()?)))
         });
-        let is_named = |prefix: ServicePrefix| placement.is_some_and(|own| own.scope == Scope::Cidr(prefix));
+        let is_named =
+            |prefix: ServicePrefix| placement.is_some_and(|placement| placement.scope == Scope::Cidr(prefix));
         all.filter(|(_, prefix)| prefix.covers(ip))
             .min_by_key(|(_, prefix)| (!is_named(*prefix), prefix.size()))
     }
@@ -93,17 +94,18 @@ impl<'a> Origins<'a> {
         port: u16,
         placement: Option<&Placement>,
     ) -> Option<(&'a str, NodePortRange, Role)> {
-        let of_server = self.server_range.map(|range| ("", range, Role::Dynamic));
+        let server_range = self.server_range.map(|range| ("", range, Role::Dynamic));
         let named = self.snapshot.port_ranges.iter().filter_map(|object| {
             let end = |number: i32| u16::try_from(number).ok();
             let range = NodePortRange::new(end(object.spec.first_port)?, end(object.spec.last_port)?)?;
             Some((object.metadata.name.as_deref().unwrap_or_default(), range, object.spec.role))
         });
         let is_named = |range: NodePortRange| {
-            placement
-                .is_some_and(|own| own.scope == Scope::Ports(range) || own.scope == Scope::StaticPorts(range))
+            placement.is_some_and(|placement| {
+                placement.scope == Scope::Ports(range) || placement.scope == Scope::StaticPorts(range)
+            })
         };
-        let containing = named.chain(of_server).filter(|(_, range, _)| range.contains(port));
+        let containing = named.chain(server_range).filter(|(_, range, _)| range.contains(port));
         containing.min_by_key(|(_, range, role)| (*role != Role::Excluded, !is_named(*range)))
     }
 
@@ -186,8 +188,9 @@ impl<'a> Origins<'a> {
             (None, Location::Outside(why)) => (format!("{why}{part_of}"), None),
         };
         // If no Service has the value, its reservation is reported as the main result instead of being appended here.
-        let reservation =
-            owner.and(self.reservations.get(&value)).map(|own| format!("; {}", describe_reservation(own)));
+        let reservation = owner
+            .and(self.reservations.get(&value))
+            .map(|reservation| format!("; {}", describe_reservation(reservation)));
         let message =
             place + &reservation.unwrap_or_default() + &self.describe_record(ledger.as_ref(), value);
         Origin { band, pool, ledger, message, ..Origin::default() }
@@ -202,7 +205,11 @@ impl<'a> Origins<'a> {
             name: object.metadata.name.clone().unwrap_or_default(),
             holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
             created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
-            agrees: self.snapshot.services.get(&key).is_some_and(|own| claims::has(own, Value::Address(ip))),
+            agrees: self
+                .snapshot
+                .services
+                .get(&key)
+                .is_some_and(|holder| claims::has(holder, Value::Address(ip))),
         })
     }
 
@@ -224,18 +231,24 @@ impl<'a> Origins<'a> {
             name: name.clone(),
             holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
             created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
-            agrees: self.snapshot.services.get(&key).is_some_and(|own| claims::has(own, Value::Port(port))),
+            agrees: self
+                .snapshot
+                .services
+                .get(&key)
+                .is_some_and(|holder| claims::has(holder, Value::Port(port))),
         })
     }
 
     /// The end of a message, which names the object that records the allocation of a value.
     fn describe_record(&self, ledger: Option<&LedgerFacts>, value: Value) -> String {
         match ledger {
-            Some(facts) if facts.agrees => {
-                let since = facts.created.as_ref().map(|time| format!(" since {time}")).unwrap_or_default();
-                format!("; recorded in {} {}{since}", facts.kind, facts.name)
+            Some(record) if record.agrees => {
+                let since = record.created.as_ref().map(|time| format!(" since {time}")).unwrap_or_default();
+                format!("; recorded in {} {}{since}", record.kind, record.name)
             }
-            Some(facts) => format!("; {} {} names {} as its holder", facts.kind, facts.name, facts.holder),
+            Some(record) => {
+                format!("; {} {} names {} as its holder", record.kind, record.name, record.holder)
+            }
             None if self.snapshot.related.example_values.contains(&value) => {
                 "; an example, the real value is chosen on creation".to_owned()
             }
@@ -246,32 +259,32 @@ impl<'a> Origins<'a> {
     /// The addresses of a Service.
     pub(super) fn addresses(&self, service: &Service) -> Vec<AddressFacts> {
         let spec = spec_of(service);
-        let fact = |address: &str, role: &'static str, origin: Origin| AddressFacts {
+        let describe = |address: &str, role: &'static str, origin: Origin| AddressFacts {
             address: address.to_owned(),
             role,
             origin,
         };
         let cluster = cluster_ips(spec).iter().filter_map(|text| {
             let ip: IpAddr = text.parse().ok()?;
-            Some(fact(text, "ClusterIP", self.of_address(ip, Some(service))))
+            Some(describe(text, "ClusterIP", self.of_address(ip, Some(service))))
         });
         let unallocated = |message: &str| Origin { message: message.to_owned(), ..Origin::default() };
         let external = spec.external_ips.iter().flatten();
         let external = external.map(|ip| {
-            fact(ip, "ExternalIP", unallocated("from spec.externalIPs; not allocated by Kubernetes"))
+            describe(ip, "ExternalIP", unallocated("from spec.externalIPs; not allocated by Kubernetes"))
         });
-        let balanced =
-            ingress(service).iter().filter_map(|own| own.ip.as_deref().or(own.hostname.as_deref()));
-        let balanced = balanced
-            .map(|ip| fact(ip, "LoadBalancer", unallocated("assigned by the load balancer controller")));
-        cluster.chain(external).chain(balanced).collect()
+        let load_balancer =
+            ingress(service).iter().filter_map(|entry| entry.ip.as_deref().or(entry.hostname.as_deref()));
+        let load_balancer = load_balancer
+            .map(|ip| describe(ip, "LoadBalancer", unallocated("assigned by the load balancer controller")));
+        cluster.chain(external).chain(load_balancer).collect()
     }
 
     /// The ports of a Service, with the health check node port last.
     pub(super) fn ports(&self, service: &Service) -> Vec<PortFacts> {
         let spec = spec_of(service);
         let node_port = |number: Option<i32>| number.and_then(|n| u16::try_from(n).ok()).filter(|n| *n != 0);
-        let own = ports(spec).iter().map(|port| PortFacts {
+        let service_ports = ports(spec).iter().map(|port| PortFacts {
             name: port.name.clone().unwrap_or_default(),
             port: port.port,
             protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),
@@ -290,7 +303,7 @@ impl<'a> Origins<'a> {
             node_port: Some(i32::from(number)),
             origin: Some(self.of_port(number, Some(service))),
         });
-        own.chain(health).collect()
+        service_ports.chain(health).collect()
     }
 }
 

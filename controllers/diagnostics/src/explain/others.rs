@@ -8,11 +8,11 @@ use super::finding::Finding;
 use super::findings::{headless_label, health, nodes};
 use super::fix::Fix;
 use super::kind::Kind;
-use super::near::{self, label_off};
+use super::near::{self, single_difference};
 use super::planned::{conditions_of, hints_of};
 use super::report::others::{NearService, PodFacts, PodInService, SliceEndpoint};
 use super::report::{API_VERSION, PodState, SliceFacts, SliceState};
-use super::service::{changes, events, plan, slice_facts, unknown};
+use super::service::{changes, describe_slice, events, plan, unknown};
 use super::snapshot::Snapshot;
 use super::{Question, details, legacy, pods};
 use crate::cache::{Endpoint, Pod, Service, Slice, SliceManager};
@@ -33,11 +33,12 @@ pub fn of_pod(
     let mut services: Vec<&Arc<Service>> = space.services.values().collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     let selecting = services.iter().filter(|service| space.pods.pod_of(&service.name, name).is_some());
-    let services_of: Vec<PodInService> = selecting
+    let in_services: Vec<PodInService> = selecting
         .filter_map(|service| {
             let (planned, desired) = (plan(snapshot, service, question), legacy::desired(snapshot, service));
             let verdict =
-                pods::verdicts(snapshot, &planned.places(), service, &[&**pod], desired.as_ref()).pop()?;
+                pods::verdicts(snapshot, &planned.placements(), service, &[&**pod], desired.as_ref())
+                    .pop()?;
             Some(PodInService { service: service.name.to_string(), verdict })
         })
         .collect();
@@ -45,9 +46,9 @@ pub fn of_pod(
     Some(PodExplanation {
         api_version: API_VERSION,
         kind: "PodExplanation",
-        findings: pod_findings(snapshot, namespace, pod, &services_of),
-        pod: facts(namespace, pod, labels),
-        services: services_of,
+        findings: pod_findings(snapshot, namespace, pod, &in_services),
+        pod: describe_pod(namespace, pod, labels),
+        services: in_services,
         near_services,
         changes: changes(snapshot, namespace, name),
         events: events(snapshot, namespace, name),
@@ -57,11 +58,11 @@ pub fn of_pod(
 
 fn near_service(service: &Service, labels: &Labels) -> Option<NearService> {
     let selector = service.selector.as_ref().filter(|_| service.selects_pods())?;
-    let (message, label) = near::describe(label_off(selector, labels)?);
+    let (message, label) = near::describe(single_difference(selector, labels)?);
     Some(NearService { service: service.name.to_string(), message, label })
 }
 
-fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
+fn describe_pod(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
     PodFacts {
         namespace: namespace.to_owned(),
         name: pod.name.to_string(),
@@ -76,13 +77,17 @@ fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
 
 fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[PodInService]) -> Vec<Finding> {
     let has_failed_node = snapshot.node_failure_of(&namespace.into(), pod).is_some();
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     if services.is_empty() && snapshot.knows(Kind::Service) {
-        found.push(Code::NoService.note("No Service selects this pod."));
+        findings.push(Code::NoService.note("No Service selects this pod."));
     }
     for PodInService { service, verdict } in services {
         for slice in verdict.families.iter().filter_map(|family| family.slice.as_ref()) {
-            found.extend(headless_label::of_slice(snapshot, &(namespace.to_owned(), service.clone()), slice));
+            findings.extend(headless_label::of_slice(
+                snapshot,
+                &(namespace.to_owned(), service.clone()),
+                slice,
+            ));
         }
         let message = format!("Service {service}: {}.", verdict.message);
         let finding = match verdict.state {
@@ -95,9 +100,9 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
             }
             PodState::Ready => Code::NamedPortMissing.warning(message),
         };
-        found.push(if has_failed_node { finding.with_fix(Fix::InspectNode) } else { finding });
+        findings.push(if has_failed_node { finding.with_fix(Fix::InspectNode) } else { finding });
     }
-    found
+    findings
 }
 
 /// Whether each target port of a Service is on at least one of the pods that it selects.
@@ -118,13 +123,15 @@ pub fn of_slice(
     question: &Question,
 ) -> Option<SliceExplanation> {
     let space = snapshot.index.namespace(namespace);
-    let known = snapshot.index.home_of(namespace, name).and_then(|(manager, service)| {
+    let managed = snapshot.index.home_of(namespace, name).and_then(|(manager, service)| {
         let slices = space?.slices_of(manager, &service);
         Some((manager, slices.iter().find(|slice| &*slice.name == name)?))
     });
-    let (facts, service, endpoints, mut findings) = match (known, space) {
-        (Some((manager, slice)), Some(space)) => of_ours(snapshot, space, manager, slice, question),
-        _ => of_others(snapshot, namespace, name)?,
+    let (summary, service, endpoints, mut findings) = match (managed, space) {
+        (Some((manager, slice)), Some(space)) => {
+            explain_managed_slice(snapshot, space, manager, slice, question)
+        }
+        _ => explain_foreign_slice(snapshot, namespace, name)?,
     };
     findings.splice(0..0, health::of_slice(snapshot, &(namespace.to_owned(), name.to_owned())));
     findings.splice(0..0, headless_label::of_slice(snapshot, &(namespace.to_owned(), service.clone()), name));
@@ -132,7 +139,7 @@ pub fn of_slice(
         api_version: API_VERSION,
         kind: "EndpointSliceExplanation",
         namespace: namespace.to_owned(),
-        slice: facts,
+        slice: summary,
         service,
         findings,
         endpoints,
@@ -144,7 +151,7 @@ pub fn of_slice(
 
 type Parts = (SliceFacts, String, Vec<SliceEndpoint>, Vec<Finding>);
 
-fn of_ours(
+fn explain_managed_slice(
     snapshot: &Snapshot,
     space: &Namespace,
     manager: SliceManager,
@@ -152,7 +159,7 @@ fn of_ours(
     question: &Question,
 ) -> Parts {
     let name = slice.service().map(ToString::to_string).unwrap_or_default();
-    let mut facts = SliceFacts { state: SliceState::Right, ..slice_facts(slice) };
+    let mut summary = SliceFacts { state: SliceState::Right, ..describe_slice(slice) };
     let mut findings = Vec::from_iter(nodes::of_slice(snapshot, slice));
     let service = space.services.get(name.as_str());
     let Some(service) = service else {
@@ -162,16 +169,17 @@ fn of_ours(
             );
             findings.push(Code::NoService.warning(message));
         }
-        return (facts, name, slice.endpoints.iter().map(|e| endpoint(e, None)).collect(), findings);
+        return (summary, name, slice.endpoints.iter().map(|e| endpoint(e, None)).collect(), findings);
     };
     let planned = plan(snapshot, service, question);
     if manager == SliceManager::Slices {
-        facts.capacity = Some(question.max_endpoints_per_slice);
-        let own = |pair: &&super::planned::Pair| pair.old.as_ref().is_some_and(|old| old.name == slice.name);
-        if let Some(pair) = planned.pairs.iter().find(own) {
-            (facts.state, facts.change) = (pair.state(), pair.change());
+        summary.capacity = Some(question.max_endpoints_per_slice);
+        let is_this_slice =
+            |pair: &&super::planned::Pair| pair.old.as_ref().is_some_and(|old| old.name == slice.name);
+        if let Some(pair) = planned.pairs.iter().find(is_this_slice) {
+            (summary.state, summary.change) = (pair.state(), pair.change());
         }
-        if let Some(change) = &facts.change {
+        if let Some(change) = &summary.change {
             findings
                 .push(Code::SliceDiffers.warning(format!("The slice is out of date. Pending: {change}.")));
         }
@@ -180,17 +188,17 @@ fn of_ours(
             findings.push(Code::OwnerGone.warning(message));
         }
     }
-    let places = planned.places();
-    let endpoints = slice.endpoints.iter().map(|found| {
-        let pod = found.pod().and_then(|pod| space.pods.pod_of(&service.name, pod));
-        endpoint(found, pod.map(|pod| pods::verdict(snapshot, &places, service, pod)))
+    let placements = planned.placements();
+    let endpoints = slice.endpoints.iter().map(|published| {
+        let pod = published.pod().and_then(|pod| space.pods.pod_of(&service.name, pod));
+        endpoint(published, pod.map(|pod| pods::verdict(snapshot, &placements, service, pod)))
     });
-    (facts, name, endpoints.collect(), findings)
+    (summary, name, endpoints.collect(), findings)
 }
 
-fn of_others(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Parts> {
+fn explain_foreign_slice(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Parts> {
     let slice = snapshot.foreign.get(&(namespace.to_owned(), name.to_owned()))?;
-    let by = slice.facts.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
+    let by = slice.summary.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
     let mut findings = Vec::from_iter(nodes::of_foreign_slice(snapshot, slice));
     findings.push(Code::Foreign.note(format!("The slice is managed {by}.")));
     if slice.service.is_empty() {
@@ -198,15 +206,15 @@ fn of_others(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Parts> 
             Code::NoService.note("The slice has no kubernetes.io/service-name label, so it is unused."),
         );
     }
-    Some((slice.facts.clone(), slice.service.clone(), Vec::new(), findings))
+    Some((slice.summary.clone(), slice.service.clone(), Vec::new(), findings))
 }
 
-fn endpoint(found: &Endpoint, verdict: Option<super::report::PodVerdict>) -> SliceEndpoint {
+fn endpoint(published: &Endpoint, verdict: Option<super::report::PodVerdict>) -> SliceEndpoint {
     SliceEndpoint {
-        addresses: found.addresses.iter().map(ToString::to_string).collect(),
-        pod: found.pod().map(ToString::to_string),
-        conditions: conditions_of(found),
-        hints: hints_of(found),
+        addresses: published.addresses.iter().map(ToString::to_string).collect(),
+        pod: published.pod().map(ToString::to_string),
+        conditions: conditions_of(published),
+        hints: hints_of(published),
         verdict,
     }
 }

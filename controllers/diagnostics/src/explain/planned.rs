@@ -150,7 +150,7 @@ impl Planned {
     pub(super) fn accepting_old_slices(mut self) -> Self {
         let old = || self.pairs.iter().filter_map(|pair| pair.old.as_ref());
         let is_excerpt = old().next().is_some() && old().all(|slice| slice.uid == Uid::Absent);
-        if is_excerpt && routes(old()) == routes(self.then()) {
+        if is_excerpt && routes(old()) == routes(self.desired_slices()) {
             self.pairs.retain_mut(|pair| {
                 pair.new.clone_from(&pair.old);
                 pair.old.is_some()
@@ -163,21 +163,21 @@ impl Planned {
     }
 
     /// Where each pod's endpoint is, and where it would be after the writes.
-    pub(crate) fn places(&self) -> Places<'_> {
-        let mut places = Places::default();
+    pub(crate) fn placements(&self) -> Placements<'_> {
+        let mut placements = Placements::default();
         for pair in &self.pairs {
             if let Some(old) = &pair.old {
-                places.now.extend(entries(old));
+                placements.current.extend(entries(old));
             }
             if let Some(new) = &pair.new {
-                places.then.extend(entries(new));
+                placements.desired.extend(entries(new));
             }
         }
-        places
+        placements
     }
 
     /// Returns the slices as they would be after the writes.
-    pub(crate) fn then(&self) -> impl Iterator<Item = &Arc<Slice>> {
+    pub(crate) fn desired_slices(&self) -> impl Iterator<Item = &Arc<Slice>> {
         self.pairs.iter().filter_map(|pair| pair.new.as_ref())
     }
 }
@@ -215,52 +215,53 @@ type ByPod<'a> = HashMap<(AddressType, &'a str), (&'a Slice, &'a Endpoint)>;
 
 /// The endpoint of each pod in each family, and its slice.
 #[derive(Debug, Default)]
-pub(crate) struct Places<'a> {
-    pub now: ByPod<'a>,
-    pub then: ByPod<'a>,
+pub(crate) struct Placements<'a> {
+    pub current: ByPod<'a>,
+    pub desired: ByPod<'a>,
 }
 
-impl Places<'_> {
+impl Placements<'_> {
     /// Fills in the pod's slice, conditions and hints. If the slices are `known`, it also fills in the pending change.
     pub(crate) fn fill(&self, verdict: &mut FamilyVerdict, family: AddressType, pod: &str, known: bool) {
-        let (now, then) = (self.now.get(&(family, pod)), self.then.get(&(family, pod)));
-        if let Some((slice, endpoint)) = now {
+        let (current, desired) = (self.current.get(&(family, pod)), self.desired.get(&(family, pod)));
+        if let Some((slice, endpoint)) = current {
             verdict.slice = Some(slice.name.to_string());
             verdict.conditions = Some(conditions_of(endpoint));
             verdict.hints = hints_of(endpoint);
         }
-        let pending = match (now.map(|n| n.1), then.map(|n| n.1)) {
+        let pending = match (current.map(|n| n.1), desired.map(|n| n.1)) {
             (None, Some(_)) => Some("not in a slice yet".to_owned()),
             (Some(_), None) => Some("not removed from its slice yet".to_owned()),
-            (Some(now), Some(then)) => difference(now, then),
+            (Some(current), Some(desired)) => difference(current, desired),
             (None, None) => None,
         };
         verdict.pending = pending.filter(|_| known);
     }
 }
 
-/// Describes how the published endpoint `now` differs from the desired endpoint `then`. Returns `None` if they are equal.
-pub(crate) fn difference(now: &Endpoint, then: &Endpoint) -> Option<String> {
+/// Describes how the `current` endpoint differs from the `desired` one. Returns `None` if they are equal.
+pub(crate) fn difference(current: &Endpoint, desired: &Endpoint) -> Option<String> {
     let mut parts = Vec::new();
     let conditions = [
-        ("ready", now.ready, then.ready),
-        ("serving", now.serving, then.serving),
-        ("terminating", now.terminating, then.terminating),
+        ("ready", current.ready, desired.ready),
+        ("serving", current.serving, desired.serving),
+        ("terminating", current.terminating, desired.terminating),
     ];
     let word = |value: Option<bool>| value.map_or("not set".to_owned(), |value| value.to_string());
-    for (name, now, then) in conditions.into_iter().filter(|(_, now, then)| now != then) {
-        parts.push(format!("{name}: {} -> {}", word(now), word(then)));
+    for (name, current, desired) in conditions.into_iter().filter(|(_, current, desired)| current != desired)
+    {
+        parts.push(format!("{name}: {} -> {}", word(current), word(desired)));
     }
-    if now.hints != then.hints {
+    if current.hints != desired.hints {
         parts.push("hints change".to_owned());
     }
-    if now.addresses != then.addresses {
+    if current.addresses != desired.addresses {
         parts.push("address changes".to_owned());
     }
-    if (&now.node, &now.zone) != (&then.node, &then.zone) {
+    if (&current.node, &current.zone) != (&desired.node, &desired.zone) {
         parts.push("node or zone changes".to_owned());
     }
-    if parts.is_empty() && !now.equals_ignoring_hints(then) {
+    if parts.is_empty() && !current.equals_ignoring_hints(desired) {
         parts.push("endpoint changes".to_owned());
     }
     (!parts.is_empty()).then(|| parts.join("; "))

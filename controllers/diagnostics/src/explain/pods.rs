@@ -7,7 +7,7 @@ use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
 use super::details::PodDetail;
 use super::kind::Kind;
 use super::legacy;
-use super::planned::Places;
+use super::planned::Placements;
 use super::reason::Reason;
 use super::report::{FamilyVerdict, PodCounts, PodState, PodVerdict};
 use super::snapshot::{Snapshot, is_redacted};
@@ -20,7 +20,7 @@ use crate::{keys, target_ports};
 /// The verdicts for pods of a Service, with the reason if the `desired` Endpoints object omits one.
 pub(super) fn verdicts(
     snapshot: &Snapshot,
-    places: &Places<'_>,
+    placements: &Placements<'_>,
     service: &Service,
     pods: &[&Pod],
     desired: Option<&Desired>,
@@ -29,19 +29,24 @@ pub(super) fn verdicts(
     let omission =
         |pod: &Pod| not_in_endpoints(&snapshot.index, service, pod, listed.as_ref()?.contains(&pod.name));
     let of_pod =
-        |pod| PodVerdict { not_in_endpoints: omission(pod), ..verdict(snapshot, places, service, pod) };
+        |pod| PodVerdict { not_in_endpoints: omission(pod), ..verdict(snapshot, placements, service, pod) };
     pods.iter().copied().map(of_pod).collect()
 }
 
 /// The state of a pod as an endpoint of a Service that selects it, with the reason.
-pub(super) fn verdict(snapshot: &Snapshot, places: &Places<'_>, service: &Service, pod: &Pod) -> PodVerdict {
-    let mut verdict = brief_verdict(snapshot, places, service, pod);
+pub(super) fn verdict(
+    snapshot: &Snapshot,
+    placements: &Placements<'_>,
+    service: &Service,
+    pod: &Pod,
+) -> PodVerdict {
+    let mut verdict = brief_verdict(snapshot, placements, service, pod);
     let node = pod.node.as_ref().and_then(|name| snapshot.index.nodes.get(name));
     verdict.node = pod.node.as_ref().map(ToString::to_string);
     verdict.zone = node.and_then(|node| node.zone.as_ref()).map(ToString::to_string);
     verdict.addresses = pod.ips.iter().map(ToString::to_string).collect();
     verdict.ready_since = pod.ready_since.map(rfc3339);
-    let message = match (verdict.reason, delivery(snapshot, places, service, pod)) {
+    let message = match (verdict.reason, delivery(snapshot, placements, service, pod)) {
         (Reason::Ready, Delivery::Published) => "receives traffic",
         (Reason::Ready, Delivery::Unpublished) => "eligible for traffic",
         (Reason::Ready, Delivery::Ignored) => "the proxies ignore its EndpointSlice",
@@ -64,13 +69,14 @@ enum Delivery {
     Ignored,
 }
 
-fn delivery(snapshot: &Snapshot, places: &Places<'_>, service: &Service, pod: &Pod) -> Delivery {
+fn delivery(snapshot: &Snapshot, placements: &Placements<'_>, service: &Service, pod: &Pod) -> Delivery {
     let object = snapshot.services.get(&(service.namespace.to_string(), service.name.to_string()));
     let address = object.map_or("", |object| cluster_ip(spec_of(object)));
     if address.is_empty() {
         return Delivery::Unpublished;
     }
-    let listed = service.slice_families().iter().filter_map(|family| places.now.get(&(*family, &*pod.name)));
+    let listed =
+        service.slice_families().iter().filter_map(|family| placements.current.get(&(*family, &*pod.name)));
     let mut used = listed
         .clone()
         .filter(|(slice, _)| address == CLUSTER_IP_NONE || slice.labels.get(keys::HEADLESS).is_none());
@@ -86,7 +92,7 @@ fn delivery(snapshot: &Snapshot, places: &Places<'_>, service: &Service, pod: &P
 /// The part of a verdict that findings use.
 pub(super) fn brief_verdict(
     snapshot: &Snapshot,
-    places: &Places<'_>,
+    placements: &Placements<'_>,
     service: &Service,
     pod: &Pod,
 ) -> PodVerdict {
@@ -103,9 +109,9 @@ pub(super) fn brief_verdict(
         .slice_families()
         .iter()
         .map(|family| {
-            let found =
+            let result =
                 verdict::in_slices(service, unredacted.as_ref().unwrap_or(pod), node.is_some(), *family);
-            let (state, reason) = match found {
+            let (state, reason) = match result {
                 Ok(conditions) => of_endpoint(conditions, pod, detail, !missing.is_empty()),
                 Err(why) => (PodState::LeftOut, why.into()),
             };
@@ -119,7 +125,7 @@ pub(super) fn brief_verdict(
                 hints: None,
                 pending: None,
             };
-            places.fill(&mut of_family, *family, &pod.name, snapshot.knows(Kind::EndpointSlice));
+            placements.fill(&mut of_family, *family, &pod.name, snapshot.knows(Kind::EndpointSlice));
             of_family
         })
         .collect();

@@ -14,10 +14,10 @@ use crate::cache::{Endpoint, Service};
 use crate::text::Text;
 
 /// The maximum number of nodes that are listed by name.
-const NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 /// Returns each traffic policy of a Service that is `Local`, with the nodes that drop traffic because of it.
-pub(super) fn facts(
+pub(super) fn describe(
     snapshot: &Snapshot,
     service: &Service,
     planned: &Planned,
@@ -56,7 +56,7 @@ pub(super) fn facts(
                 nodes_with_endpoints: used.len(),
                 nodes_that_drop: Many {
                     count,
-                    first: dropping.into_iter().take(NAMED).map(ToString::to_string).collect(),
+                    first: dropping.into_iter().take(MAX_NAMED).map(ToString::to_string).collect(),
                 },
                 message,
             }

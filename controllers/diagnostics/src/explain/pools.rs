@@ -31,7 +31,7 @@ pub const ANNOUNCER_LABEL: &str = "app=service-announcer";
 /// `--metallb-namespace` is unknown.
 #[derive(Debug, Default)]
 pub struct PoolObjects {
-    own: BTreeMap<String, LoadBalancerPool>,
+    native: BTreeMap<String, LoadBalancerPool>,
     metallb: BTreeMap<String, IPAddressPool>,
     advertisements: BTreeMap<String, L2Advertisement>,
     pub(crate) nodes: BTreeMap<String, Node>,
@@ -67,7 +67,7 @@ impl PoolObjects {
     /// Whether a kind is one of [`KINDS`].
     #[must_use]
     pub fn reads(group: &str, kind: &str) -> bool {
-        KINDS.iter().any(|own| (own[0], own[2]) == (group, kind))
+        KINDS.iter().any(|known| (known[0], known[2]) == (group, kind))
     }
 
     /// Adds or replaces an object of one of [`KINDS`].
@@ -76,7 +76,7 @@ impl PoolObjects {
     /// If a field is missing or has the wrong type.
     pub fn add(&mut self, kind: &str, json: &[u8]) -> Result<(), Error> {
         let added = match kind {
-            "LoadBalancerPool" => insert(&mut self.own, json),
+            "LoadBalancerPool" => insert(&mut self.native, json),
             "IPAddressPool" => insert(&mut self.metallb, json),
             "L2Advertisement" => insert(&mut self.advertisements, json),
             _ => {
@@ -97,7 +97,7 @@ impl PoolObjects {
     /// Whether there is no pool.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.own.is_empty() && self.metallb.is_empty()
+        self.native.is_empty() && self.metallb.is_empty()
     }
 
     /// Builds an allocator for the pools, in which the addresses in the status of `services` are already assigned.
@@ -111,7 +111,7 @@ impl PoolObjects {
         if self.is_empty() {
             return allocator;
         }
-        let pools = Pool::all(self.own.values(), self.metallb.values(), self.advertisements.values());
+        let pools = Pool::all(self.native.values(), self.metallb.values(), self.advertisements.values());
         allocator.set_pools(pools, self.exclusions(cidrs), now);
         for service in services {
             let held: Vec<_> =
@@ -151,11 +151,15 @@ impl PoolObjects {
         now: i64,
     ) -> Vec<PoolReport> {
         let mut allocator = self.allocator(cidrs, services, now);
-        let labels: BTreeMap<_, _> =
-            namespaces.iter().map(|own| (own.metadata.name.as_deref(), &own.metadata.labels)).collect();
+        let labels: BTreeMap<_, _> = namespaces
+            .iter()
+            .map(|namespace| (namespace.metadata.name.as_deref(), &namespace.metadata.labels))
+            .collect();
         let is_manifest = |service: &&Service| service.metadata.uid.is_none() && ingress(service).is_empty();
-        for service in
-            services.iter().filter(is_manifest).filter(|own| is_load_balancer(own) && is_served(own, None))
+        for service in services
+            .iter()
+            .filter(is_manifest)
+            .filter(|service| is_load_balancer(service) && is_served(service, None))
         {
             let name = service.metadata.namespace.as_deref();
             let mut namespace = labels.get(&name).copied().cloned().flatten().unwrap_or_default();
@@ -185,8 +189,8 @@ impl PoolObjects {
     }
 
     fn unused_reservations(&self, pool: &Pool, allocator: &LoadBalancers, now: i64) -> BTreeSet<IpAddr> {
-        let own = self.own.get(&pool.name).filter(|_| pool.kind == PoolKind::LoadBalancerPool);
-        let reservations = own.into_iter().flat_map(|own| &own.spec.reservations);
+        let object = self.native.get(&pool.name).filter(|_| pool.kind == PoolKind::LoadBalancerPool);
+        let reservations = object.into_iter().flat_map(|pool| &pool.spec.reservations);
         reservations
             .filter(|one| one.until.as_ref().is_none_or(|until| until.0.as_second() > now))
             .filter_map(|one| one.address.parse().ok())

@@ -62,10 +62,10 @@ pub fn of_range(
     name: &str,
     question: &Question,
 ) -> Option<RangeExplanation> {
-    let name = names(snapshot, kind).into_iter().find(|own| own == name)?;
+    let name = names(snapshot, kind).into_iter().find(|candidate| candidate == name)?;
     let lookup = Lookup::new(snapshot, question.now, false);
     let mut usage = lookup.capacity().usage.clone();
-    usage.retain(|own| own.kind == kind.name() && own.name == name && snapshot.knows(Kind::Service));
+    usage.retain(|usage| usage.kind == kind.name() && usage.name == name && snapshot.knows(Kind::Service));
 
     let faults = service_pools::check(&lookup)
         .into_iter()

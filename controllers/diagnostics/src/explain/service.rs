@@ -6,7 +6,7 @@ use super::code::is_ignored;
 use super::explanation::ServiceExplanation;
 use super::findings::Lookup;
 use super::kind::Kind;
-use super::planned::{Places, Planned};
+use super::planned::{Placements, Planned};
 use super::related::{Key, ObjectId};
 use super::report::{
     API_VERSION, Change, EventFacts, ServiceFacts, Severity, SliceFacts, SliceState, Unknown,
@@ -19,9 +19,9 @@ use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
 
 /// The maximum number of Services in a list for which near misses are searched, because each search scans all pods.
-const SEARCHES: usize = 50;
+const MAX_SEARCHES: usize = 50;
 /// The maximum number of changes, and of Events, that are shown.
-const SHOWN: usize = 20;
+const MAX_SHOWN: usize = 20;
 
 /// Explains a Service, if it exists.
 #[must_use]
@@ -32,7 +32,7 @@ pub fn of_service(
     question: &Question,
 ) -> Option<ServiceExplanation> {
     let key = (namespace.to_owned(), name.to_owned());
-    let mut explanation = explained(&Lookup::new(snapshot, question.now, false), &key, question)?;
+    let mut explanation = explain_service(&Lookup::new(snapshot, question.now, false), &key, question)?;
     explanation.near_misses = near::near_misses(&snapshot.index, namespace, name);
     Some(explanation)
 }
@@ -45,19 +45,22 @@ pub fn of_services(snapshot: &Snapshot, selector: &Selector, question: &Question
         .services
         .iter()
         .filter(|(_, object)| selector.matches(&object.metadata.labels.clone().unwrap_or_default()));
-    let mut all: Vec<_> = matching.filter_map(|(key, _)| explained(&lookup, key, question)).collect();
-    let is_short = all.len() <= SEARCHES;
-    for own in all
+    let mut all: Vec<_> = matching.filter_map(|(key, _)| explain_service(&lookup, key, question)).collect();
+    let is_short = all.len() <= MAX_SEARCHES;
+    for explanation in all
         .iter_mut()
-        .filter(|own| is_short || (own.counts.selected == 0 && !own.service.selector.is_empty()))
-        .take(SEARCHES)
+        .filter(|explanation| {
+            is_short || (explanation.counts.selected == 0 && !explanation.service.selector.is_empty())
+        })
+        .take(MAX_SEARCHES)
     {
-        own.near_misses = near::near_misses(&snapshot.index, &own.service.namespace, &own.service.name);
+        explanation.near_misses =
+            near::near_misses(&snapshot.index, &explanation.service.namespace, &explanation.service.name);
     }
     all
 }
 
-fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
+fn explain_service(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
     let (snapshot, (namespace, name)) = (lookup.snapshot, key);
     let service = snapshot.index.service(namespace, name)?;
     let mut explanation = diagnose(lookup, key, question, true)?;
@@ -113,10 +116,10 @@ pub(crate) fn diagnose(
     let desired = legacy::desired(snapshot, service);
     let selected = legacy::pods_by_name(snapshot, service);
     let pods = if placements {
-        pods::verdicts(snapshot, &planned.places(), service, &selected, desired.as_ref())
+        pods::verdicts(snapshot, &planned.placements(), service, &selected, desired.as_ref())
     } else {
-        let nowhere = Places::default();
-        selected.iter().map(|pod| pods::brief_verdict(snapshot, &nowhere, service, pod)).collect()
+        let no_placements = Placements::default();
+        selected.iter().map(|pod| pods::brief_verdict(snapshot, &no_placements, service, pod)).collect()
     };
     let mut explanation = ServiceExplanation {
         api_version: API_VERSION,
@@ -128,14 +131,14 @@ pub(crate) fn diagnose(
         near_misses: Vec::new(),
         slices: slices(snapshot, service, &planned, question.max_endpoints_per_slice),
         hints: if placements || service.hinting() != Hinting::Off {
-            hinted::facts(service, &planned, &snapshot.index.topology)
+            hinted::describe(service, &planned, &snapshot.index.topology)
         } else {
             Vec::new()
         },
         endpoints: snapshot
             .knows(Kind::Endpoints)
-            .then(|| legacy::facts(snapshot, service, desired.as_ref(), placements.then_some(&planned))),
-        traffic_policies: policies::facts(
+            .then(|| legacy::describe(snapshot, service, desired.as_ref(), placements.then_some(&planned))),
+        traffic_policies: policies::describe(
             snapshot,
             service,
             &planned,
@@ -144,7 +147,7 @@ pub(crate) fn diagnose(
         changes: Vec::new(),
         events: Vec::new(),
         unknown: Vec::new(),
-        service: facts(service, object),
+        service: describe_service(service, object),
         pods,
     };
     lookup.balancers.describe(key, object, &mut explanation.addresses);
@@ -158,7 +161,7 @@ pub(super) fn plan(snapshot: &Snapshot, service: &Service, question: &Question) 
         .accepting_old_slices()
 }
 
-fn facts(service: &Service, object: &k8s_openapi::api::core::v1::Service) -> ServiceFacts {
+fn describe_service(service: &Service, object: &k8s_openapi::api::core::v1::Service) -> ServiceFacts {
     let spec = service_api::service::spec_of(object);
     let selector = service.selector.iter().flat_map(crate::text::Labels::iter);
     ServiceFacts {
@@ -185,33 +188,33 @@ fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: u
     if !snapshot.knows(Kind::EndpointSlice) {
         return Vec::new();
     }
-    let mut facts: Vec<SliceFacts> = planned
+    let mut summary: Vec<SliceFacts> = planned
         .pairs
         .iter()
         .filter_map(|pair| {
             let slice = pair.old.as_deref().or(pair.new.as_deref())?;
             let (state, change) = (pair.state(), pair.change());
-            Some(SliceFacts { state, change, capacity: Some(capacity), ..slice_facts(slice) })
+            Some(SliceFacts { state, change, capacity: Some(capacity), ..describe_slice(slice) })
         })
         .collect();
     if let Some(space) = snapshot.index.namespace(&service.namespace) {
         let mirrors = space.slices_of(SliceManager::Mirrors, &service.name).iter();
-        facts.extend(mirrors.map(|slice| SliceFacts { state: SliceState::Right, ..slice_facts(slice) }));
+        summary.extend(mirrors.map(|slice| SliceFacts { state: SliceState::Right, ..describe_slice(slice) }));
     }
     let key = (service.namespace.to_string(), service.name.to_string());
     for name in snapshot.foreign_of.get(&key).into_iter().flatten() {
         let slice =
             snapshot.foreign.get(&(key.0.clone(), name.clone())).filter(|slice| slice.service == key.1);
-        facts.extend(slice.map(|slice| slice.facts.clone()));
+        summary.extend(slice.map(|slice| slice.summary.clone()));
     }
-    facts
+    summary
 }
 
 /// The current state of a slice.
-pub(super) fn slice_facts(slice: &Slice) -> SliceFacts {
+pub(super) fn describe_slice(slice: &Slice) -> SliceFacts {
     let ports = slice.ports.iter().map(|port| {
         let number = port.port.map_or("*".to_owned(), |number| number.to_string());
-        super::details::spelt(&port.name, &number, port.protocol.name())
+        super::details::format_port(&port.name, &number, port.protocol.name())
     });
     SliceFacts {
         name: match &slice.generate_name {
@@ -232,10 +235,10 @@ pub(super) fn slice_facts(slice: &Slice) -> SliceFacts {
 
 /// The changes that concern an object, the latest first. The namespace of a cluster-scoped object is empty.
 pub(super) fn changes(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<Change> {
-    let own = histories(snapshot, namespace, name);
-    let mut changes: Vec<Change> = own.flat_map(|(object, history)| history.changes(object)).collect();
+    let recorded = histories(snapshot, namespace, name);
+    let mut changes: Vec<Change> = recorded.flat_map(|(object, history)| history.changes(object)).collect();
     changes.sort_by(|a, b| (&b.time, &a.object).cmp(&(&a.time, &b.object)));
-    changes.truncate(SHOWN);
+    changes.truncate(MAX_SHOWN);
     changes
 }
 
@@ -244,9 +247,9 @@ fn histories<'a>(
     namespace: &str,
     name: &str,
 ) -> impl Iterator<Item = (&'a String, &'a HistoryWire)> {
-    let told = (namespace.to_owned(), name.to_owned());
-    let from = snapshot.histories.range((told.clone(), String::new())..);
-    from.take_while(move |((own, _), _)| *own == told).map(|((_, object), history)| (object, history))
+    let subject = (namespace.to_owned(), name.to_owned());
+    let from = snapshot.histories.range((subject.clone(), String::new())..);
+    from.take_while(move |((key, _), _)| *key == subject).map(|((_, object), history)| (object, history))
 }
 
 /// The Events of an object, the latest first.
@@ -254,7 +257,7 @@ pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<Ev
     let mut events =
         snapshot.events.get(&(namespace.to_owned(), name.to_owned())).cloned().unwrap_or_default();
     events.sort_by(|a, b| b.time.cmp(&a.time));
-    events.truncate(SHOWN);
+    events.truncate(MAX_SHOWN);
     events
 }
 
@@ -262,10 +265,10 @@ pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<Ev
 pub(super) fn unknown(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<Unknown> {
     let missing = snapshot.missing();
     let mut unknown: Vec<Unknown> = missing.map(|(kind, why)| Unknown::of_kind(kind, why)).collect();
-    let mut own = histories(snapshot, namespace, name).peekable();
+    let mut recorded = histories(snapshot, namespace, name).peekable();
     if !snapshot.of_server
-        && own.peek().is_some()
-        && own.all(|(_, history)| history.managed_fields.is_empty())
+        && recorded.peek().is_some()
+        && recorded.all(|(_, history)| history.managed_fields.is_empty())
     {
         unknown.push(Unknown {
             kind: "managedFields",

@@ -72,7 +72,7 @@ impl Cause {
             Self::NodePort => [
                 "Node access",
                 "a firewall may block the node port, and kind or minikube need a port mapping or `minikube service`",
-                "if only the pod's own node answers, traffic between nodes is blocked",
+                "if only the pod's own node responds, traffic between nodes is blocked",
             ],
             Self::Headless => [
                 "Pod DNS",

@@ -26,7 +26,7 @@ use crate::servicecidr::plan::{self, GRACE, Hold, Range};
 use crate::words::{counted, listed};
 
 /// The maximum number of Services that are listed as using a range.
-const NAMED: usize = 10;
+const MAX_NAMED: usize = 10;
 
 /// Advice for a leaked node port, which appears in no object. kube-apiserver frees it on the third run of a repair loop that pauses for
 /// three minutes between runs, which can take slightly more than nine minutes.
@@ -34,7 +34,7 @@ const LEAKED_PORT: &str = "If a request fails with \"already allocated\", retry 
     update for up to ten minutes.";
 
 /// The backend of a Service that the cluster depends on.
-fn essential(service: &str) -> Option<&'static str> {
+fn essential_backend(service: &str) -> Option<&'static str> {
     match service {
         "default/kubernetes" => Some("the API server"),
         "kube-system/kube-dns" | "kube-system/coredns" | "openshift-dns/dns-default" => Some("cluster DNS"),
@@ -47,14 +47,14 @@ fn essential(service: &str) -> Option<&'static str> {
 pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     let origins = Origins::new(snapshot);
     let mut origin = origins.of_address(ip, owner(snapshot, Value::Address(ip)));
-    let having = |role: fn(&Service, IpAddr) -> bool| {
+    let services_with = |role: fn(&Service, IpAddr) -> bool| {
         let all = snapshot.services.iter().filter(move |(_, service)| role(service, ip));
         all.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect::<Vec<_>>()
     };
-    let holders = having(|service, address| claims::has(service, Value::Address(address)));
+    let holders = services_with(|service, address| claims::has(service, Value::Address(address)));
     let pods = snapshot.pods_with(ip);
     let (holding, message, frees) =
-        held(snapshot, &origin, &holders, "IPAddress", "cluster IP", &|service| {
+        allocation_state(snapshot, &origin, &holders, "IPAddress", "cluster IP", &|service| {
             format!("To free it, delete Service {service} or change its type to ExternalName.")
         });
     let usable = origin.band.is_some();
@@ -67,14 +67,14 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             "It is freed when the pod is deleted. `explain pod` lists the pod's Services.".to_owned(),
         ),
         Holding::Free if !snapshot.listed_in.is_empty() => {
-            let places = snapshot
+            let listings = snapshot
                 .listed_in
                 .iter()
                 .map(|((namespace, name), object)| format!("{object} of Service {namespace}/{name}"));
             let advice = "A backend has this address, so do not use it for a Service.";
-            (Holding::Unavailable, format!("an endpoint in {}", listed(places)), advice.to_owned())
+            (Holding::Unavailable, format!("an endpoint in {}", listed(listings)), advice.to_owned())
         }
-        Holding::Free if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
+        Holding::Free if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
         Holding::Free if !usable && let Some(user) = other_user(snapshot, ip) => {
             unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
             (Holding::Unavailable, user, "It is not for use as a cluster IP.".to_owned())
@@ -85,7 +85,7 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         {
             verdict
         }
-        Holding::Free if !snapshot.knows(Kind::ServiceCidr) => undecided(snapshot, Kind::ServiceCidr),
+        Holding::Free if !snapshot.knows(Kind::ServiceCidr) => inconclusive(snapshot, Kind::ServiceCidr),
         Holding::Free if !usable => {
             let advice = "Choose another address. `ranges` lists the ServiceCIDRs.";
             (Holding::Unavailable, format!("cannot be allocated: {}", origin.message), advice.to_owned())
@@ -103,12 +103,12 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
     }
     let (holding, message, frees) = verdict;
-    let other = |what: &str, services: Vec<String>| {
+    let with_role = |what: &str, services: Vec<String>| {
         services.into_iter().map(|service| format!("{service} ({what})")).collect::<Vec<_>>()
     };
-    let mut services = other("cluster IP", holders);
-    services.extend(other("external IP", having(has_external)));
-    services.extend(other("load balancer", having(has_balancer)));
+    let mut services = with_role("cluster IP", holders);
+    services.extend(with_role("external IP", services_with(has_external)));
+    services.extend(with_role("load balancer", services_with(has_balancer)));
     AddressExplanation {
         api_version: API_VERSION,
         kind: "AddressExplanation",
@@ -135,7 +135,8 @@ fn other_user(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
         return Some(format!("an address of Node {name}"));
     }
     let mut services = snapshot.services.iter();
-    let ((namespace, name), _) = services.find(|(_, own)| has_external(own, ip) || has_balancer(own, ip))?;
+    let ((namespace, name), _) =
+        services.find(|(_, service)| has_external(service, ip) || has_balancer(service, ip))?;
     Some(format!("an external address of Service {namespace}/{name}"))
 }
 
@@ -183,7 +184,7 @@ fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String,
         .iter()
         .filter(|(key, service)| balancers.addresses(key, service).contains(&ip))
         .collect();
-    let Some((_, first)) = holders.first() else {
+    let Some((_, holder)) = holders.first() else {
         let origin = format!("in {}", balancers.pool_of(ip)?);
         let verdict = match balancers.obstacle(ip) {
             Some(why) => (Holding::Unavailable, format!("cannot be assigned: {why}"), "Choose another address.".to_owned()),
@@ -195,7 +196,7 @@ fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String,
         };
         return Some((origin, verdict));
     };
-    let origin = balancers.origin(first, ip)?;
+    let origin = balancers.origin(holder, ip)?;
     let names = listed(holders.iter().map(|((namespace, name), _)| format!("{namespace}/{name}")));
     let mut message = format!("the load balancer address of Service {names}; {origin}");
     if let Some(finding) = holders.iter().find_map(|(key, service)| balancers.of_service(key, service).pop())
@@ -209,11 +210,11 @@ fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String,
 }
 
 /// The verdict for a value that nothing is known to use, when `kind` is missing. See [`Holding::is_certain`].
-fn undecided(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
+fn inconclusive(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
     let cause = if snapshot.of_server { "could not list" } else { "the input has no" };
-    let so_far =
+    let caveat =
         if kind == Kind::Service { "" } else { "; no Service uses this address, but it may be out of range" };
-    (Holding::Free, format!("{cause} {}s{so_far}", kind.name()), String::new())
+    (Holding::Free, format!("{cause} {}s{caveat}", kind.name()), String::new())
 }
 
 fn has_external(service: &Service, ip: IpAddr) -> bool {
@@ -225,49 +226,49 @@ fn has_balancer(service: &Service, ip: IpAddr) -> bool {
 }
 
 /// The holding, message and advice for a value. The caller decides whether a free value can be allocated.
-fn held(
+fn allocation_state(
     snapshot: &Snapshot,
     origin: &Origin,
     holders: &[String],
     object: &str,
     value: &str,
-    frees: &dyn Fn(&str) -> String,
+    advice_for: &dyn Fn(&str) -> String,
 ) -> (Holding, String, String) {
-    let frees = |service: &str| match essential(service) {
+    let advice_for = |service: &str| match essential_backend(service) {
         Some(backend) => format!("Do not delete Service {service}: pods reach {backend} through it."),
-        None => frees(service),
+        None => advice_for(service),
     };
     let recorded = origin.ledger.as_ref();
     match (holders, recorded) {
         ([], None) => (Holding::Free, format!("not used by any Service; {}", origin.message), String::new()),
-        ([], Some(facts)) if !snapshot.knows(Kind::Service) => (
+        ([], Some(record)) if !snapshot.knows(Kind::Service) => (
             Holding::Held,
-            format!("allocated to {} according to {object} {}", facts.holder, facts.name),
-            frees(facts.holder.trim_start_matches("services/")),
+            format!("allocated to {} according to {object} {}", record.holder, record.name),
+            advice_for(record.holder.trim_start_matches("services/")),
         ),
-        ([], Some(facts)) => (
+        ([], Some(record)) => (
             Holding::Orphaned,
             format!(
                 "{object} {} assigns it to {}, which does not use it; {}",
-                facts.name, facts.holder, origin.message
+                record.name, record.holder, origin.message
             ),
-            format!("To free it, delete {object} {}, or let the audit repair it.", facts.name),
+            format!("To free it, delete {object} {}, or let the audit repair it.", record.name),
         ),
-        ([one], Some(facts)) if facts.holder == format!("services/{one}") => {
-            (Holding::Held, format!("a {value} of Service {one}; {}", origin.message), frees(one))
+        ([one], Some(record)) if record.holder == format!("services/{one}") => {
+            (Holding::Held, format!("a {value} of Service {one}; {}", origin.message), advice_for(one))
         }
-        ([one], Some(facts)) => (
+        ([one], Some(record)) => (
             Holding::Contested,
             format!(
                 "Service {one} uses it, but {object} {} names {} as its holder",
-                facts.name, facts.holder
+                record.name, record.holder
             ),
-            frees(one),
+            advice_for(one),
         ),
         ([one], None) => (
             Holding::Unrecorded,
             format!("a {value} of Service {one}, with no known {object} object; {}", origin.message),
-            frees(one),
+            advice_for(one),
         ),
         (several, _) => (
             Holding::Contested,
@@ -276,7 +277,7 @@ fn held(
                 "Keep it for {} and give the others another {value}.",
                 several
                     .iter()
-                    .find(|service| essential(service).is_some())
+                    .find(|service| essential_backend(service).is_some())
                     .map_or("one Service", String::as_str)
             ),
         ),
@@ -291,15 +292,16 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let range_unknown = origins.is_widened() && origin.span.is_none();
     let mut unknown = unknown(snapshot, "", &port.to_string());
     let role = origins.port_range(port, None).map(|(_, _, role)| role);
-    let having = snapshot.services.iter().filter(|(_, service)| claims::has(service, Value::Port(port)));
+    let users = snapshot.services.iter().filter(|(_, service)| claims::has(service, Value::Port(port)));
     let holders: Vec<(String, &Service)> =
-        having.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
+        users.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
     let names: Vec<String> = holders.iter().map(|(name, _)| name.clone()).collect();
-    let (holding, message, frees) = held(snapshot, &origin, &names, "NodePort", "node port", &|service| {
-        format!("To free it, change or remove the nodePort of Service {service}, or delete the Service.")
-    });
+    let (holding, message, frees) =
+        allocation_state(snapshot, &origin, &names, "NodePort", "node port", &|service| {
+            format!("To free it, change or remove the nodePort of Service {service}, or delete the Service.")
+        });
     let (holding, message, frees) = match (holding, role) {
-        (Holding::Free, _) if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
+        (Holding::Free, _) if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
         (Holding::Free, Some(role))
             if role != Role::Excluded
                 && let Some((holding, message, advice)) =
@@ -353,16 +355,16 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
 fn uses(name: &str, service: &Service, port: u16) -> Vec<String> {
     let spec = spec_of(service);
     let number = Some(i32::from(port));
-    let own = ports(spec).iter().filter(|entry| entry.node_port == number).map(|entry| {
+    let port_uses = ports(spec).iter().filter(|entry| entry.node_port == number).map(|entry| {
         let protocol = entry.protocol.as_deref().unwrap_or("TCP");
-        let called = entry.name.as_deref().filter(|called| !called.is_empty());
-        match called {
-            Some(called) => format!("{name} (port {called}, {}/{protocol})", entry.port),
+        let port_name = entry.name.as_deref().filter(|port_name| !port_name.is_empty());
+        match port_name {
+            Some(port_name) => format!("{name} (port {port_name}, {}/{protocol})", entry.port),
             None => format!("{name} (port {}/{protocol})", entry.port),
         }
     });
     let health = (spec.health_check_node_port == number).then(|| format!("{name} (health check)"));
-    own.chain(health).collect()
+    port_uses.chain(health).collect()
 }
 
 /// Explains a ServiceCIDR, if it exists.
@@ -370,7 +372,7 @@ fn uses(name: &str, service: &Service, port: u16) -> Vec<String> {
 pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<CidrExplanation> {
     let object = snapshot.cidrs.iter().find(|cidr| cidr.metadata.name.as_deref() == Some(name))?;
     let ranges: Vec<Range> = snapshot.cidrs.iter().map(range).collect();
-    let own = ranges.iter().find(|range| range.name == name)?;
+    let this_range = ranges.iter().find(|range| range.name == name)?;
     let objects = Objects {
         services: snapshot.services.values().cloned().collect(),
         cidrs: snapshot.cidrs.clone(),
@@ -378,20 +380,20 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
         addresses: snapshot.knows(Kind::IpAddress).then(|| snapshot.addresses.values().cloned().collect()),
         ..Objects::default()
     };
-    let report = ranges::report(&objects, &ReportOptions { shown: NAMED, ..ReportOptions::default() });
-    let of_own = || report.service_cidrs.iter().filter(|part| part.name == name);
+    let report = ranges::report(&objects, &ReportOptions { shown: MAX_NAMED, ..ReportOptions::default() });
+    let parts = || report.service_cidrs.iter().filter(|part| part.name == name);
     let blockers = Many {
-        count: of_own().map(|part| part.blockers.count).sum(),
-        first: of_own()
+        count: parts().map(|part| part.blockers.count).sum(),
+        first: parts()
             .flat_map(|part| part.blockers.first.iter().map(ToString::to_string))
-            .take(NAMED)
+            .take(MAX_NAMED)
             .collect(),
     };
     let usage_known = snapshot.knows(Kind::Service) || snapshot.knows(Kind::IpAddress);
-    let ready = plan::usable(&own.prefixes);
+    let ready = plan::usable(&this_range.prefixes);
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
-    let hold = plan::hold(own, &ranges, &snapshot.index.addresses, GRACE, question.now as f64);
-    let (message, frees) = match (own.deleted, &hold) {
+    let hold = plan::hold(this_range, &ranges, &snapshot.index.addresses, GRACE, question.now as f64);
+    let (message, frees) = match (this_range.deleted, &hold) {
         _ if !usage_known => {
             ("Usage is unknown: the input has no Services or IPAddresses.".to_owned(), String::new())
         }
@@ -421,7 +423,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
         api_version: API_VERSION,
         kind: "ServiceCIDRExplanation",
         name: name.to_owned(),
-        usable: ready.usable && own.deleted.is_none(),
+        usable: ready.usable && this_range.deleted.is_none(),
         message,
         condition: condition.map(|ready| {
             let reason = if ready.reason.is_empty() { String::new() } else { format!(" ({})", ready.reason) };
@@ -429,7 +431,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
             format!("Ready is {}{reason}{colon}{}", ready.status, ready.message)
         }),
         deleted: object.metadata.deletion_timestamp.as_ref().map(|time| time.0.to_string()),
-        parts: of_own()
+        parts: parts()
             .filter(|_| usage_known)
             .map(|part| CidrPart {
                 cidr: part.cidr.clone(),
@@ -449,8 +451,9 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
 /// Describes which CIDRs of a ready ServiceCIDR are full, and how to fix that.
 fn availability(snapshot: &Snapshot, name: &str, question: &Question) -> String {
     let usage = Capacity::of(snapshot, question.now).usage;
-    let own = usage.iter().filter(|usage| usage.kind == Kind::ServiceCidr.name() && usage.name == name);
-    let full: Vec<_> = own.filter_map(Usage::finding).collect();
+    let range_usage =
+        usage.iter().filter(|usage| usage.kind == Kind::ServiceCidr.name() && usage.name == name);
+    let full: Vec<_> = range_usage.filter_map(Usage::finding).collect();
     let Some(first) = full.first() else { return "Ready for allocation.".to_owned() };
     let sentences = full.iter().map(|finding| finding.message.as_str()).chain(first.fix);
     sentences.collect::<Vec<_>>().join(" ")

@@ -206,7 +206,7 @@ impl Admission {
         let (no_pools, labels) = (Pools::default(), snapshot.labels_for_pools(&key.0));
         let pools = if labels.is_some() { &self.live.pools } else { &no_pools };
         let labels = labels.unwrap_or_default();
-        let (ledger, own, mut planned) = (&self.live.ledger, claims::values(new), Service::default());
+        let (ledger, requested, mut planned) = (&self.live.ledger, claims::values(new), Service::default());
         for _ in 0..ATTEMPTS {
             planned.clone_from(new);
             let mut source = Chooser::new(pools, new, &labels, self.now, &mut self.random).replacing(old);
@@ -215,7 +215,8 @@ impl Admission {
                 None => ledger.plan_create_from(&mut planned, &mut source, PlanOptions::default()),
             };
             plan.map(drop).map_err(|error| error.to_string())?;
-            if !claims::values(&planned).difference(&own).any(|chosen| self.requested.contains(chosen)) {
+            if !claims::values(&planned).difference(&requested).any(|chosen| self.requested.contains(chosen))
+            {
                 break;
             }
         }

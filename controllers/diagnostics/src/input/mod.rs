@@ -137,18 +137,19 @@ impl Input {
     pub fn namespaces(&self) -> BTreeSet<String> {
         let (related, services) = (&self.snapshot.related, &self.snapshot.services);
         let workloads = self.manifests.workloads.values().chain(self.changes.workloads.values());
-        let containers =
-            workloads.flat_map(|own| own.profile.containers.iter().chain(&own.profile.init_containers));
+        let containers = workloads
+            .flat_map(|workload| workload.profile.containers.iter().chain(&workload.profile.init_containers));
         let settings = containers
-            .map(|own| &own.settings)
+            .map(|container| &container.settings)
             .chain(related.config_maps.values().flat_map(BTreeMap::values));
         let called = settings
             .flat_map(|settings| settings.services(""))
             .filter_map(|key| services.get_key_value(&key));
         let routed =
             related.references.values().flatten().filter_map(|to| services.get_key_value(&to.service));
-        let own = related.sources.keys().map(|id| &id.key).chain(related.config_maps.keys());
-        own.chain(called.chain(routed).map(|(key, _)| key))
+        let defined = related.sources.keys().map(|id| &id.key).chain(related.config_maps.keys());
+        defined
+            .chain(called.chain(routed).map(|(key, _)| key))
             .map(|(namespace, _)| namespace)
             .filter(|name| {
                 !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')

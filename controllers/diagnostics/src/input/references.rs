@@ -193,8 +193,9 @@ fn read_policy(related: &mut Related, id: ObjectId, object: &Value) -> Result<()
     let has = |direction: &str, default: bool| {
         if types.is_empty() { default } else { types.iter().any(|name| name == direction) }
     };
-    let ingress = spec.ingress.into_iter().flatten().map(|own| rule(own.ports, own.from)).collect();
-    let egress: Vec<Rule> = spec.egress.into_iter().flatten().map(|own| rule(own.ports, own.to)).collect();
+    let ingress = spec.ingress.into_iter().flatten().map(|entry| rule(entry.ports, entry.from)).collect();
+    let egress: Vec<Rule> =
+        spec.egress.into_iter().flatten().map(|entry| rule(entry.ports, entry.to)).collect();
     related.policies.remove(&id.key);
     if let Ok(selector) = Selector::from_label_selector(&pods) {
         let policy = Policy {

@@ -57,8 +57,9 @@ pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
 #[must_use]
 pub fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
     let is_near_group =
-        |own: &str| own.len().abs_diff(group.len()) <= 2 && strsim::osa_distance(own, group) <= 2;
-    let candidates = CUSTOM_KINDS.into_iter().filter(|(_, own, _)| group.is_empty() || is_near_group(own));
+        |known: &str| known.len().abs_diff(group.len()) <= 2 && strsim::osa_distance(known, group) <= 2;
+    let candidates =
+        CUSTOM_KINDS.into_iter().filter(|(_, known, _)| group.is_empty() || is_near_group(known));
     let distance = |name: &str| strsim::osa_distance(&name.to_lowercase(), &kind.to_lowercase());
     let (name, own_group, version) = candidates.min_by_key(|(name, ..)| distance(name))?;
     let is_meant = group == crds::GROUP || distance(name) <= 1;
@@ -146,11 +147,11 @@ pub(super) fn unknown_port_fields(object: &Value, template: &[&str]) -> Vec<Stri
             .into_iter()
             .filter(|name| container.get(name).is_some());
         found.extend(misplaced.map(|name| format!("{}[{index}].{name}", path.join("."))));
-        for (place, port) in container["ports"].as_array().into_iter().flatten().enumerate() {
+        for (position, port) in container["ports"].as_array().into_iter().flatten().enumerate() {
             let unknown =
                 port.as_object().into_iter().flatten().filter(|(name, _)| !FIELDS.contains(&name.as_str()));
             found.extend(
-                unknown.map(|(name, _)| format!("{}[{index}].ports[{place}].{name}", path.join("."))),
+                unknown.map(|(name, _)| format!("{}[{index}].ports[{position}].{name}", path.join("."))),
             );
         }
     }

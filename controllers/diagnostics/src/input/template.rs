@@ -23,9 +23,9 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
     for (index, container) in containers.as_array().into_iter().flatten().enumerate() {
         let path = format!("{}[{index}]", path.join("."));
         let ports = || container["ports"].as_array().into_iter().flatten();
-        let invalid = ports().enumerate().filter_map(|(place, port)| {
+        let invalid = ports().enumerate().filter_map(|(position, port)| {
             let (field, why) = port_error(port)?;
-            let path = format!("{path}.ports[{place}].{field}");
+            let path = format!("{path}.ports[{position}].{field}");
             Some((
                 admission::rejection(kind, &format!("{path}: Invalid value: {}: {why}", port[field])),
                 path,
@@ -60,8 +60,8 @@ fn unquoted_variables(kind: &str, container: &Value, path: &str) -> impl Iterato
     let variables = container["env"].as_array().into_iter().flatten().enumerate();
     let unquoted =
         variables.filter(|(_, variable)| matches!(variable["value"], Value::Number(_) | Value::Bool(_)));
-    unquoted.map(move |(place, _)| {
-        let path = format!("{path}.env[{place}].value");
+    unquoted.map(move |(position, _)| {
+        let path = format!("{path}.env[{position}].value");
         (admission::rejection(kind, &format!("{path}: must be a string; put it in quotes")), path)
     })
 }

@@ -179,8 +179,8 @@ impl Plan {
     /// The task for an ephemeral container in one of the Service's pods: preferably one that refused a connection,
     /// and otherwise one on a sampled node. There is none if no endpoint is a pod.
     #[must_use]
-    pub fn backend(&self, so_far: &[Connection]) -> Option<Task> {
-        let refused = so_far.iter().filter(|connection| connection.outcome == Outcome::Refused);
+    pub fn backend(&self, connections: &[Connection]) -> Option<Task> {
+        let refused = connections.iter().filter(|connection| connection.outcome == Outcome::Refused);
         let mut candidates = refused.map(|connection| &connection.to).chain(&self.pods.first()?.targets);
         let Target { node, pod, .. } = candidates.find(|target| target.pod.is_some())?.clone();
         // A connection fails only if both its SYN and the retransmission lead back to the backend, so this takes many samples.
@@ -198,21 +198,26 @@ impl Plan {
     /// The kernel completes handshakes for a process that hangs until its accept queue is full, and the probe's own
     /// connections fill it. Such an endpoint passes the first test, and makes later ones fail as a broken path would.
     #[must_use]
-    pub fn recheck(&self, so_far: &[Connection]) -> Vec<Task> {
+    pub fn recheck(&self, connections: &[Connection]) -> Vec<Task> {
         let is_suspect = |route: Option<usize>| {
-            let of_route =
-                || so_far.iter().filter(|own| own.to.route == route && own.from.kind != ClientKind::Outside);
-            of_route().any(|own| own.outcome == Outcome::TimedOut && own.to.kind != TargetKind::ServicePort)
-                && of_route().any(|own| own.to.kind == TargetKind::Endpoint && own.succeeded > 0)
+            let of_route = || {
+                connections.iter().filter(|connection| {
+                    connection.to.route == route && connection.from.kind != ClientKind::Outside
+                })
+            };
+            of_route().any(|connection| {
+                connection.outcome == Outcome::TimedOut && connection.to.kind != TargetKind::ServicePort
+            }) && of_route()
+                .any(|connection| connection.to.kind == TargetKind::Endpoint && connection.succeeded > 0)
         };
-        let again = |task: &Task| {
+        let repeat = |task: &Task| {
             let endpoints =
                 task.targets.iter().filter(|to| to.kind == TargetKind::Endpoint && is_suspect(to.route));
             let targets: Vec<_> =
                 endpoints.map(|to| Target { samples: SAMPLES_PER_ENDPOINT, ..to.clone() }).collect();
             (!targets.is_empty()).then(|| Task { targets, ..task.clone() })
         };
-        self.pods.iter().filter_map(again).collect()
+        self.pods.iter().filter_map(repeat).collect()
     }
 
     /// Whether these slices have the endpoints that were planned for.
@@ -446,11 +451,11 @@ fn ready(
 fn endpoints(route: usize, port: &ServicePort, ipv6: bool, slices: &[EndpointSlice]) -> Vec<Target> {
     let mut found = BTreeSet::new();
     for slice in slices {
-        let own = slice.ports.iter().flatten().find(|own| {
-            own.name.as_deref().unwrap_or_default() == port.name.as_deref().unwrap_or_default()
-                && own.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
+        let slice_port = slice.ports.iter().flatten().find(|slice_port| {
+            slice_port.name.as_deref().unwrap_or_default() == port.name.as_deref().unwrap_or_default()
+                && slice_port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
         });
-        let Some(number) = own.and_then(|own| own.port) else { continue };
+        let Some(number) = slice_port.and_then(|slice_port| slice_port.port) else { continue };
         for (ip, endpoint) in ready(slice).filter(|(ip, _)| ip.is_ipv6() == ipv6) {
             // A custom slice may refer to a pod in another namespace, which must not be mistaken for a local pod of the same name.
             let pod = endpoint.target_ref.as_ref().filter(|pod| {

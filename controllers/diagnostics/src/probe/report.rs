@@ -25,7 +25,7 @@ pub struct ProbeReport {
     /// The findings, as `check` reports them, with the kind `ProbeReport`.
     #[serde(flatten)]
     pub check: CheckReport,
-    /// Who reached what.
+    /// The result for each client and target.
     pub connections: Vec<Connection>,
 }
 
@@ -37,7 +37,8 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
     context.findings = explanation.map(|explanation| explanation.findings).unwrap_or_default();
     let mut findings = verdict::findings(plan, &results, &context);
 
-    let endpoints = || results.connections.iter().filter(|own| own.to.kind == TargetKind::Endpoint);
+    let endpoints =
+        || results.connections.iter().filter(|connection| connection.to.kind == TargetKind::Endpoint);
     let all_listen = endpoints().next().is_some()
         && endpoints().all(Connection::is_reached)
         && !plan.untested.iter().any(|gap| matches!(gap.kind, "Port" | "Protocol" | "Endpoint"));
@@ -46,7 +47,7 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
         !is_disproved
             && !findings
                 .iter()
-                .any(|own| own.reason == suspected.reason && own.severity <= suspected.severity)
+                .any(|finding| finding.reason == suspected.reason && finding.severity <= suspected.severity)
     });
     findings.extend(context.findings);
     findings.sort_by_cached_key(Finding::rank);
@@ -118,7 +119,7 @@ fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
         || plan.backend(&[]).is_none_or(|task| task.targets.is_empty())
     {
         None
-    } else if !results.connections.iter().any(|own| own.from.kind == ClientKind::Backend) {
+    } else if !results.connections.iter().any(|connection| connection.from.kind == ClientKind::Backend) {
         Some("the test needs --inspect-backend, and permission to patch pods/ephemeralcontainers")
     } else if most > MAX_ENDPOINTS || (is_sticky && most > 1) {
         Some("with many endpoints or session affinity, the backend may never have been sent to itself")

@@ -34,7 +34,7 @@ impl Results {
     pub fn read(&mut self, plan: &Plan, task: &Task, message: &str) -> Result<(), Incomplete> {
         let lines: Vec<_> = message.lines().map(|line| line.split_once(' ').unwrap_or((line, ""))).collect();
         let values = |key: &str| -> Vec<&str> {
-            lines.iter().filter(|(own, _)| *own == key).map(|(_, value)| *value).collect()
+            lines.iter().filter(|(candidate, _)| *candidate == key).map(|(_, value)| *value).collect()
         };
         if values("end").is_empty() {
             return Err(Incomplete);
@@ -61,7 +61,8 @@ impl Results {
     pub fn add_recheck(&mut self, recheck: Self) {
         self.is_rechecked = true;
         for later in recheck.connections {
-            let is_same = |own: &&mut Connection| own.from == later.from && own.to.is_same(&later.to);
+            let is_same =
+                |earlier: &&mut Connection| earlier.from == later.from && earlier.to.is_same(&later.to);
             if let Some(connection) = self.connections.iter_mut().find(is_same) {
                 connection.outcome = later.outcome;
                 connection.succeeded += later.succeeded;

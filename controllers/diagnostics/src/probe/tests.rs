@@ -85,11 +85,11 @@ impl Cluster {
         let mut results = Results::default();
         let run = |results: &mut Results, task: &Task, network: Faults<'_>| {
             let number = |node: &Option<String>| node.as_ref().map_or(0, |name| name[1..].parse().unwrap());
-            let own = plan.addresses.first().map_or("192.0.2.1".to_owned(), ToString::to_string);
+            let address = plan.addresses.first().map_or("192.0.2.1".to_owned(), ToString::to_string);
             let line = |(index, target): (usize, &Target)| {
                 let fault =
                     network((task.client.kind, number(&task.client.node), target.kind, number(&target.node)));
-                format!("{index} {}", fault.unwrap_or(&format!("reached 1 0 {own}")))
+                format!("{index} {}", fault.unwrap_or(&format!("reached 1 0 {address}")))
             };
             let mut lines: Vec<_> = task.targets.iter().enumerate().map(line).collect();
             lines.extend(listeners.unwrap_or_default().split_whitespace().map(|socket| {
@@ -136,8 +136,10 @@ const SOMETIMES: &str = "timeout 3 2";
 #[track_caller]
 fn assert_cause(report: &ProbeReport, expected: &str) {
     let findings = &report.check.findings;
-    let found: Vec<_> =
-        findings.iter().map(|own| format!("{} {}: {}", own.severity, own.code, own.message)).collect();
+    let found: Vec<_> = findings
+        .iter()
+        .map(|finding| format!("{} {}: {}", finding.severity, finding.code, finding.message))
+        .collect();
     let (label, part) = expected.split_once(": ").unwrap();
     assert!(
         found.first().is_some_and(|first| first.starts_with(label) && first.contains(part)),
@@ -160,7 +162,7 @@ fn a_healthy_service_passes_and_disproves_suspected_faults(
 ) {
     let report = Cluster::new(2, 2, edits).probe(None, |_| None);
     assert!(
-        report.check.findings.iter().all(|own| own.code == "HeadlessPortMapping"),
+        report.check.findings.iter().all(|finding| finding.code == "HeadlessPortMapping"),
         "{:?}",
         report.check.findings
     );
@@ -259,7 +261,7 @@ fn a_failure_of_dns_does_not_hide_late_handshakes() {
         _ => None,
     });
     assert_cause(&report, "Problem DNSFails: Either cluster DNS is down");
-    assert!(report.check.findings.iter().any(|own| own.message.contains("took a second")));
+    assert!(report.check.findings.iter().any(|finding| finding.message.contains("took a second")));
 }
 
 #[test]
@@ -393,17 +395,17 @@ fn every_failure_and_pair_of_failures_is_reported() {
     let mut cluster = Cluster::new(2, 1, BALANCER);
     cluster.options.host_network = true;
     let paths = std::cell::RefCell::new(Vec::new());
-    let sound = cluster.probe(Some(""), |path| {
+    let healthy = cluster.probe(Some(""), |path| {
         paths.borrow_mut().push(path);
         None
     });
-    assert!(sound.check.findings.is_empty());
+    assert!(healthy.check.findings.is_empty());
     let paths = paths.into_inner();
     for (index, first) in paths.iter().enumerate() {
         for second in &paths[index..] {
             let report = cluster.probe(Some(""), |path| (path == *first || path == *second).then_some(LOST));
             assert!(
-                report.check.findings.iter().any(|own| own.message.starts_with("Cannot")),
+                report.check.findings.iter().any(|finding| finding.message.starts_with("Cannot")),
                 "{first:?} {second:?}"
             );
         }

@@ -34,11 +34,17 @@ pub(super) struct Context {
 pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec<Finding> {
     let mut found = Vec::new();
     for route in (0..plan.routes.len()).map(Some).chain([None]) {
-        let related =
-            results.connections.iter().filter(|other| other.to.route.is_none_or(|own| Some(own) == route));
+        let related = results
+            .connections
+            .iter()
+            .filter(|other| other.to.route.is_none_or(|index| Some(index) == route));
         let evidence = Evidence { plan, connections: related.collect() };
         let mut by_cause: BTreeMap<Cause, Vec<&Connection>> = BTreeMap::new();
-        for failure in evidence.connections.iter().filter(|own| own.to.route == route && !own.is_reached()) {
+        for failure in evidence
+            .connections
+            .iter()
+            .filter(|connection| connection.to.route == route && !connection.is_reached())
+        {
             if let Some(cause) = evidence.cause(failure) {
                 by_cause.entry(cause).or_default().push(failure);
             }
@@ -56,16 +62,16 @@ pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec
 }
 
 fn delays(results: &Results) -> Option<Finding> {
-    let delayed: Vec<_> = results.connections.iter().filter(|own| own.is_delayed()).collect();
+    let delayed: Vec<_> = results.connections.iter().filter(|connection| connection.is_delayed()).collect();
     if delayed.is_empty() {
         return None;
     }
     let symptom = format!(
         "Some handshakes with {} from {} took a second or more, so their first packet was probably lost.",
-        listed(delayed.iter().map(|own| &own.to)),
-        listed(delayed.iter().map(|own| &own.from))
+        listed(delayed.iter().map(|connection| &connection.to)),
+        listed(delayed.iter().map(|connection| &connection.from))
     );
-    Some(if delayed.iter().all(|own| own.from.kind == ClientKind::Backend) {
+    Some(if delayed.iter().all(|connection| connection.from.kind == ClientKind::Backend) {
         Code::HairpinFails.warning(format!(
             "{symptom} Other pods have no delay, so packets are lost when they lead back to the pod that sent them."
         ))
@@ -78,12 +84,16 @@ fn delays(results: &Results) -> Option<Finding> {
 }
 
 fn single_failures(results: &Results) -> Option<Finding> {
-    let lossy: Vec<_> = results.connections.iter().filter(|own| own.is_reached() && own.failed > 0).collect();
+    let lossy: Vec<_> = results
+        .connections
+        .iter()
+        .filter(|connection| connection.is_reached() && connection.failed > 0)
+        .collect();
     (!lossy.is_empty()).then(|| {
         Code::ConnectionFails.warning(format!(
             "One connection to {} from {} failed, and the others succeeded.",
-            listed(lossy.iter().map(|own| &own.to)),
-            listed(lossy.iter().map(|own| &own.from))
+            listed(lossy.iter().map(|connection| &connection.to)),
+            listed(lossy.iter().map(|connection| &connection.from))
         ))
     })
 }
@@ -100,7 +110,7 @@ impl Fault<'_> {
     fn finding(&self, cause: Cause) -> Option<Finding> {
         let (code, severity, reason) = match cause {
             Cause::NoEndpoints
-                if self.context.findings.iter().any(|own| own.severity == Severity::Problem) =>
+                if self.context.findings.iter().any(|finding| finding.severity == Severity::Problem) =>
             {
                 return None;
             }
@@ -144,49 +154,54 @@ impl Fault<'_> {
     }
 
     fn has_problem(&self, code: Code) -> bool {
-        self.context.findings.iter().any(|own| own.reason == code.name() && own.severity == Severity::Problem)
+        self.context
+            .findings
+            .iter()
+            .any(|finding| finding.reason == code.name() && finding.severity == Severity::Problem)
     }
 
     /// Whether a backend with a full accept queue would give the same results as `cause`.
     fn may_be_backend(&self, cause: Cause) -> bool {
-        let timeouts = || self.failures.iter().filter(|own| own.outcome == Outcome::TimedOut);
+        let timeouts = || self.failures.iter().filter(|failure| failure.outcome == Outcome::TimedOut);
         match cause {
             // The queue may have been full before the probe started.
-            Cause::Filtered => timeouts().any(|own| own.succeeded > 0 || !self.node_reaches(own)),
+            Cause::Filtered => timeouts().any(|failure| failure.succeeded > 0 || !self.node_reaches(failure)),
             // A slow backend loses some connections, and has recovered by the time that it is tested again.
             Cause::CrossNode | Cause::NodeFirewall | Cause::Proxy | Cause::Hairpin => {
-                timeouts().any(|own| own.succeeded > 0 || !self.results.is_rechecked)
+                timeouts().any(|failure| failure.succeeded > 0 || !self.results.is_rechecked)
             }
             _ => false,
         }
     }
 
     fn symptom(&self) -> String {
-        let how = if self.all(|own| own.succeeded == 0) { "Cannot" } else { "Cannot always" };
+        let how = if self.all(|failure| failure.succeeded == 0) { "Cannot" } else { "Cannot always" };
         format!(
             "{how} {} {} from {} ({}).",
-            if self.all(|own| own.to.kind == TargetKind::Name) { "resolve" } else { "connect to" },
-            listed(self.failures.iter().map(|own| &own.to)),
-            listed(self.failures.iter().map(|own| &own.from)),
-            listed(self.failures.iter().map(|own| own.outcome))
+            if self.all(|failure| failure.to.kind == TargetKind::Name) { "resolve" } else { "connect to" },
+            listed(self.failures.iter().map(|failure| &failure.to)),
+            listed(self.failures.iter().map(|failure| &failure.from)),
+            listed(self.failures.iter().map(|failure| failure.outcome))
         )
     }
 
     fn all(&self, matches: impl Fn(&Connection) -> bool) -> bool {
-        self.failures.iter().all(|own| matches(own))
+        self.failures.iter().all(|failure| matches(failure))
     }
 
     fn fails_outside(&self) -> bool {
-        !self.all(|own| own.from.kind != ClientKind::Outside)
+        !self.all(|failure| failure.from.kind != ClientKind::Outside)
     }
 
     /// Whether the failures are timeouts of clients that lose only some packets to node ports or external addresses.
     fn is_intermittent(&self) -> bool {
         let kinds = [TargetKind::NodePort, TargetKind::LoadBalancer, TargetKind::ExternalIP];
-        self.all(|own| {
-            let is_lossy =
-                |other: &Connection| other.from == own.from && (other.has_stalled() || other.is_delayed());
-            own.outcome == Outcome::TimedOut && kinds.iter().any(|kind| self.evidence.any(*kind, is_lossy))
+        self.all(|failure| {
+            let is_lossy = |other: &Connection| {
+                other.from == failure.from && (other.has_stalled() || other.is_delayed())
+            };
+            failure.outcome == Outcome::TimedOut
+                && kinds.iter().any(|kind| self.evidence.any(*kind, is_lossy))
         })
     }
 
@@ -201,12 +216,16 @@ impl Fault<'_> {
 
     fn refused(&self) -> Reason {
         let inspected = self.results.listeners.as_ref().and_then(|(pod, sockets)| {
-            Some((pod, sockets, &self.failures.iter().find(|own| own.to.pod.as_ref() == Some(pod))?.to))
+            Some((
+                pod,
+                sockets,
+                &self.failures.iter().find(|failure| failure.to.pod.as_ref() == Some(pod))?.to,
+            ))
         });
         let Some((pod, sockets, endpoint)) = inspected else {
             let is_suspected =
-                self.context.findings.iter().any(|own| own.reason == Code::ListensOnLoopback.name());
-            let test = if self.all(|own| own.to.pod.is_some()) {
+                self.context.findings.iter().any(|finding| finding.reason == Code::ListensOnLoopback.name());
+            let test = if self.all(|failure| failure.to.pod.is_some()) {
                 "--inspect-backend"
             } else {
                 "`ss -ltn` on the backend"
@@ -261,8 +280,8 @@ impl Fault<'_> {
     }
 
     fn filtered(&self) -> Reason {
-        let tried_locally = |own: &Connection| {
-            self.evidence.any(TargetKind::Endpoint, |other| other.to == own.to && is_local(other))
+        let tried_locally = |failure: &Connection| {
+            self.evidence.any(TargetKind::Endpoint, |other| other.to == failure.to && is_local(other))
         };
         let mut reason = match (self.policies(), &self.context.policies) {
             (Some(names), _) => format!(
@@ -272,15 +291,18 @@ impl Fault<'_> {
             (None, Some(_)) => "No NetworkPolicy applies, so probably a firewall or a policy of the network plugin drops the traffic.".to_owned(),
             (None, None) => "Either a NetworkPolicy or a firewall drops the traffic; `kubectl get networkpolicies` shows whether one applies.".to_owned(),
         };
-        let untried =
-            self.failures.iter().filter(|own| !tried_locally(own)).find_map(|own| own.to.node.as_ref());
+        let untried = self
+            .failures
+            .iter()
+            .filter(|failure| !tried_locally(failure))
+            .find_map(|failure| failure.to.node.as_ref());
         if let Some(node) = untried {
             reason = format!(
                 "{reason} Traffic between nodes may fail instead; if so, --node {node} reaches the endpoint there."
             );
-        } else if self.all(|own| own.to.node.is_none()) {
+        } else if self.all(|failure| failure.to.node.is_none()) {
             reason += " The backend may also be down; try it from its own network.";
-        } else if self.all(|own| self.node_reaches(own)) {
+        } else if self.all(|failure| self.node_reaches(failure)) {
             reason += " The endpoint's own node reaches it, so the application works.";
         }
         problem(Code::TrafficDropped, reason)
@@ -302,7 +324,7 @@ impl Fault<'_> {
         let paths = self
             .failures
             .iter()
-            .map(|own| format!("from {} to {}", name(&own.from.node), name(&own.to.node)));
+            .map(|failure| format!("from {} to {}", name(&failure.from.node), name(&failure.to.node)));
         problem(
             Code::CrossNodeTrafficFails,
             format!("Other pods get a response, so pod traffic between nodes fails: {}.", listed(paths)),
@@ -310,8 +332,8 @@ impl Fault<'_> {
     }
 
     fn node_firewall(&self) -> Reason {
-        let nodes = listed(self.failures.iter().filter_map(|own| own.to.node.as_ref()));
-        let ports = listed(self.failures.iter().filter_map(|own| own.to.port));
+        let nodes = listed(self.failures.iter().filter_map(|failure| failure.to.node.as_ref()));
+        let ports = listed(self.failures.iter().filter_map(|failure| failure.to.port));
         problem(
             Code::TrafficDropped,
             format!(
@@ -334,14 +356,13 @@ impl Fault<'_> {
     }
 
     fn proxy(&self) -> Reason {
-        let nodes =
-            listed(self.failures.iter().map(|own| {
-                own.to.node.as_ref().or(own.from.node.as_ref()).map_or("that node", String::as_str)
-            }));
-        let mut routes = self.failures.iter().filter_map(|own| own.to.route);
+        let nodes = listed(self.failures.iter().map(|failure| {
+            failure.to.node.as_ref().or(failure.from.node.as_ref()).map_or("that node", String::as_str)
+        }));
+        let mut routes = self.failures.iter().filter_map(|failure| failure.to.route);
         let is_sampled = routes.any(|route| self.evidence.plan.routes[route].endpoints.len() > MAX_ENDPOINTS);
-        let sometimes = !self.all(|own| own.succeeded == 0);
-        let reason = if self.all(|own| own.to.kind == TargetKind::NodePort) {
+        let sometimes = !self.all(|failure| failure.succeeded == 0);
+        let reason = if self.all(|failure| failure.to.kind == TargetKind::NodePort) {
             format!(
                 "The endpoints respond, so the proxy on {nodes} is stale or serves node ports on other addresses; see its nodePortAddresses."
             )
@@ -351,7 +372,7 @@ impl Fault<'_> {
             )
         } else if sometimes {
             format!("Every endpoint responds, so probably the proxy on {nodes} has a stale one.")
-        } else if self.all(|own| self.node_reaches(own)) {
+        } else if self.all(|failure| self.node_reaches(failure)) {
             format!(
                 "The host network of {nodes} reaches it, so the rules exist, but pod traffic bypasses them or is filtered. With a bridge, check br_netfilter."
             )
@@ -397,8 +418,8 @@ impl Fault<'_> {
             other.from.kind == ClientKind::Outside && other.is_reached()
         });
         // A reserved node, such as one of the control plane, may close its node ports on purpose.
-        let is_reserved =
-            self.all(|own| self.evidence.plan.pods.iter().all(|task| task.client.node != own.to.node));
+        let is_reserved = self
+            .all(|failure| self.evidence.plan.pods.iter().all(|task| task.client.node != failure.to.node));
         let severity = if balancer_works && cause != Cause::NodePortSilent && !self.is_intermittent() {
             Severity::Note
         } else if !self.is_balanced()
@@ -416,7 +437,7 @@ impl Fault<'_> {
         let ranges = self.evidence.plan.spec().load_balancer_source_ranges.as_deref().unwrap_or_default();
         let is_restricted = !ranges.is_empty() && !ranges.iter().any(|range| range.trim().ends_with("/0"));
         let code = Code::ExternalAddressUnreachable;
-        if is_restricted && self.all(|own| own.to.kind == TargetKind::LoadBalancer) {
+        if is_restricted && self.all(|failure| failure.to.kind == TargetKind::LoadBalancer) {
             let reason = format!(
                 "Either the client is not in {} or the load balancer fails; try a client in that range.",
                 listed(ranges)
@@ -424,7 +445,7 @@ impl Fault<'_> {
             (code, if self.fails_outside() { Severity::Warning } else { Severity::Note }, reason)
         } else if !self.fails_outside() {
             (code, Severity::Warning, "Some load balancers do not accept their own backends' nodes as clients; pods can use the cluster IP.".to_owned())
-        } else if self.all(|own| own.outcome == Outcome::Unresolved) {
+        } else if self.all(|failure| failure.outcome == Outcome::Unresolved) {
             problem(code, "The name of a new load balancer can take minutes to appear in DNS.")
         } else if self.is_intermittent() {
             problem(
@@ -441,12 +462,12 @@ impl Fault<'_> {
     }
 
     fn dns(&self) -> Reason {
-        let reason = if !self.all(|own| own.outcome != Outcome::WrongAddress) {
+        let reason = if !self.all(|failure| failure.outcome != Outcome::WrongAddress) {
             format!(
                 "Cluster DNS returns {}, which is not an address of the Service.",
-                listed(self.failures.iter().flat_map(|own| &own.addresses))
+                listed(self.failures.iter().flat_map(|failure| &failure.addresses))
             )
-        } else if self.all(|own| own.outcome == Outcome::Unresolved) {
+        } else if self.all(|failure| failure.outcome == Outcome::Unresolved) {
             match self.evidence.plan.spec().external_name.as_ref().filter(|_| self.evidence.plan.is_alias()) {
                 Some(name) => format!("Either {name} does not exist or cluster DNS cannot resolve it; look it up from this machine."),
                 None => "Cluster DNS responds, but has no record. Its data is stale, or its zone is not the kubelet's clusterDomain.".to_owned(),

@@ -12,31 +12,30 @@ pub(super) fn of(pair: &Pair) -> Vec<String> {
     let old = pair.old.as_ref().map_or(&[][..], |slice| &slice.endpoints[..]);
     let new = pair.new.as_ref().map_or(&[][..], |slice| &slice.endpoints[..]);
     let by_address = |list: &'_ [Endpoint]| -> HashMap<_, _> {
-        list.iter().enumerate().map(|(place, endpoint)| (endpoint.addresses.clone(), place)).collect()
+        list.iter().enumerate().map(|(position, endpoint)| (endpoint.addresses.clone(), position)).collect()
     };
-    let (was, is) = (by_address(old), by_address(new));
-    let mut lines: Vec<String> = new
-        .iter()
-        .filter_map(|endpoint| match was.get(&endpoint.addresses) {
-            None => Some(format!("+ {}", described(endpoint))),
-            Some(place) => {
-                difference(&old[*place], endpoint).map(|what| format!("~ {}: {what}", named(endpoint)))
-            }
-        })
-        .collect();
-    let gone = old.iter().filter(|endpoint| !is.contains_key(&endpoint.addresses));
-    lines.extend(gone.map(|endpoint| format!("- {}", named(endpoint))));
+    let (old_positions, new_positions) = (by_address(old), by_address(new));
+    let mut lines: Vec<String> =
+        new.iter()
+            .filter_map(|endpoint| match old_positions.get(&endpoint.addresses) {
+                None => Some(format!("+ {}", describe(endpoint))),
+                Some(position) => difference(&old[*position], endpoint)
+                    .map(|what| format!("~ {}: {what}", identify(endpoint))),
+            })
+            .collect();
+    let removed = old.iter().filter(|endpoint| !new_positions.contains_key(&endpoint.addresses));
+    lines.extend(removed.map(|endpoint| format!("- {}", identify(endpoint))));
     lines
 }
 
-fn named(endpoint: &Endpoint) -> String {
+fn identify(endpoint: &Endpoint) -> String {
     let addresses: Vec<String> = endpoint.addresses.iter().map(ToString::to_string).collect();
     let pod = endpoint.pod().map(|pod| format!(" {pod}")).unwrap_or_default();
     format!("{}{pod}", addresses.join(","))
 }
 
-fn described(endpoint: &Endpoint) -> String {
-    let mut text = named(endpoint);
+fn describe(endpoint: &Endpoint) -> String {
+    let mut text = identify(endpoint);
     if let Some(node) = &endpoint.node {
         let _ = write!(text, " on {node}");
     }

@@ -16,6 +16,9 @@ mod tests;
 pub use edit::{Edit, EditError, ServiceEdit};
 pub use report::Simulation;
 
+// An earlier name, kept for compatibility.
+pub use self::ServiceFilter as Asked;
+
 use service_api::labels::Selector;
 
 use self::pods::Scheduler;
@@ -32,22 +35,23 @@ use crate::objects::{MetaWire, partial};
 
 /// The Services whose writes are shown and counted. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct ServiceFilter {
     /// Only those in this namespace.
     pub namespace: Option<String>,
     /// Only those whose labels match this selector.
     pub selector: Option<Selector>,
 }
 
-impl Asked {
+impl ServiceFilter {
     /// Whether a Service, written as `namespace/name`, is one of them.
     fn includes(&self, snapshot: &Snapshot, service: &str) -> bool {
         let (namespace, name) = service.split_once('/').unwrap_or_default();
         let matches = |selector: &Selector| {
             let service = snapshot.services.get(&(namespace.to_owned(), name.to_owned()));
-            service.is_some_and(|own| selector.matches(&own.metadata.labels.clone().unwrap_or_default()))
+            service
+                .is_some_and(|service| selector.matches(&service.metadata.labels.clone().unwrap_or_default()))
         };
-        self.namespace.as_ref().is_none_or(|own| own == namespace)
+        self.namespace.as_ref().is_none_or(|wanted| wanted == namespace)
             && self.selector.as_ref().is_none_or(matches)
     }
 }
@@ -127,29 +131,39 @@ impl Simulator {
 
     /// The writes for the initial state and after each edit. `planned` is called after each Service, in each step.
     #[must_use]
-    pub fn run(self, asked: &Asked, planned: &dyn Fn()) -> Simulation {
-        self.simulate(asked, 0, planned).0
+    pub fn run(self, filter: &ServiceFilter, planned: &dyn Fn()) -> Simulation {
+        self.simulate(filter, 0, planned).0
     }
 
     /// Like [`Self::run`] at time `now`, in seconds since 1970. Also returns the findings for the final state, and the outages in earlier
     /// steps.
     #[must_use]
-    pub fn run_and_check(self, asked: &Asked, now: i64, planned: &dyn Fn()) -> (Simulation, CheckReport) {
-        let (simulation, world) = self.simulate(asked, now, planned);
+    pub fn run_and_check(
+        self,
+        filter: &ServiceFilter,
+        now: i64,
+        planned: &dyn Fn(),
+    ) -> (Simulation, CheckReport) {
+        let (simulation, world) = self.simulate(filter, now, planned);
         let scope = Scope {
-            namespace: asked.namespace.clone(),
-            selector: asked.selector.clone(),
+            namespace: filter.namespace.clone(),
+            selector: filter.selector.clone(),
             ..Scope::default()
         };
         let question = Question { max_endpoints_per_slice: world.max_per_slice, now };
         let mut report = check(&world.snapshot, &scope, &question);
-        if let Some(namespace) = &asked.namespace {
+        if let Some(namespace) = &filter.namespace {
             report.findings.retain(|finding| finding.namespace.is_empty() || finding.namespace == *namespace);
         }
         (simulation, report)
     }
 
-    fn simulate<'a>(self, asked: &Asked, now: i64, planned: &'a dyn Fn()) -> (Simulation, World<'a>) {
+    fn simulate<'a>(
+        self,
+        filter: &ServiceFilter,
+        now: i64,
+        planned: &'a dyn Fn(),
+    ) -> (Simulation, World<'a>) {
         let Self { input, edits, scheduler, max_endpoints_per_slice: max_per_slice } = self;
         let Input { mut snapshot, mut manifests, changes, stored_workloads, .. } = input;
         if !snapshot.knows(Kind::Pod) {
@@ -174,7 +188,7 @@ impl Simulator {
         }
         let mut steps = std::mem::take(&mut world.steps);
         for step in &mut steps {
-            step.writes.retain(|write| asked.includes(&world.snapshot, &write.service));
+            step.writes.retain(|write| filter.includes(&world.snapshot, &write.service));
             step.totals = Totals::of(&step.writes);
         }
         (Simulation { api_version: API_VERSION, kind: "Simulation", steps, unknown }, world)

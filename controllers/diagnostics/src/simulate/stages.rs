@@ -16,7 +16,7 @@ use crate::text::Text;
 use crate::words::counted;
 
 /// The CPU of a new node in millicores, if the CPU of the other nodes is unknown.
-const USUAL_CPU: i64 = 4000;
+const DEFAULT_CPU: i64 = 4000;
 
 /// Runs the steps of an edit, or returns why it is not valid.
 pub(super) fn run(edit: &Edit, world: &mut World<'_>) -> Result<(), String> {
@@ -76,7 +76,7 @@ pub(super) fn run(edit: &Edit, world: &mut World<'_>) -> Result<(), String> {
 
 fn add_nodes(snapshot: &mut Snapshot, zone: &str, count: usize) -> serde_json::Result<Vec<Text>> {
     let nodes = &snapshot.index.nodes;
-    let cpu = nodes.values().map(|node| node.cpu).max().filter(|cpu| *cpu > 0).unwrap_or(USUAL_CPU);
+    let cpu = nodes.values().map(|node| node.cpu).max().filter(|cpu| *cpu > 0).unwrap_or(DEFAULT_CPU);
     let names = (0..nodes.len() + count).map(|number| Text::from(format!("{zone}-{number}")));
     let names: Vec<Text> = names.filter(|name| !nodes.contains_key(name)).take(count).collect();
     for name in &names {

@@ -49,7 +49,7 @@ const SLICE: &str = "EndpointSlice";
 
 #[test]
 fn missing_slices_are_created_and_sent_to_every_node() {
-    let simulation = cluster(&[]).run(&Asked::default(), &|| {});
+    let simulation = cluster(&[]).run(&ServiceFilter::default(), &|| {});
     assert_eq!(writes(&simulation), [[("Create", SLICE), ("Create", SLICE), ("Create", "Endpoints")]]);
     let totals = &simulation.steps[0].totals;
     assert_eq!((totals.writes, totals.events_to_nodes), (3, 6));
@@ -68,18 +68,18 @@ fn missing_slices_are_created_and_sent_to_every_node() {
 #[case::no_selector("service.demo/web.selector=null", &["Create EndpointSlice"])]
 #[case::zone("zone.z3=2", &[""])]
 fn each_edit_causes_the_expected_writes(#[case] edit: &str, #[case] expected: &[&str]) {
-    let simulation = cluster(&[edit]).run(&Asked::default(), &|| {});
-    let said = |step: &Vec<(&str, &str)>| {
+    let simulation = cluster(&[edit]).run(&ServiceFilter::default(), &|| {});
+    let summarize = |step: &Vec<(&str, &str)>| {
         let writes: Vec<String> = step.iter().map(|(verb, kind)| format!("{verb} {kind}")).collect();
         writes.join(", ")
     };
-    let after: Vec<String> = writes(&simulation)[1..].iter().map(said).collect();
+    let after: Vec<String> = writes(&simulation)[1..].iter().map(summarize).collect();
     assert_eq!(after, expected, "{simulation:#?}");
 }
 
 #[test]
 fn shrinking_a_range_reports_the_services_outside_it() {
-    let simulation = cluster(&["servicecidr.kubernetes=10.96.0.0/24"]).run(&Asked::default(), &|| {});
+    let simulation = cluster(&["servicecidr.kubernetes=10.96.0.0/24"]).run(&ServiceFilter::default(), &|| {});
     assert_eq!(simulation.steps[1].notes, ["outside every range: demo/web (10.96.8.1)"]);
 }
 
@@ -91,10 +91,10 @@ fn an_invalid_edit_is_reported_and_later_edits_still_run() {
         "service.demo/web.spec.type=Odd",
         "zone.z3=1",
     ])
-    .run(&Asked::default(), &|| {});
-    let said: Vec<&str> = simulation.steps[1..4].iter().map(|step| step.notes[0].as_str()).collect();
-    assert_eq!(said[..2], ["Node n9 not found", "Service demo/none not found"]);
-    assert!(said[2].contains("would be rejected"), "{said:?}");
+    .run(&ServiceFilter::default(), &|| {});
+    let summaries: Vec<&str> = simulation.steps[1..4].iter().map(|step| step.notes[0].as_str()).collect();
+    assert_eq!(summaries[..2], ["Node n9 not found", "Service demo/none not found"]);
+    assert!(summaries[2].contains("would be rejected"), "{summaries:?}");
     assert_eq!(simulation.steps[4].name, "zone z3 with 1 node");
 }
 
@@ -106,7 +106,7 @@ fn manifests_get_addresses_ports_and_pods() {
     let deployment = json!({"metadata": {"name": "web"}, "spec": {"replicas": 5, "template": {
         "metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}}});
     add(&mut simulator, "apps", "Deployment", &deployment);
-    let simulation = simulator.run(&Asked::default(), &|| {});
+    let simulation = simulator.run(&ServiceFilter::default(), &|| {});
     let kinds: Vec<&str> = simulation.steps[0].writes.iter().map(|write| write.kind).collect();
     assert_eq!(kinds, ["IPAddress", "NodePort", SLICE, "Endpoints"]);
     assert_eq!(simulation.steps[0].writes[2].lines.len(), 5);
@@ -117,7 +117,7 @@ fn manifests_get_addresses_ports_and_pods() {
 fn planning_again_after_the_edits_produces_no_writes() {
     let edits = ["node.n1=drained", "service.demo/web=dual-stack", "max-endpoints-per-slice=2"];
     for count in 0..=edits.len() {
-        let (_, mut world) = cluster(&edits[..count]).simulate(&Asked::default(), 0, &|| {});
+        let (_, mut world) = cluster(&edits[..count]).simulate(&ServiceFilter::default(), 0, &|| {});
         world.step("again", Manifests::default());
         assert_eq!(world.steps[0].writes, [], "{count}");
     }
@@ -133,14 +133,15 @@ fn planning_again_after_the_edits_produces_no_writes() {
 #[case("metadata.name=other", "metadata.name: field is immutable")]
 #[case("selctor.app=x", "unknown field \"spec.selctor\"")]
 fn a_field_path_is_followed_or_rejected(#[case] edit: &str, #[case] note: &str) {
-    let step = &cluster(&[&format!("service.demo/web.{edit}")]).run(&Asked::default(), &|| {}).steps[1];
+    let step =
+        &cluster(&[&format!("service.demo/web.{edit}")]).run(&ServiceFilter::default(), &|| {}).steps[1];
     assert_eq!((step.notes.concat().as_str(), step.writes.is_empty()), (note, !note.is_empty()));
 }
 
 #[test]
 fn writes_are_filtered_by_namespace_and_selector() {
     let of = |namespace: Option<&str>, selector: Option<&str>| {
-        let asked = Asked {
+        let filter = ServiceFilter {
             namespace: namespace.map(ToOwned::to_owned),
             selector: selector.map(|text| Selector::parse(text).unwrap()),
         };
@@ -149,7 +150,7 @@ fn writes_are_filtered_by_namespace_and_selector() {
             "type": "ClusterIP", "clusterIP": "10.96.8.2", "clusterIPs": ["10.96.8.2"], "ipFamilies": ["IPv4"],
             "selector": {"app": "web"}, "ports": [{"port": 80, "protocol": "TCP"}]}});
         add(&mut simulator, "", "Service", &other);
-        let simulation = simulator.run(&asked, &|| {});
+        let simulation = simulator.run(&filter, &|| {});
         simulation.steps[0].totals.writes
     };
     assert_eq!(of(None, None), 6);
@@ -185,7 +186,7 @@ fn each_edit_starts_from_the_current_pods_and_nodes(
     let object = |spec: Value| json!({"metadata": {"name": "web"}, "spec": spec});
     add(&mut simulator, "", "Service", &object(json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})));
     add(&mut simulator, "apps", kind, &object(json!({"template": {"metadata": {"labels": {"app": "web"}}}})));
-    let (_, world) = simulator.simulate(&Asked::default(), 0, &|| {});
+    let (_, world) = simulator.simulate(&ServiceFilter::default(), 0, &|| {});
     let pods = ready_pods(&world.snapshot, &("default".into(), "web".into()));
     let mut nodes: Vec<&str> = pods.iter().filter_map(|pod| pod.node.as_deref()).collect();
     nodes.sort_unstable();
@@ -193,7 +194,7 @@ fn each_edit_starts_from_the_current_pods_and_nodes(
 }
 
 fn ready_at_the_end(simulator: Simulator) -> usize {
-    let (_, world) = simulator.simulate(&Asked::default(), 0, &|| {});
+    let (_, world) = simulator.simulate(&ServiceFilter::default(), 0, &|| {});
     ready_pods(&world.snapshot, &("demo".into(), "web".into())).len()
 }
 

@@ -1,7 +1,7 @@
 //! Cluster IPs and node ports in a simulation's report.
 
 use service_allocators::pools::Value;
-use service_allocators::ranges::{Objects, Questions, Shown, survey};
+use service_allocators::ranges::{ListDisplay, Objects, ReportOptions, report};
 
 use super::report::Write;
 use crate::explain::related::Key;
@@ -38,10 +38,10 @@ pub(super) fn notes(snapshot: &Snapshot) -> Vec<String> {
         ..Objects::default()
     };
     let node_ports = snapshot.server_port_range().unwrap_or_default();
-    let report = survey(&objects, &Questions { node_ports, ..Questions::default() });
+    let report = report(&objects, &ReportOptions { node_ports, ..ReportOptions::default() });
     let mut notes = Vec::new();
     if report.outside.count > 0 {
-        notes.push(format!("outside every range: {}", Shown(&report.outside)));
+        notes.push(format!("outside every range: {}", ListDisplay(&report.outside)));
     }
     for pool in &report.pools {
         notes.extend(pool.faults.iter().map(|fault| format!("ServicePool {}: {fault}", pool.name)));

@@ -23,7 +23,7 @@ use crate::requests::slices::{SliceWrite, request};
 use crate::text::{Text, Uid};
 
 /// The default limit on the mirrored addresses of a subset.
-const MIRRORED: usize = 1000;
+const MAX_MIRRORED: usize = 1000;
 
 /// A simulated cluster.
 pub(super) struct World<'a> {
@@ -109,7 +109,7 @@ impl World<'_> {
         let subsets = object.and_then(|object| object.subsets.clone());
         let writes = match (object, subsets) {
             (Some(object), Some(subsets)) => {
-                mirroring_plan::plan(name, object, &subsets, slices, MIRRORED).writes
+                mirroring_plan::plan(name, object, &subsets, slices, MAX_MIRRORED).writes
             }
             (Some(_), None) => return,
             (None, _) => mirroring_plan::remove(slices),
@@ -128,7 +128,7 @@ impl World<'_> {
                 (None, None) => continue,
             };
             let Ok(sent) = request(namespace, &write) else { continue };
-            let name = self.carry_out(namespace, &write, &sent);
+            let name = self.store_write(namespace, &write, &sent);
             let event_bytes = match &write {
                 SliceWrite::Delete(old) => size(namespace, old),
                 _ => sent.body.len(),
@@ -149,7 +149,7 @@ impl World<'_> {
     }
 
     /// Stores a write as the API server would, and returns the slice's name.
-    fn carry_out(&mut self, namespace: &Text, write: &SliceWrite, sent: &Request) -> String {
+    fn store_write(&mut self, namespace: &Text, write: &SliceWrite, sent: &Request) -> String {
         if let SliceWrite::Delete(old) = write {
             self.snapshot.index.slice_gone(namespace, &old.name);
             return old.name.to_string();
@@ -172,11 +172,11 @@ impl World<'_> {
     fn endpoints(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
         let index = &self.snapshot.index;
         let Some(service) = index.service(namespace, name).cloned() else { return };
-        let known = index.endpoints(namespace, name).cloned();
+        let cached = index.endpoints(namespace, name).cloned();
         if !service.selects_pods() {
-            let left = known.filter(|known| service.external_name && known.is_made_here());
-            let Some(known) = left else { return };
-            let Ok(sent) = endpoints_request::delete(namespace, name, &known) else { return };
+            let left_over = cached.filter(|cached| service.external_name && cached.is_made_here());
+            let Some(cached) = left_over else { return };
+            let Ok(sent) = endpoints_request::delete(namespace, name, &cached) else { return };
             self.snapshot.index.endpoints_gone(namespace, name);
             out.push(of_endpoints(namespace, name, &sent, "the Service no longer selects pods".to_owned()));
             return;
@@ -186,20 +186,20 @@ impl World<'_> {
         };
         let pods = space.pods.pods_of(name).map(|pod| &**pod);
         let desired = endpoints_plan::desired(&service, pods, |node| index.nodes.contains_key(node));
-        let Some(after) = endpoints_plan::after(known.as_ref(), &desired, None) else { return };
+        let Some(after) = endpoints_plan::after(cached.as_ref(), &desired, None) else { return };
         let (labels, annotations) = (&after.labels, &after.annotations);
         let sent =
-            endpoints_request::put(namespace, name, known.as_ref(), labels, annotations, &desired.subsets);
+            endpoints_request::put(namespace, name, cached.as_ref(), labels, annotations, &desired.subsets);
         let Ok(sent) = sent else { return };
         let (ready, others) = desired.subsets.iter().fold((0, 0), |(ready, others), subset| {
             (ready + subset.ready.len(), others + subset.not_ready.len())
         });
         let version = self.next();
-        let uid = known.map_or(Uid::from(format!("sim-{version}").as_str()), |known| known.uid);
+        let uid = cached.map_or(Uid::from(format!("sim-{version}").as_str()), |cached| cached.uid);
         let object = EndpointsObject { uid, version, subsets: Some(Arc::new(desired.subsets)), ..after };
         self.snapshot.index.endpoints_written(namespace, name, object);
-        let cut = if desired.truncated { ", truncated" } else { "" };
-        let message = format!("{ready} ready, {others} not ready{cut}");
+        let truncated = if desired.truncated { ", truncated" } else { "" };
+        let message = format!("{ready} ready, {others} not ready{truncated}");
         out.push(of_endpoints(namespace, name, &sent, message));
     }
 }

@@ -35,8 +35,10 @@ impl Found {
     /// The components that cannot be rendered, because no kustomization includes them.
     pub(super) fn unused_components(&self) -> impl Iterator<Item = &Kustomization> {
         let used: HashSet<PathBuf> = self.all.iter().flat_map(Kustomization::bases).collect();
-        let components = self.all.iter().filter(|own| own.is_component());
-        components.filter(move |own| own.directory().canonicalize().is_ok_and(|path| !used.contains(&path)))
+        let components = self.all.iter().filter(|kustomization| kustomization.is_component());
+        components.filter(move |component| {
+            component.directory().canonicalize().is_ok_and(|path| !used.contains(&path))
+        })
     }
 }
 
@@ -58,7 +60,7 @@ pub(super) fn find(args: &CheckArgs, is_excluded: &dyn Fn(&Path) -> bool) -> Res
         found.all.extend(all);
     }
     let mut seen = HashSet::new();
-    found.top_level.retain(|own| seen.insert(own.file().canonicalize().ok()));
+    found.top_level.retain(|kustomization| seen.insert(kustomization.file().canonicalize().ok()));
     Ok(found)
 }
 
@@ -97,7 +99,7 @@ pub(super) fn rendered_charts(kustomization: &Kustomization) -> HashSet<PathBuf>
     let content: Value = serde_saphyr::from_str(&text).unwrap_or_default();
     let home =
         kustomization.directory().join(content["helmGlobals"]["chartHome"].as_str().unwrap_or("charts"));
-    let own = content["helmCharts"].as_array().into_iter().flatten().filter_map(|chart| {
+    let charts = content["helmCharts"].as_array().into_iter().flatten().filter_map(|chart| {
         let name = chart["name"].as_str()?;
         // Kustomize keeps each version that it downloads in a folder of its own.
         let folder = match chart["version"].as_str().filter(|_| chart["repo"].is_string()) {
@@ -107,7 +109,7 @@ pub(super) fn rendered_charts(kustomization: &Kustomization) -> HashSet<PathBuf>
         folder.join(name).canonicalize().ok()
     });
     let bases = kustomization.bases().filter_map(|base| Kustomization::at(&base));
-    own.chain(bases.flat_map(|base| rendered_charts(&base))).collect()
+    charts.chain(bases.flat_map(|base| rendered_charts(&base))).collect()
 }
 
 /// The end of kubectl's error, which has the cause. What precedes it may quote a chart's values.

@@ -40,7 +40,7 @@ pub(crate) enum CheckError {
     #[error("the check is incomplete: see \"Not read\" for {}; use --exclude to leave a path out", counted(*.0, "path"))]
     Incomplete(usize),
     #[error(
-        "nothing to check: the Services, if any, are in what was not read; render charts with `helm template`, or pass --allow-empty"
+        "nothing to check: the Services, if any, are in input that was not read; render charts with `helm template`, or pass --allow-empty"
     )]
     OnlyUnread,
     #[error("cannot list Services: {0}")]

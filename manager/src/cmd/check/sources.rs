@@ -163,10 +163,10 @@ impl<'a> Sources<'a> {
         let canonical = |path: &Path| path.canonicalize().ok();
         let used: HashSet<PathBuf> = kustomizations.iter().flat_map(Kustomization::files).collect();
         let folders: HashSet<PathBuf> =
-            kustomizations.iter().filter_map(|own| canonical(own.directory())).collect();
-        let transforming = kustomizations.iter().filter(|own| !own.is_plain());
+            kustomizations.iter().filter_map(|kustomization| canonical(kustomization.directory())).collect();
+        let transforming = kustomizations.iter().filter(|kustomization| !kustomization.is_plain());
         let transforming: HashSet<PathBuf> =
-            transforming.filter_map(|own| canonical(own.directory())).collect();
+            transforming.filter_map(|kustomization| canonical(kustomization.directory())).collect();
         let is_in = |paths: &HashSet<PathBuf>, path: &Path| {
             !paths.is_empty() && canonical(path).is_some_and(|path| paths.contains(&path))
         };

@@ -18,9 +18,9 @@ use crate::objects::live::{FetchError, Fetched, Want, fetch};
 use crate::progress::Progress;
 
 /// The maximum number of pods fetched from other namespaces for a selector that matches nothing.
-const ELSEWHERE: usize = 200;
+const MAX_PODS_IN_OTHER_NAMESPACES: usize = 200;
 /// The maximum number of selectors that are tried in other namespaces.
-const SEARCHES: usize = 20;
+const MAX_SEARCHES: usize = 20;
 const NAMESPACES: &str = "/api/v1/namespaces";
 
 /// API group, kind and resource.
@@ -103,14 +103,14 @@ pub(in crate::cmd) fn cover(input: &mut Input, summary: &Summary) {
         // An empty list shows that the cluster has no such objects. A manifest gives no information about the cluster.
         if summary.has(kind.group(), kind.name()) && !input.has_manifest(kind) {
             input.snapshot().know(kind);
-        } else if wanted(input.snapshot().subject(), kind) {
+        } else if is_relevant(input.snapshot().subject(), kind) {
             input.snapshot().miss(kind, format!("the input has no {}", kind.resource()));
         }
     }
 }
 
 /// Whether objects of a kind are relevant to the subject.
-fn wanted(subject: &Subject, kind: Kind) -> bool {
+fn is_relevant(subject: &Subject, kind: Kind) -> bool {
     match subject {
         Subject::Service { .. } | Subject::Selected { kind: Kind::Service, .. } => true,
         Subject::Pod { .. } | Subject::Slice { .. } | Subject::Selected { .. } => matches!(
@@ -141,7 +141,9 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
         use service_controllers::keys::{MANAGED_BY, SLICE_MANAGER};
         // The controller's own slices list only pods, which are already loaded.
         let manual = format!("{MANAGED_BY}!={SLICE_MANAGER}");
-        loader.hints(vec![Want::all(Kind::EndpointSlice, None).selected("labelSelector", &manual)]).await;
+        loader
+            .load_optional(vec![Want::all(Kind::EndpointSlice, None).selected("labelSelector", &manual)])
+            .await;
     }
     if matches!(
         subject,
@@ -162,11 +164,13 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
         {
             loader.target.lock().input().snapshot().know_other_services();
         }
-        let (required, hints) = loader.settled(more);
+        let (required, optional) = loader.settled(follow_up_requests);
         loader.load(required).await?;
-        loader.hints(hints).await;
+        loader.load_optional(optional).await;
         if let Some(namespace) = subject.namespace() {
-            loader.hints(loader.settled(|snapshot| elsewhere(snapshot, namespace))).await;
+            loader
+                .load_optional(loader.settled(|snapshot| other_namespace_requests(snapshot, namespace)))
+                .await;
         }
     }
     drop(loader);
@@ -199,7 +203,7 @@ pub(in crate::cmd) async fn one_namespace(
     loader.load([cluster_scoped(), namespaced(Some(namespace))].concat()).await?;
     loader.pools().await;
     loader.related(Some(namespace)).await?;
-    loader.hints(loader.settled(|snapshot| elsewhere(snapshot, namespace))).await;
+    loader.load_optional(loader.settled(|snapshot| other_namespace_requests(snapshot, namespace))).await;
     Ok(())
 }
 
@@ -251,29 +255,29 @@ impl<'a> Loader<'a> {
         read(target.input().snapshot())
     }
 
-    async fn fetch(&self, want: &Want) -> Result<Fetched, FetchError> {
-        fetch(self.client, want, &mut |item| self.put(want.kind.group(), want.kind.name(), item)).await
+    async fn fetch(&self, query: &Want) -> Result<Fetched, FetchError> {
+        fetch(self.client, query, &mut |item| self.put(query.kind.group(), query.kind.name(), item)).await
     }
 
-    async fn load(&self, wants: Vec<Want>) -> Result<(), FetchError> {
-        let results = try_join_all(wants.iter().map(|want| self.fetch(want))).await?;
+    async fn load(&self, queries: Vec<Want>) -> Result<(), FetchError> {
+        let results = try_join_all(queries.iter().map(|query| self.fetch(query))).await?;
         let mut target = self.target.lock();
         let snapshot = target.input().snapshot();
-        for (want, fetched) in wants.iter().zip(results) {
+        for (query, fetched) in queries.iter().zip(results) {
             match fetched {
-                Fetched::Whole => snapshot.know(want.kind),
-                Fetched::NotFound if want.is_one() => snapshot.know(want.kind),
-                Fetched::NotFound => snapshot.miss(want.kind, Snapshot::NOT_SERVED),
-                Fetched::Refused(why) => snapshot.miss(want.kind, why),
+                Fetched::Whole => snapshot.know(query.kind),
+                Fetched::NotFound if query.is_one() => snapshot.know(query.kind),
+                Fetched::NotFound => snapshot.miss(query.kind, Snapshot::NOT_SERVED),
+                Fetched::Refused(why) => snapshot.miss(query.kind, why),
             }
         }
         Ok(())
     }
 
     /// Loads objects that only improve a message.
-    async fn hints(&self, wants: Vec<Want>) {
-        for want in wants {
-            if let Err(error) = self.fetch(&want).await {
+    async fn load_optional(&self, queries: Vec<Want>) {
+        for query in queries {
+            if let Err(error) = self.fetch(&query).await {
                 tracing::debug!(%error, "skipped an optional request");
             }
         }
@@ -306,9 +310,9 @@ impl<'a> Loader<'a> {
         if !self.target.lock().input().snapshot().expects_announcers() {
             return;
         }
-        let want = Want::all(Kind::Pod, None).selected("labelSelector", pools::ANNOUNCER_LABEL).names(1);
+        let query = Want::all(Kind::Pod, None).selected("labelSelector", pools::ANNOUNCER_LABEL).names(1);
         let mut exists = false;
-        let fetched = fetch(self.client, &want, &mut |_| {
+        let fetched = fetch(self.client, &query, &mut |_| {
             exists = true;
             Ok(())
         })
@@ -326,8 +330,9 @@ impl<'a> Loader<'a> {
                 (group, kind, Query::list(format!("/apis/{group}/v1{within}/{resource}")))
             },
         );
-        let own = namespace.map_or_else(|| Query::list(NAMESPACES), |name| Query::one(NAMESPACES, name));
-        let requests = lists.chain([("", "Namespace", own)]).map(|(group, kind, query)| async move {
+        let namespaces =
+            namespace.map_or_else(|| Query::list(NAMESPACES), |name| Query::one(NAMESPACES, name));
+        let requests = lists.chain([("", "Namespace", namespaces)]).map(|(group, kind, query)| async move {
             let fetched =
                 source::fetch(self.client, &query, &mut |item: Item<'_>| self.put(group, kind, item)).await;
             let is_extension = !matches!(group, "" | "apps" | "networking.k8s.io");
@@ -348,7 +353,8 @@ impl<'a> Loader<'a> {
         try_join_all(requests).await?;
         if self.target.lock().input().snapshot().has_health_checks() {
             let events = Want::all(Kind::Event, namespace);
-            self.hints(vec![events.selected("fieldSelector", "involvedObject.kind=EndpointSlice")]).await;
+            self.load_optional(vec![events.selected("fieldSelector", "involvedObject.kind=EndpointSlice")])
+                .await;
         }
         Ok(())
     }
@@ -373,15 +379,16 @@ fn namespaced(namespace: Option<&str>) -> Vec<Want> {
 }
 
 /// Searches other namespaces for the selectors that match nothing in their own.
-fn elsewhere(snapshot: &Snapshot, namespace: &str) -> Vec<Want> {
+fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<Want> {
     let space = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
     let names = space.into_iter().flat_map(|space| space.services.keys());
     let unmatched = names.filter(|name| snapshot.index.pods_of(namespace, name) == 0);
     let selectors: BTreeSet<String> =
         unmatched.filter_map(|name| snapshot.selector_of(namespace, name)).collect();
-    let search =
-        |selector: &String| Want::all(Kind::Pod, None).selected("labelSelector", selector).names(ELSEWHERE);
-    selectors.iter().take(SEARCHES).map(search).collect()
+    let search = |selector: &String| {
+        Want::all(Kind::Pod, None).selected("labelSelector", selector).names(MAX_PODS_IN_OTHER_NAMESPACES)
+    };
+    selectors.iter().take(MAX_SEARCHES).map(search).collect()
 }
 
 /// The first requests for a subject, which are sent concurrently.
@@ -392,7 +399,7 @@ fn requests(subject: &Subject) -> Vec<Want> {
         Subject::Service { namespace, name } => {
             let here = Some(namespace.as_str());
             let label = format!("{}={name}", service_controllers::keys::SERVICE_NAME);
-            let mut wants = vec![
+            let mut queries = vec![
                 Want::one(Kind::Service, here, name),
                 Want::all(Kind::Pod, here),
                 Want::all(Kind::EndpointSlice, here).selected("labelSelector", &label),
@@ -402,23 +409,23 @@ fn requests(subject: &Subject) -> Vec<Want> {
                     .selected("fieldSelector", &format!("involvedObject.name={name}")),
                 Want::all(Kind::NodePortRange, None),
             ];
-            wants.extend(ranges());
-            wants
+            queries.extend(ranges());
+            queries
         }
         Subject::Selected { kind: Kind::Service, namespace, .. } => {
             let here = Some(namespace.as_str());
             let of_namespace = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Event];
-            let mut wants: Vec<Want> = of_namespace.map(|kind| Want::all(kind, here)).into();
+            let mut queries: Vec<Want> = of_namespace.map(|kind| Want::all(kind, here)).into();
             let of_cluster = [Kind::Node, Kind::NodePortRange, Kind::IpAddress, Kind::NodePort];
-            wants.extend(of_cluster.map(|kind| Want::all(kind, None)));
-            wants.extend(ranges());
-            wants
+            queries.extend(of_cluster.map(|kind| Want::all(kind, None)));
+            queries.extend(ranges());
+            queries
         }
         Subject::Selected { namespace, .. } => {
             let of_namespace = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Event];
-            let mut wants: Vec<Want> = of_namespace.map(|kind| Want::all(kind, Some(namespace))).into();
-            wants.push(Want::all(Kind::Node, None));
-            wants
+            let mut queries: Vec<Want> = of_namespace.map(|kind| Want::all(kind, Some(namespace))).into();
+            queries.push(Want::all(Kind::Node, None));
+            queries
         }
         Subject::Pod { namespace, name } => {
             let here = Some(namespace.as_str());
@@ -442,14 +449,14 @@ fn requests(subject: &Subject) -> Vec<Want> {
             ]
         }
         Subject::Address(ip) => {
-            let mut wants = vec![
+            let mut queries = vec![
                 Want::one(Kind::IpAddress, None, &ip.to_string()),
                 Want::all(Kind::Service, None),
                 Want::all(Kind::Pod, None).selected("fieldSelector", &format!("status.podIP={ip}")),
                 Want::all(Kind::Node, None),
             ];
-            wants.extend(ranges());
-            wants
+            queries.extend(ranges());
+            queries
         }
         Subject::NodePort(_) => [Kind::Service, Kind::NodePort, Kind::NodePortRange, Kind::ServicePool]
             .map(|kind| Want::all(kind, None))
@@ -466,7 +473,7 @@ fn requests(subject: &Subject) -> Vec<Want> {
 }
 
 /// The required and the optional requests that depend on the Service: its allocation records, and the warnings for its pods.
-fn more(snapshot: &Snapshot) -> (Vec<Want>, Vec<Want>) {
+fn follow_up_requests(snapshot: &Snapshot) -> (Vec<Want>, Vec<Want>) {
     let (mut required, mut optional) = (Vec::new(), Vec::new());
     let Subject::Service { namespace, name } = snapshot.subject() else { return (required, optional) };
     if snapshot.is_pending(namespace, name) {
@@ -498,10 +505,10 @@ mod tests {
 
     use super::*;
 
-    type Asked = Arc<Mutex<Vec<String>>>;
+    type RequestLog = Arc<Mutex<Vec<String>>>;
 
     /// A fake server with one Service and two pods. It denies access to Nodes and does not have this project's CRDs.
-    fn answer(path: &str) -> (u16, Value) {
+    fn respond(path: &str) -> (u16, Value) {
         let pod = |name: &str, tier: &str| {
             json!({"metadata": {"name": name, "namespace": "demo", "labels": {"app": "web", "tier": tier}},
                 "spec": {"nodeName": "n1"}, "status": {"podIPs": [{"ip": "10.1.0.1"}], "conditions": [{"type": "Ready", "status": "True"}]}})
@@ -515,7 +522,7 @@ mod tests {
                     "selector": {"app": "web", "tier": "x"}, "ports": [{"port": 80}]}}),
             ),
             "/api/v1/namespaces/demo/services" => {
-                (200, list("ServiceList", json!([answer("/api/v1/namespaces/demo/services/web").1])))
+                (200, list("ServiceList", json!([respond("/api/v1/namespaces/demo/services/web").1])))
             }
             "/api/v1/namespaces/demo/pods" => (200, list("PodList", json!([pod("a", "x"), pod("b", "y")]))),
             "/api/v1/nodes" => (403, json!({"kind": "Status", "message": "nodes is forbidden"})),
@@ -526,12 +533,12 @@ mod tests {
         }
     }
 
-    fn client(asked: &Asked) -> Client {
-        let asked = Arc::clone(asked);
+    fn client(requested: &RequestLog) -> Client {
+        let requested = Arc::clone(requested);
         let server = service_fn(move |request: Request<Body>| {
             let path = request.uri().path().to_owned();
-            let (code, body) = answer(&path);
-            asked.lock().push(path);
+            let (code, body) = respond(&path);
+            requested.lock().push(path);
             let response = Response::builder().status(code).body(Body::from(body.to_string().into_bytes()));
             async move { response }
         });
@@ -544,8 +551,8 @@ mod tests {
 
     #[tokio::test]
     async fn each_kind_is_requested_once_and_forbidden_kinds_are_reported() {
-        let asked = Asked::default();
-        let snapshot = from_server(&client(&asked), subject("web")).await.unwrap().finish(0);
+        let requested = RequestLog::default();
+        let snapshot = from_server(&client(&requested), subject("web")).await.unwrap().finish(0);
         let found = service(&snapshot, "demo", "web", &Question::default()).unwrap();
         let pods: Vec<(&str, String)> =
             found.pods.iter().map(|pod| (pod.name.as_str(), pod.reason.to_string())).collect();
@@ -554,35 +561,35 @@ mod tests {
         let unknown: Vec<(&str, &str)> = found.unknown.iter().map(|u| (u.kind, u.why.as_str())).collect();
         assert!(unknown.contains(&("Node", "nodes is forbidden")), "{unknown:?}");
         assert!(unknown.contains(&("ServicePool", "the server does not have this kind")), "{unknown:?}");
-        let mut asked = asked.lock().clone();
-        let all = asked.len();
-        asked.sort();
-        asked.dedup();
-        assert_eq!(asked.len(), all, "{asked:?}");
-        assert!(asked.contains(&"/apis/networking.k8s.io/v1/ipaddresses/10.96.0.9".to_owned()));
-        assert!(!asked.iter().any(|path| path == "/api/v1/pods"), "{asked:?}");
+        let mut requested = requested.lock().clone();
+        let all = requested.len();
+        requested.sort();
+        requested.dedup();
+        assert_eq!(requested.len(), all, "{requested:?}");
+        assert!(requested.contains(&"/apis/networking.k8s.io/v1/ipaddresses/10.96.0.9".to_owned()));
+        assert!(!requested.iter().any(|path| path == "/api/v1/pods"), "{requested:?}");
     }
 
     #[tokio::test]
     async fn each_kind_is_requested_once_for_a_label_selector() {
         for kind in [Kind::Service, Kind::Pod] {
-            let asked = Asked::default();
+            let requested = RequestLog::default();
             let selector = service_api::labels::Selector::parse("app=web").unwrap();
             let subject = Subject::Selected { kind, namespace: "demo".into(), selector };
-            let snapshot = from_server(&client(&asked), subject).await.unwrap().finish(0);
+            let snapshot = from_server(&client(&requested), subject).await.unwrap().finish(0);
             let expected = if kind == Kind::Pod { ["a", "b"].as_slice() } else { &[] };
             assert_eq!(snapshot.selected(), expected);
-            let mut asked = asked.lock().clone();
-            let all = asked.len();
-            asked.sort();
-            asked.dedup();
-            assert_eq!(asked.len(), all, "{asked:?}");
+            let mut requested = requested.lock().clone();
+            let all = requested.len();
+            requested.sort();
+            requested.dedup();
+            assert_eq!(requested.len(), all, "{requested:?}");
         }
     }
 
     #[tokio::test]
     async fn similar_names_are_loaded_for_a_missing_service() {
-        let snapshot = from_server(&client(&Asked::default()), subject("wbe")).await.unwrap().finish(0);
+        let snapshot = from_server(&client(&RequestLog::default()), subject("wbe")).await.unwrap().finish(0);
         assert_eq!(service_controllers::explain::near_names(&snapshot, snapshot.subject()), ["web"]);
     }
 }

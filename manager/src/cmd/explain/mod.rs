@@ -1,14 +1,14 @@
 //! `explain`: reads objects from a cluster or from files, and prints their explanation from `service_controllers::explain`.
 
-mod answer;
 pub(super) mod load;
 mod range;
 mod text;
+mod web;
 
 use serde::Serialize;
 use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
 
-pub(crate) use self::answer::Explains;
+pub(crate) use self::web::ClusterExplainer;
 use super::CommandError;
 use crate::args::{ExplainArgs, ExplainFlags, ExplainFormat, SubjectError};
 use crate::cluster::{self, Watched};
@@ -95,7 +95,7 @@ pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), Co
     };
     input.set_node_port_range(flags.service_node_port_range);
     let snapshot = input.finish(jiff::Timestamp::now().as_second());
-    let mut text = explained(&args, &snapshot);
+    let mut text = render(&args, &snapshot);
     if let (Err(ExplainError::NotFound { near, .. }), Some(client)) = (&mut text, &server) {
         near.extend(namesakes(client, snapshot.subject()).await);
     }
@@ -104,14 +104,16 @@ pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), Co
 
 /// Objects with the subject's name in any namespace, as `namespace/name`.
 async fn namesakes(client: &kube::Client, subject: &Subject) -> Vec<String> {
-    const SHOWN: usize = 5;
+    const MAX_SUGGESTIONS: usize = 5;
     let (kind, name) = match subject {
         Subject::Service { name, .. } => (Kind::Service, name),
         Subject::Pod { name, .. } => (Kind::Pod, name),
         Subject::Slice { name, .. } => (Kind::EndpointSlice, name),
         _ => return Vec::new(),
     };
-    let want = Want::all(kind, None).selected("fieldSelector", &format!("metadata.name={name}")).names(SHOWN);
+    let want = Want::all(kind, None)
+        .selected("fieldSelector", &format!("metadata.name={name}"))
+        .names(MAX_SUGGESTIONS);
     let mut found = Vec::new();
     // A failed search only loses the suggestion.
     let _ = fetch(client, &want, &mut |item| {
@@ -124,15 +126,15 @@ async fn namesakes(client: &kube::Client, subject: &Subject) -> Vec<String> {
 }
 
 /// The explanation of an address or port as a JSON value. An uncertain `holding` is printed as `Unknown`.
-fn qualified(found: &impl Serialize, certain: bool) -> serde_json::Value {
-    let mut value = serde_json::to_value(found).unwrap_or_default();
+fn with_certainty(explanation: &impl Serialize, certain: bool) -> serde_json::Value {
+    let mut value = serde_json::to_value(explanation).unwrap_or_default();
     if !certain {
         value["holding"] = "Unknown".into();
     }
     value
 }
 
-fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainError> {
+fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainError> {
     let question = Question {
         max_endpoints_per_slice: args.max_endpoints_per_slice.get(),
         now: jiff::Timestamp::now().as_second(),
@@ -140,53 +142,60 @@ fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainE
     let paint = Paint::of(args.color);
     let (show, can_probe) = (args.show.get(), snapshot.may_run_pods());
     let (format, subject) = (args.output, snapshot.subject());
-    let not_there =
+    let not_found =
         |kind, name: String| missing(snapshot, kind, &name, explain::near_names(snapshot, subject));
     Ok(match subject {
         Subject::Service { namespace, name } => {
-            let found = explain::of_service(snapshot, namespace, name, &question)
-                .ok_or_else(|| not_there(Kind::Service, format!("{namespace}/{name}")))?;
-            printed(format, &found, || text::service(&found, can_probe, paint, show))
+            let explanation = explain::of_service(snapshot, namespace, name, &question)
+                .ok_or_else(|| not_found(Kind::Service, format!("{namespace}/{name}")))?;
+            printed(format, &explanation, || text::service(&explanation, can_probe, paint, show))
         }
         Subject::Pod { namespace, name } => {
-            let found = explain::of_pod(snapshot, namespace, name, &question)
-                .ok_or_else(|| not_there(Kind::Pod, format!("{namespace}/{name}")))?;
-            printed(format, &found, || text::pod(&found, paint, show))
+            let explanation = explain::of_pod(snapshot, namespace, name, &question)
+                .ok_or_else(|| not_found(Kind::Pod, format!("{namespace}/{name}")))?;
+            printed(format, &explanation, || text::pod(&explanation, paint, show))
         }
         Subject::Slice { namespace, name } => {
-            let found = explain::of_slice(snapshot, namespace, name, &question)
-                .ok_or_else(|| not_there(Kind::EndpointSlice, format!("{namespace}/{name}")))?;
-            printed(format, &found, || text::slice(&found, paint, show))
+            let explanation = explain::of_slice(snapshot, namespace, name, &question)
+                .ok_or_else(|| not_found(Kind::EndpointSlice, format!("{namespace}/{name}")))?;
+            printed(format, &explanation, || text::slice(&explanation, paint, show))
         }
         Subject::Address(ip) => {
-            let found = explain::address(snapshot, *ip);
-            printed(format, &qualified(&found, found.holding.is_certain(&found.unknown)), || {
-                text::address(&found, paint, show)
-            })
+            let explanation = explain::address(snapshot, *ip);
+            printed(
+                format,
+                &with_certainty(&explanation, explanation.holding.is_certain(&explanation.unknown)),
+                || text::address(&explanation, paint, show),
+            )
         }
         Subject::NodePort(port) => {
-            let found = explain::node_port(snapshot, *port);
-            printed(format, &qualified(&found, found.holding.is_certain(&found.unknown)), || {
-                text::node_port(&found, paint, show)
-            })
+            let explanation = explain::node_port(snapshot, *port);
+            printed(
+                format,
+                &with_certainty(&explanation, explanation.holding.is_certain(&explanation.unknown)),
+                || text::node_port(&explanation, paint, show),
+            )
         }
         Subject::Cidr(name) => {
-            let found = explain::cidr(snapshot, name, &question)
-                .ok_or_else(|| not_there(Kind::ServiceCidr, name.clone()))?;
-            printed(format, &found, || text::cidr(&found, paint, show))
+            let explanation = explain::cidr(snapshot, name, &question)
+                .ok_or_else(|| not_found(Kind::ServiceCidr, name.clone()))?;
+            printed(format, &explanation, || text::cidr(&explanation, paint, show))
         }
         Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
-            let found = explain::of_services(snapshot, &args.selector.clone().unwrap_or_default(), &question);
-            let found = non_empty(snapshot, Kind::Service, found)?;
-            list(format, "ServiceExplanationList", &found, &|found| {
-                text::service(found, can_probe, paint, show)
+            let explanation =
+                explain::of_services(snapshot, &args.selector.clone().unwrap_or_default(), &question);
+            let explanation = non_empty(snapshot, Kind::Service, explanation)?;
+            list(format, "ServiceExplanationList", &explanation, &|explanation| {
+                text::service(explanation, can_probe, paint, show)
             })
         }
         Subject::Selected { namespace, .. } => {
             let explain = |name: &String| explain::of_pod(snapshot, namespace, name, &question);
-            let found =
+            let explanation =
                 non_empty(snapshot, Kind::Pod, snapshot.selected().iter().filter_map(explain).collect())?;
-            list(format, "PodExplanationList", &found, &|found| text::pod(found, paint, show))
+            list(format, "PodExplanationList", &explanation, &|explanation| {
+                text::pod(explanation, paint, show)
+            })
         }
     })
 }

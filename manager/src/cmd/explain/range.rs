@@ -17,7 +17,7 @@ pub(super) fn target(arguments: &[String]) -> Option<(Kind, &str)> {
         _ => return None,
     };
     let is_meant =
-        |kind: &Kind| [kind.name(), kind.resource()].iter().any(|own| own.eq_ignore_ascii_case(word));
+        |kind: &Kind| [kind.name(), kind.resource()].iter().any(|name| name.eq_ignore_ascii_case(word));
     Some(([Kind::NodePortRange, Kind::ServicePool].into_iter().find(is_meant)?, name))
 }
 

@@ -129,7 +129,7 @@ impl Input {
         }
         self.knows_services = covers("", "Service");
         if !self.knows_services {
-            self.notes.push("the input has no Services: what they use is unknown".to_owned());
+            self.notes.push("the input has no Services: their addresses and ports are unknown".to_owned());
         }
         if !self.objects.pools.is_empty() && !covers("", "Namespace") {
             self.notes.push("no Namespaces found: pools that select namespaces are not checked".to_owned());
@@ -141,7 +141,7 @@ impl Input {
         if unreadable > 0 {
             self.knows_services = false;
             self.notes.push(format!(
-                "cluster IPs are redacted or invalid ({unreadable} found): what Services use is unknown"
+                "cluster IPs are redacted or invalid ({unreadable} found): the addresses in use are unknown"
             ));
         }
         self

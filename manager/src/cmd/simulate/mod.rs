@@ -8,7 +8,7 @@ use serde::Serialize;
 use service_controllers::check::Diagnostic;
 use service_controllers::explain::{Snapshot, Subject};
 use service_controllers::input::{Input, Object};
-use service_controllers::simulate::{Asked, Simulation, Simulator};
+use service_controllers::simulate::{ServiceFilter, Simulation, Simulator};
 
 use super::explain::load::{self, Target};
 use super::{CommandError, check};
@@ -64,12 +64,12 @@ pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), 
     } else {
         None
     };
-    let mut simulator = loaded(&args, client.as_ref()).await?;
+    let mut simulator = load_simulator(&args, client.as_ref()).await?;
     simulator.input().set_node_port_range(flags.service_node_port_range);
-    let asked = Asked { namespace: args.namespace, selector: args.selector };
+    let filter = ServiceFilter { namespace: args.namespace, selector: args.selector };
     let progress = Progress::new("Services planned");
     let (simulation, checked) =
-        simulator.run_and_check(&asked, jiff::Timestamp::now().as_second(), &|| progress.add(1));
+        simulator.run_and_check(&filter, jiff::Timestamp::now().as_second(), &|| progress.add(1));
     drop(progress);
     let paint = Paint::of(args.color);
     let text = || {
@@ -80,7 +80,10 @@ pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), 
     if flags.fail_on.is_met(&checked) { Err(SimulateError::Findings.into()) } else { Ok(()) }
 }
 
-async fn loaded(args: &SimulateArgs, client: Option<&kube::Client>) -> Result<Simulator, SimulateError> {
+async fn load_simulator(
+    args: &SimulateArgs,
+    client: Option<&kube::Client>,
+) -> Result<Simulator, SimulateError> {
     let (snapshot, namespace) = match client {
         Some(client) => (Snapshot::of_server(Subject::All), client.default_namespace()),
         None if args.filename.is_empty() => return Err(SimulateError::NoObjects),

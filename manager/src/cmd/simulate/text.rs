@@ -10,27 +10,27 @@ use service_controllers::words::counted;
 use crate::paint::{Look, Paint};
 
 /// Formats every step, followed by the gaps in the input.
-pub(super) fn render(found: &Simulation, paint: Paint, show: usize) -> String {
+pub(super) fn render(simulation: &Simulation, paint: Paint, show: usize) -> String {
     let mut out = String::new();
-    for (number, step) in found.steps.iter().enumerate() {
+    for (number, step) in simulation.steps.iter().enumerate() {
         if number > 0 {
             out += "\n";
         }
-        of_step(&mut out, step, paint, show);
+        render_step(&mut out, step, paint, show);
     }
-    if !found.unknown.is_empty() {
+    if !simulation.unknown.is_empty() {
         let _ = writeln!(out, "\n{}", paint.text(Look::Bold, "UNKNOWN"));
-        for unknown in &found.unknown {
+        for unknown in &simulation.unknown {
             let _ = writeln!(out, "  {}: {}; {}", unknown.kind, printable(&unknown.why), unknown.means);
         }
     }
     out
 }
 
-fn of_step(out: &mut String, step: &Step, paint: Paint, show: usize) {
+fn render_step(out: &mut String, step: &Step, paint: Paint, show: usize) {
     let _ = writeln!(out, "{}: {}", paint.text(Look::Bold, &step.name), totals(&step.totals));
     for write in step.writes.iter().take(show) {
-        of_write(out, write, paint, show);
+        render_write(out, write, paint, show);
     }
     if let Some(more) = step.writes.len().checked_sub(show).filter(|more| *more > 0) {
         let _ = writeln!(out, "  and {more} more; --show {} shows all", step.writes.len());
@@ -40,7 +40,7 @@ fn of_step(out: &mut String, step: &Step, paint: Paint, show: usize) {
     }
 }
 
-fn of_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
+fn render_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
     let look = match write.verb {
         "Create" => Look::Green,
         "Delete" => Look::Red,
@@ -129,7 +129,7 @@ mod tests {
             notes: vec!["no Node is known".into()],
         };
         let mut out = String::new();
-        of_step(&mut out, &step, Paint::plain(), 5);
+        render_step(&mut out, &step, Paint::plain(), 5);
         let expected = "\
 initial state: 1 write (1 EndpointSlice), 700 bytes; 3 events to nodes, 2.1 KiB
   Update EndpointSlice demo/hello-x: 1 endpoint added (700 bytes; 700 bytes to each of 3 nodes)

@@ -151,7 +151,7 @@ fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case]
     let mut explained = explain::cidr(&snapshot, "kubernetes", &question).unwrap().message;
     for (kind, name) in [(Kind::NodePortRange, "kubernetes"), (Kind::ServicePool, "gold")] {
         for found in
-            range::of_range(&snapshot, kind, name, &question).into_iter().flat_map(|own| own.findings)
+            range::of_range(&snapshot, kind, name, &question).into_iter().flat_map(|range| range.findings)
         {
             write!(explained, " {}", found.message).unwrap();
         }
@@ -191,7 +191,7 @@ fn a_headless_label_on_a_slice_is_reported(
     let service = explain::of_service(&snapshot, "default", "web", &question).unwrap();
     let slice = explain::of_slice(&snapshot, "default", "web-1", &question).unwrap();
     for findings in [&service.findings, &slice.findings] {
-        assert!(findings.iter().any(|own| own.message == found.message), "{findings:#?}");
+        assert!(findings.iter().any(|finding| finding.message == found.message), "{findings:#?}");
     }
 }
 

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::check::{Scope, check};
 use crate::explain::{self, Question, Subject};
-use crate::simulate::{Asked, Simulator};
+use crate::simulate::{ServiceFilter, Simulator};
 
 fn server(container: &str) -> String {
     format!("{SERVICE}\n{}", DEPLOYMENT.replace("name: c", container))
@@ -343,5 +343,8 @@ fn a_write_of_metadata_alone_is_described() {
         ports: [{name: '', port: 80, protocol: TCP}], endpoints: [{addresses: [192.0.2.1], conditions: {ready: true}}]}";
     let objects = [STORED.replace(SELECTOR, ""), endpoints, slice.to_owned()].join("\n");
     let simulator = Simulator::with_input(input(Subject::All, &objects, ""), Vec::new(), 100);
-    assert_eq!(simulator.run(&Asked::default(), &|| {}).steps[0].writes[0].message, "metadata changed");
+    assert_eq!(
+        simulator.run(&ServiceFilter::default(), &|| {}).steps[0].writes[0].message,
+        "metadata changed"
+    );
 }

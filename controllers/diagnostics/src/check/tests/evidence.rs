@@ -8,7 +8,7 @@ use super::{
 };
 use crate::check::{Scope, check};
 use crate::explain::{Question, Subject};
-use crate::simulate::{Asked, Simulator};
+use crate::simulate::{ServiceFilter, Simulator};
 
 fn selecting(labels: &str) -> String {
     SERVICE.replace("{app: web}", labels)
@@ -199,7 +199,7 @@ fn a_change_is_checked_with_the_services_that_it_affects(
     assert_eq!((report.services, &found[..]), (services, codes));
 }
 
-fn simulated(objects: &str, edits: &[&str], asked: &Asked) -> Vec<String> {
+fn simulated(objects: &str, edits: &[&str], asked: &ServiceFilter) -> Vec<String> {
     let edits = edits.iter().map(|edit| edit.parse().unwrap()).collect();
     let simulator = Simulator::with_input(input(Subject::All, objects, ""), edits, 100);
     let findings = simulator.run_and_check(asked, 0, &|| {}).1.findings;
@@ -215,7 +215,7 @@ fn simulated(objects: &str, edits: &[&str], asked: &Asked) -> Vec<String> {
 fn an_outage_in_any_step_is_reported(#[case] replicas: usize, #[case] edits: &[&str], #[case] outage: bool) {
     let objects = [SERVICE, &DEPLOYMENT.replace("replicas: 2", &format!("replicas: {replicas}"))].join("\n");
     let expected = Vec::from_iter(outage.then_some("Warning RemovesAllEndpoints default"));
-    assert_eq!(simulated(&objects, edits, &Asked::default()), expected);
+    assert_eq!(simulated(&objects, edits, &ServiceFilter::default()), expected);
 }
 
 #[test]
@@ -223,8 +223,9 @@ fn simulate_reports_only_the_requested_services() {
     let other = [SERVICE, DEPLOYMENT].join("\n").replace("name: web", "name: web, namespace: two");
     let other = other.replace("{port: 80", "{port: 80, targetPort: nope").replace("name: c", "port: 1");
     let objects = [&SERVICE.replace("name: web", "name: web, labels: {a: b}"), DEPLOYMENT, &other].join("\n");
-    let namespace = |name: &str| Asked { namespace: Some(name.to_owned()), selector: None };
-    let labeled = Asked { namespace: None, selector: service_api::labels::Selector::parse("a=b").ok() };
+    let namespace = |name: &str| ServiceFilter { namespace: Some(name.to_owned()), selector: None };
+    let labeled =
+        ServiceFilter { namespace: None, selector: service_api::labels::Selector::parse("a=b").ok() };
     for (asked, findings) in [(namespace("default"), 0), (namespace("two"), 2), (labeled, 0)] {
         assert_eq!(simulated(&objects, &[], &asked).len(), findings, "{asked:?}");
     }

@@ -12,7 +12,7 @@ use crate::input::{Input, Layout, Object};
 type Files<'a> = &'a [(&'a str, String)];
 
 fn read(files: Files<'_>, name: &str, add: &mut dyn FnMut(Object<'_>)) {
-    for line in files.iter().filter(|(own, _)| *own == name).flat_map(|(_, text)| text.lines()) {
+    for line in files.iter().filter(|(file, _)| *file == name).flat_map(|(_, text)| text.lines()) {
         let value: Value = serde_saphyr::from_str(line).unwrap();
         let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
         add(Object::new(group, value["kind"].as_str().unwrap(), value.to_string().as_bytes()).at(

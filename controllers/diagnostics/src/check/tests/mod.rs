@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::*;
 use crate::explain::{self, Subject};
 use crate::input::{Input, Object};
-use crate::simulate::{Asked, Simulator};
+use crate::simulate::{ServiceFilter, Simulator};
 
 const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}";
 const DEPLOYMENT: &str = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {replicas: 2, selector: {matchLabels: {app: web}}, \
@@ -79,11 +79,11 @@ fn report(objects: &str, changes: &str) -> CheckReport {
 }
 
 fn of_web(report: &CheckReport) -> Vec<&String> {
-    let own = report
+    let of_service = report
         .findings
         .iter()
         .filter(|found| (&*found.kind, &*found.namespace, &*found.name) == ("Service", "default", "web"));
-    own.map(|found| &found.message).collect()
+    of_service.map(|found| &found.message).collect()
 }
 
 /// Asserts the first finding, written as `Severity Code: words`, and that `explain` and `simulate` agree with `check`.
@@ -114,9 +114,9 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
     assert_eq!(explained, of_web(&report));
     let simulator = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100);
     // The simulated controllers bring the Endpoints object up to date.
-    let mut lasting = report.clone();
-    lasting.findings.retain(|found| found.code != "EndpointsDiffer");
-    assert_eq!(of_web(&simulator.run_and_check(&Asked::default(), 0, &|| {}).1), of_web(&lasting));
+    let mut remaining = report.clone();
+    remaining.findings.retain(|found| found.code != "EndpointsDiffer");
+    assert_eq!(of_web(&simulator.run_and_check(&ServiceFilter::default(), 0, &|| {}).1), of_web(&remaining));
 }
 
 #[rstest]
@@ -363,7 +363,7 @@ fn simulate_starts_each_workload_and_plans_nothing_for_a_rejected_service() {
     let unrelated = POD.replace("web", "db");
     for (objects, changes) in [(&*format!("{unrelated}\n{manifests}"), ""), (&unrelated, &manifests)] {
         let simulation = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100)
-            .run(&Asked::default(), &|| {});
+            .run(&ServiceFilter::default(), &|| {});
         let slices =
             simulation.steps.last().unwrap().writes.iter().filter(|write| write.kind == "EndpointSlice");
         let slices: Vec<(&str, usize)> = slices.map(|write| (&*write.service, write.lines.len())).collect();

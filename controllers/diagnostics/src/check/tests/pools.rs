@@ -106,7 +106,7 @@ fn the_conditions_of_a_stored_service_are_the_evidence(#[case] expected: &str, #
 }
 
 #[rstest]
-#[case::current("about Announced", "Warning AddressNotAnnounced: may get no answer: about Announced")]
+#[case::current("about Announced", "Warning AddressNotAnnounced: may get no response: about Announced")]
 #[case::ended("about an earlier fault", "")]
 fn the_warning_of_an_announcer_counts_while_the_condition_repeats_it(
     #[case] message: &str,

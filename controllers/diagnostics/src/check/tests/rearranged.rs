@@ -118,8 +118,8 @@ fn found(manifests: &[Manifest]) -> Found {
     let findings = checked(&files).findings.into_iter();
     // A repetition is itself reported. As with kubectl, the order decides which Service loses a node port.
     findings
-        .filter(|own| own.severity != Severity::Note && own.code != "DuplicateService")
-        .map(|own| (own.code, if own.code == "Rejected" { String::new() } else { own.name }))
+        .filter(|finding| finding.severity != Severity::Note && finding.code != "DuplicateService")
+        .map(|finding| (finding.code, if finding.code == "Rejected" { String::new() } else { finding.name }))
         .collect()
 }
 
@@ -129,16 +129,16 @@ proptest! {
     #[test]
     fn reordering_folders_does_not_change_the_findings((mut manifests, expected) in repository(), prefixes in any::<[u8; 26]>()) {
         prop_assert_eq!(&found(&manifests), &expected);
-        for own in &mut manifests {
-            own.folder = format!("{}-{}", prefixes[usize::from(own.folder.as_bytes()[0] - b'a')], own.folder);
+        for manifest in &mut manifests {
+            manifest.folder = format!("{}-{}", prefixes[usize::from(manifest.folder.as_bytes()[0] - b'a')], manifest.folder);
         }
         prop_assert_eq!(found(&manifests), expected);
     }
 
     #[test]
     fn splitting_or_joining_files_does_not_change_the_findings((mut manifests, expected) in repository(), is_split in any::<bool>()) {
-        for (position, own) in manifests.iter_mut().enumerate() {
-            own.file = if is_split { position } else { 0 };
+        for (position, manifest) in manifests.iter_mut().enumerate() {
+            manifest.file = if is_split { position } else { 0 };
         }
         prop_assert_eq!(found(&manifests), expected);
     }

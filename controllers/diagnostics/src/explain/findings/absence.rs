@@ -76,7 +76,7 @@ pub(crate) fn weigh(
     finding: Finding,
 ) -> Finding {
     let evidence = Evidence { snapshot, subject, absent };
-    if let Some(reason) = evidence.doubt() {
+    if let Some(reason) = evidence.inconclusive_reason() {
         let message = format!("{} Not checked: {reason}.", finding.message);
         let note = Finding { severity: Severity::Note, message, ..finding };
         return if matches!(absent, Absent::Pods { .. }) { note.with_fix(Fix::CheckOnCluster) } else { note };
@@ -95,7 +95,7 @@ struct Evidence<'a> {
 
 impl Evidence<'_> {
     /// Returns the reason why the absence is inconclusive, if there is one.
-    fn doubt(&self) -> Option<String> {
+    fn inconclusive_reason(&self) -> Option<String> {
         if let Some(policy) = self.other_policy() {
             return Some(format!("other kinds of policy, such as {policy}, may allow it"));
         }
@@ -110,7 +110,7 @@ impl Evidence<'_> {
         if let Some(resource) = self.operator() {
             return Some(format!("an operator may create {} from {resource}", self.absent.name()));
         }
-        if let Some(file) = self.damaged_neighbour() {
+        if let Some(file) = self.unparsed_file_in_folder() {
             return Some(format!("{} may be in {file}, which was not read", self.absent.name()));
         }
         if fit == Fit::Likely {
@@ -191,7 +191,7 @@ impl Evidence<'_> {
     }
 
     /// A manifest in the subject's folder that could not be parsed, such as a template for `envsubst`.
-    fn damaged_neighbour(&self) -> Option<&String> {
+    fn unparsed_file_in_folder(&self) -> Option<&String> {
         let related = &self.snapshot.related;
         related.damaged.get(related.directory_of(self.subject)?)
     }

@@ -5,7 +5,7 @@ use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION,
 
 use super::Case;
 use crate::explain::code::Code;
-use crate::explain::details::spelt;
+use crate::explain::details::format_port;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::related::{Key, ObjectId, Reference, Related};
@@ -34,34 +34,34 @@ pub(super) fn index(related: &Related) -> References<'_> {
     index
 }
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     if case.service.external_name {
         return;
     }
     let of_pools = case.lookup.balancers.of_service(case.key, case.object);
     // The pool findings name the cause, which the Service's last warning Event would only repeat.
     if of_pools.is_empty() {
-        found.extend(load_balancer(case));
+        findings.extend(load_balancer(case));
     }
-    found.extend(of_pools);
-    found.extend(scheduler(case));
-    traffic_policies(case, found);
+    findings.extend(of_pools);
+    findings.extend(scheduler(case));
+    traffic_policies(case, findings);
     if let Some(proxy) = case.service.labels.get(PROXY_NAME) {
-        found.push(
+        findings.push(
             Code::OtherProxy.note(format!(
                 "kube-proxy ignores the Service, because it has the label {PROXY_NAME}={proxy}."
             )),
         );
     }
     if let Some(addresses) = case.spec().external_ips.as_ref().filter(|addresses| !addresses.is_empty()) {
-        found.push(Code::ExternalIPsDeprecated.note(format!(
+        findings.push(Code::ExternalIPsDeprecated.note(format!(
             "The Service uses spec.externalIPs ({}), which Kubernetes 1.36 deprecates.",
             listed(addresses)
         )));
     }
     let ranges = case.spec().load_balancer_source_ranges.as_deref().unwrap_or_default();
     if !ranges.is_empty() && !ranges.iter().any(|range| range.ends_with("/0")) {
-        found.push(
+        findings.push(
             Code::SourceRangesRestrict.note(format!("The load balancer admits only {}.", listed(ranges))),
         );
     }
@@ -80,8 +80,8 @@ fn scheduler(case: &Case<'_, '_>) -> Option<Finding> {
 fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
     [(ANNOUNCED_CONDITION, ANNOUNCER_REASONS), (ASSIGNED_CONDITION, ASSIGNMENT_REASONS)].iter().any(
         |(name, reasons)| {
-            reasons.split(' ').any(|own| own == reason)
-                && condition(case.object, name).is_some_and(|own| own.status == "True")
+            reasons.split(' ').any(|known| known == reason)
+                && condition(case.object, name).is_some_and(|stored| stored.status == "True")
         },
     )
 }
@@ -109,7 +109,7 @@ fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
     )
 }
 
-pub(super) fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn references(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let ports = || case.explanation.ports.iter().take(case.service.ports.len());
     let references = case.lookup.references.get(case.key).filter(|_| !case.service.external_name);
     for (from, reference) in references.into_iter().flatten() {
@@ -117,23 +117,24 @@ pub(super) fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         if from.kind == "StatefulSet" && case.lookup.advice && !case.explanation.service.headless {
             let message =
                 format!("StatefulSet {name} uses this Service as its serviceName, but it is not headless.");
-            found.push(Code::ServiceNotHeadless.note(message));
+            findings.push(Code::ServiceNotHeadless.note(message));
         }
         if from.kind == "Route" {
-            found.extend(openshift_route(case, name, reference));
+            findings.extend(openshift_route(case, name, reference));
             continue;
         }
-        found.extend(backend_protocol(case, name, reference));
-        let have = || listed(ports().map(|port| spelt(&port.name, &port.port.to_string(), &port.protocol)));
+        findings.extend(backend_protocol(case, name, reference));
+        let available =
+            || listed(ports().map(|port| format_port(&port.name, &port.port.to_string(), &port.protocol)));
         let wanted = match &reference.port {
             // The Ingress and Gateway APIs require a port. Istio and Traefik can infer it.
             None if from.kind == "Ingress"
                 || (from.kind.ends_with("Route") && from.kind != "IngressRoute") =>
             {
-                found.push(Code::IngressPortMissing.problem(format!(
+                findings.push(Code::IngressPortMissing.problem(format!(
                     "{} {name} names no port, but a reference to a Service needs one ({}).",
                     from.kind,
-                    have()
+                    available()
                 )));
                 continue;
             }
@@ -144,13 +145,13 @@ pub(super) fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         let message = format!(
             "{} {name} routes to port {wanted}, which is not a port of the Service ({}).",
             from.kind,
-            have()
+            available()
         );
         // Some Ingress controllers also accept the target port.
         let is_target =
             from.kind == "Ingress" && ports().any(|port| port.target_port.as_ref() == Some(&wanted));
         let code = Code::IngressPortMissing;
-        found.push(if is_target {
+        findings.push(if is_target {
             code.warning(message + " It is the target port, which only some Ingress controllers accept.")
         } else {
             code.problem(message)
@@ -173,9 +174,9 @@ fn openshift_route(case: &Case<'_, '_>, route: &str, reference: &Reference) -> O
         _ => return None,
     };
     let names = ports.iter().map(|port| port.name.to_string()).filter(|name| !name.is_empty());
-    let have = listed(names.chain(targets().map(|target| target.to_string())));
+    let available = listed(names.chain(targets().map(|target| target.to_string())));
     let message = format!(
-        "Route {route} routes to port {wanted}, which is neither the name nor the target of a Service port ({have})."
+        "Route {route} routes to port {wanted}, which is neither the name nor the target of a Service port ({available})."
     );
     Some(Code::IngressPortMissing.problem(message).with_fix(Fix::RoutePort))
 }
@@ -198,14 +199,14 @@ fn backend_protocol(case: &Case<'_, '_>, ingress: &str, reference: &Reference) -
     )))
 }
 
-fn traffic_policies(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+fn traffic_policies(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let policies = case.explanation.traffic_policies.iter();
     for policy in
         policies.filter(|policy| policy.nodes_that_drop.count > 0 && policy.nodes_with_endpoints > 0)
     {
         let health_checked =
             policy.policy == "externalTrafficPolicy" && case.explanation.service.r#type == "LoadBalancer";
-        found.push(if case.snapshot.related.predicted_nodes {
+        findings.push(if case.snapshot.related.predicted_nodes {
             Code::LocalPolicyDrops
                 .note(format!("{} is Local: nodes without a pod drop the traffic.", policy.policy))
         } else if health_checked {

@@ -28,8 +28,14 @@ impl<'a> Lookup<'a> {
         let is_touched = |app: &Application<'_>| {
             let namespace: &str = app.namespace;
             workloads.contains(&(namespace, app.workload()))
-                || policies.iter().any(|(own, selector)| *own == namespace && selects(selector, app.labels))
-                || app.profile.containers.iter().any(|own| own.reads_any(namespace, &related.config_maps))
+                || policies.iter().any(|(policy_namespace, selector)| {
+                    *policy_namespace == namespace && selects(selector, app.labels)
+                })
+                || app
+                    .profile
+                    .containers
+                    .iter()
+                    .any(|container| container.reads_any(namespace, &related.config_maps))
         };
 
         let mut keys = HashSet::default();
@@ -37,7 +43,7 @@ impl<'a> Lookup<'a> {
             keys.extend(self.services_of(app));
         }
         let called =
-            self.clients.iter().filter(|(_, clients)| clients.iter().any(|own| is_touched(&own.app)));
+            self.clients.iter().filter(|(_, clients)| clients.iter().any(|client| is_touched(&client.app)));
         keys.extend(called.map(|(key, _)| *key));
         let routed =
             self.references.iter().filter(|(_, all)| all.iter().any(|(id, _)| related.is_from_file(id)));

@@ -24,48 +24,50 @@ pub(super) fn holders(snapshot: &Snapshot) -> Holders<'_> {
     holders
 }
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     if case.snapshot.related.rejected.contains(case.key) || case.service.external_name {
         return;
     }
-    found.extend(pending::check(case));
-    let own = format!("services/{}/{}", case.key.0, case.key.1);
+    findings.extend(pending::check(case));
+    let this_service = format!("services/{}/{}", case.key.0, case.key.1);
     for address in case.explanation.addresses.iter().filter(|address| address.role == "ClusterIP") {
         let Ok(ip) = address.address.parse() else { continue };
         let mut holders = case.lookup.holders.get(&Value::Address(ip)).into_iter().flatten();
-        if let Some(record) = address.origin.ledger.as_ref().filter(|record| record.holder != own) {
-            found.push(
+        if let Some(record) = address.origin.ledger.as_ref().filter(|record| record.holder != this_service) {
+            findings.push(
                 Code::AddressOfAnother.problem(format!("Cluster IP {ip} is allocated to {}.", record.holder)),
             );
         } else if let Some((namespace, name)) = holders.find(|other| **other != case.key) {
-            found.push(
+            findings.push(
                 Code::AddressOfAnother
                     .problem(format!("Cluster IP {ip} is also used by Service {namespace}/{name}.")),
             );
         }
         if address.origin.range.is_none() && case.snapshot.knows_all_cidrs() {
-            found.push(Code::OutOfRange.warning(format!("Cluster IP {ip} is not in any ServiceCIDR.")));
+            findings.push(Code::OutOfRange.warning(format!("Cluster IP {ip} is not in any ServiceCIDR.")));
         }
     }
     for (ip, spelling) in non_canonical_addresses(case.spec()) {
-        found.push(Code::ClusterIPNotCanonical.warning(format!(
+        findings.push(Code::ClusterIPNotCanonical.warning(format!(
             "Cluster IP {spelling:?} is not in its canonical form, {ip}. kube-apiserver deletes the IPAddress of such a \
              Service, and can then allocate the address to another."
         )));
     }
     for port in &case.explanation.ports {
         let record = port.origin.as_ref().and_then(|origin| origin.ledger.as_ref());
-        if let (Some(number), Some(record)) = (port.node_port, record.filter(|record| record.holder != own)) {
-            found.push(
+        if let (Some(number), Some(record)) =
+            (port.node_port, record.filter(|record| record.holder != this_service))
+        {
+            findings.push(
                 Code::NodePortOfAnother
                     .problem(format!("Node port {number} is allocated to {}.", record.holder)),
             );
         }
     }
-    check_policy(case, found);
+    check_policy(case, findings);
 }
 
-fn check_policy(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+fn check_policy(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let origins = &case.lookup.origins;
     let policy = Policy { pools: &origins.pools, ledger: &origins.ledger, now: case.lookup.now };
     let labels = case.snapshot.labels_for_pools(&case.key.0);
@@ -73,7 +75,7 @@ fn check_policy(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         // The codes are the reasons of the audit's Events.
         let code = Code::named(violation.reason()).unwrap_or(Code::OutsidePool);
         let message = format!("{violation}.");
-        found.push(if violation.is_fallback() { code.note(message) } else { code.warning(message) });
+        findings.push(if violation.is_fallback() { code.note(message) } else { code.warning(message) });
     }
     for unused in policy.unused_reservations(case.object, None) {
         let is_certain = match unused.cause {
@@ -83,7 +85,7 @@ fn check_policy(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             _ => true,
         };
         if is_certain {
-            found.push(Code::ReservationUnused.warning(format!("{}.", unused.message)));
+            findings.push(Code::ReservationUnused.warning(format!("{}.", unused.message)));
         }
     }
 }

@@ -46,9 +46,9 @@ impl<'a> Balancers<'a> {
             let is_foreign = !ingress(service).is_empty()
                 && recorded_pools(service).next().is_none()
                 && held.iter().all(|address| allocator.pool_of(*address).is_none());
-            let is_ours =
+            let is_managed =
                 condition(service, ASSIGNED_CONDITION).is_some() || (is_served(service, None) && !is_foreign);
-            if is_ours && (related.has_pool_manifests || related.changed.contains(key)) {
+            if is_managed && (related.has_pool_manifests || related.changed.contains(key)) {
                 let name_only = || [("kubernetes.io/metadata.name".to_owned(), key.0.clone())].into();
                 let namespace = related.namespace_labels.get(&key.0).cloned().unwrap_or_else(name_only);
                 let assignment = allocator.plan(service, &held, &namespace, now);
@@ -73,13 +73,13 @@ impl<'a> Balancers<'a> {
         let assigned = || {
             Some(
                 condition(service, ASSIGNED_CONDITION)
-                    .filter(|own| own.reason == "Assigned")?
+                    .filter(|stored| stored.reason == "Assigned")?
                     .message
                     .clone(),
             )
         };
         let pool = self.pool_of(address).map(|pool| format!("from {pool}")).or_else(assigned)?;
-        Some(match condition(service, ANNOUNCED_CONDITION).filter(|own| own.status == "True") {
+        Some(match condition(service, ANNOUNCED_CONDITION).filter(|stored| stored.status == "True") {
             _ if !virtual_addresses(service).contains(&address) => {
                 format!("{pool}; an example, the real address is assigned after creation")
             }
@@ -88,13 +88,13 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Sets the origin of a Service's load balancer addresses in `facts`, and adds the planned addresses.
-    pub(crate) fn describe(&self, key: &Key, service: &Service, facts: &mut Vec<AddressFacts>) {
+    /// Sets the origin of a Service's load balancer addresses in `described`, and adds the planned addresses.
+    pub(crate) fn describe(&self, key: &Key, service: &Service, described: &mut Vec<AddressFacts>) {
         for address in self.addresses(key, service) {
             let Some(message) = self.origin(service, address) else { continue };
-            facts.retain(|fact| fact.role != "LoadBalancer" || fact.address.parse() != Ok(address));
+            described.retain(|entry| entry.role != "LoadBalancer" || entry.address.parse() != Ok(address));
             let origin = Origin { message, ..Origin::default() };
-            facts.push(AddressFacts { address: address.to_string(), role: "LoadBalancer", origin });
+            described.push(AddressFacts { address: address.to_string(), role: "LoadBalancer", origin });
         }
     }
 
@@ -143,15 +143,16 @@ impl<'a> Balancers<'a> {
     /// Whether another pool would give a planned Service its address.
     fn lacks_pool(&self, key: &Key) -> bool {
         let problem = self.planned.get(key).and_then(|planned| planned.problem.as_ref());
-        problem.is_some_and(|own| {
-            matches!(own.reason, Reason::NoPool | Reason::OutsideOfPools | Reason::NotSelected)
+        problem.is_some_and(|problem| {
+            matches!(problem.reason, Reason::NoPool | Reason::OutsideOfPools | Reason::NotSelected)
         })
     }
 
     /// Returns the reason and message of a failed assignment, and whether the inputs that the failure depends on are known.
     fn assignment<'s>(&'s self, key: &Key, service: &'s Service) -> Option<(&'s str, &'s str, bool)> {
         let Some(planned) = self.planned.get(key) else {
-            let stored = condition(service, ASSIGNED_CONDITION).filter(|own| own.reason != "Assigned")?;
+            let stored =
+                condition(service, ASSIGNED_CONDITION).filter(|stored| stored.reason != "Assigned")?;
             return Some((&stored.reason, &stored.message, true));
         };
         // The message quotes the requested address or pool.
@@ -177,7 +178,7 @@ impl<'a> Balancers<'a> {
             if stored.status == "True" {
                 return self.without_announcers(&subject).or_else(|| self.degraded(key, &stored.message));
             }
-            let is_fine = has_bgp && stored.reason == "NoAdvertisement";
+            let is_expected = has_bgp && stored.reason == "NoAdvertisement";
             let excluded = self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDED));
             let message = format!(
                 "The condition Announced is false ({}): {}.{}",
@@ -185,13 +186,15 @@ impl<'a> Balancers<'a> {
                 stored.message,
                 excluded.unwrap_or_default()
             );
-            return (!is_fine).then(|| Code::AddressNotAnnounced.problem(message));
+            return (!is_expected).then(|| Code::AddressNotAnnounced.problem(message));
         }
         let labels = service.metadata.labels.clone().unwrap_or_default();
-        let cause =
-            |address: &IpAddr| self.silence(&address.to_string(), self.pool_of(*address)?, Some(&labels));
+        let cause = |address: &IpAddr| {
+            self.check_advertisements(&address.to_string(), self.pool_of(*address)?, Some(&labels))
+        };
         // Without our condition the address is MetalLB's, whose speakers write no condition.
-        let is_assigned = condition(service, ASSIGNED_CONDITION).is_some_and(|own| own.status == "True");
+        let is_assigned =
+            condition(service, ASSIGNED_CONDITION).is_some_and(|stored| stored.status == "True");
         addresses.iter().find_map(cause).or_else(|| {
             let nodes = &self.snapshot.related.pools.nodes;
             if nodes.values().any(|node| node.metadata.labels.contains_key(NO_NETWORK)) {
@@ -199,11 +202,11 @@ impl<'a> Balancers<'a> {
             }
             (is_assigned && !is_planned && !has_bgp && !self.snapshot.related.changed.contains(key)).then(|| {
                 if self.snapshot.lacks_nodes() {
-                    return silent(&subject, "NoEligibleNode", "the cluster has no Nodes", false);
+                    return not_announced(&subject, "NoEligibleNode", "the cluster has no Nodes", false);
                 }
                 let why = "no announcer has written the Service's status; check that the DaemonSet that runs \
                            `announce` is ready, with the controller's --load-balancer-class";
-                silent(&subject, "NoAnnouncer", why, false)
+                not_announced(&subject, "NoAnnouncer", why, false)
             })
         })
     }
@@ -226,7 +229,7 @@ impl<'a> Balancers<'a> {
         let event = self.snapshot.warnings.get(&ObjectId::service(key))?;
         (event.message == message).then(|| {
             Code::AddressNotAnnounced.warning(format!(
-                "The condition Announced is true, but clients may get no answer: {message}."
+                "The condition Announced is true, but clients may get no response: {message}."
             ))
         })
     }
@@ -244,23 +247,23 @@ impl<'a> Balancers<'a> {
 
     /// Returns a finding if the advertisements of a pool allow no node to announce its addresses. `service` is the labels of the Service to
     /// check, or `None` for any Service.
-    fn silence(&self, subject: &str, pool: &Pool, service: Option<&Labels>) -> Option<Finding> {
+    fn check_advertisements(&self, subject: &str, pool: &Pool, service: Option<&Labels>) -> Option<Finding> {
         let objects = &self.snapshot.related.pools;
-        let is_own = pool.kind == PoolKind::LoadBalancerPool;
-        if !is_own && (objects.has_bgp || objects.is_incomplete) {
+        let is_load_balancer_pool = pool.kind == PoolKind::LoadBalancerPool;
+        if !is_load_balancer_pool && (objects.has_bgp || objects.is_incomplete) {
             return None;
         }
         let mut advertisements = pool.advertisements.clone();
         advertisements.retain(|one| service.is_none_or(|labels| one.selects_service(labels)));
         if advertisements.is_empty() {
-            let and = if pool.advertisements.is_empty() { "" } else { " and this Service" };
-            let why = format!("no L2Advertisement selects {pool}{and}; create one");
+            let scope = if pool.advertisements.is_empty() { "" } else { " and this Service" };
+            let why = format!("no L2Advertisement selects {pool}{scope}; create one");
             let id = self.snapshot.related.pool_ids.get(&pool.to_string())?;
             return Some(weigh(
                 self.snapshot,
                 id,
                 Absent::Pool,
-                silent(subject, "NoAdvertisement", &why, false),
+                not_announced(subject, "NoAdvertisement", &why, false),
             ));
         }
         let nodes = objects.nodes.values().map(|node| &node.metadata.labels);
@@ -269,14 +272,23 @@ impl<'a> Balancers<'a> {
         if objects.nodes.is_empty() {
             None
         } else if selected.peek().is_none() {
-            let field = if is_own { "nodeSelector of" } else { "nodeSelectors of the L2Advertisements for" };
-            Some(silent(subject, "NoEligibleNode", &format!("no node matches the {field} {pool}"), is_own))
+            let field = if is_load_balancer_pool {
+                "nodeSelector of"
+            } else {
+                "nodeSelectors of the L2Advertisements for"
+            };
+            Some(not_announced(
+                subject,
+                "NoEligibleNode",
+                &format!("no node matches the {field} {pool}"),
+                is_load_balancer_pool,
+            ))
         } else {
             selected.all(|node| node.contains_key(EXCLUDED)).then(|| {
                 let why = format!(
                     "every node that {pool} may use has the label {EXCLUDED}; remove it, or pass --ignore-exclude-lb"
                 );
-                silent(subject, "NoEligibleNode", &why, false)
+                not_announced(subject, "NoEligibleNode", &why, false)
             })
         }
     }
@@ -325,20 +337,20 @@ impl<'a> Balancers<'a> {
                 "Faulty" => Code::PoolInvalid.problem(format!("{}.", fault.message)),
                 _ => Code::PoolOverlaps.warning(format!("{}.", fault.message)),
             });
-            let mut found: Vec<Finding> = faults.collect();
-            if pool.ranges.is_empty() && found.is_empty() {
-                found.push(Code::PoolInvalid.problem("spec.addresses is missing or empty."));
+            let mut findings: Vec<Finding> = faults.collect();
+            if pool.ranges.is_empty() && findings.is_empty() {
+                findings.push(Code::PoolInvalid.problem("spec.addresses is missing or empty."));
             }
             // If the pool is in use, the finding is reported on its Services instead.
             if pool.ranges.iter().all(|range| used.range(range.first..=range.last).next().is_none()) {
-                found.extend(self.silence("the pool's addresses", pool, None));
+                findings.extend(self.check_advertisements("the pool's addresses", pool, None));
             }
-            Some((related.pool_ids.get(&pool.to_string())?, found))
+            Some((related.pool_ids.get(&pool.to_string())?, findings))
         });
         errors.map(|(id, error)| (id, vec![error.clone()])).chain(valid)
     }
 }
 
-fn silent(subject: &str, reason: &str, why: &str, is_proven: bool) -> Finding {
+fn not_announced(subject: &str, reason: &str, why: &str, is_proven: bool) -> Finding {
     Code::AddressNotAnnounced.problem_if(is_proven, format!("No node announces {subject} ({reason}): {why}."))
 }

@@ -13,11 +13,11 @@ const EFFECTS: [(Code, &[Code]); 4] = [
 ];
 
 /// Removes each finding that follows from another one, unless it is more severe than its cause.
-pub(super) fn drop_effects(found: &mut Vec<Finding>) {
+pub(super) fn drop_effects(findings: &mut Vec<Finding>) {
     for (cause, effects) in EFFECTS {
-        let causes = found.iter().filter(|finding| finding.reason == cause.name());
+        let causes = findings.iter().filter(|finding| finding.reason == cause.name());
         let Some(severity) = causes.map(|finding| finding.severity).min() else { continue };
-        found.retain(|finding| {
+        findings.retain(|finding| {
             finding.severity < severity || effects.iter().all(|effect| effect.name() != finding.reason)
         });
     }

@@ -13,7 +13,7 @@ use crate::explain::related::Key;
 use crate::words::listed;
 
 /// The maximum number of findings about the clients of one Service.
-const REPORTED: usize = 3;
+const MAX_FINDINGS: usize = 3;
 
 /// A setting that points at a Service.
 pub(super) struct Client<'s> {
@@ -91,7 +91,7 @@ fn resolve<'s>(
     let exact =
         |namespace: &str, name: &str| names.anywhere(name, namespace).filter(|key| key.0 == namespace);
     let labels: Vec<&str> = host.split('.').collect();
-    let end = labels.iter().skip(1).position(|label| *label == "svc").map(|place| place + 1);
+    let end = labels.iter().skip(1).position(|label| *label == "svc").map(|position| position + 1);
     let (pod, name, namespace) = match (&labels[..end.unwrap_or(labels.len())], end) {
         (&[name], Some(_)) | (&[name, .., "cluster", "local"], None) => {
             return Some((names.anywhere(name, home)?, Link::WrongName));
@@ -173,7 +173,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         let key = (&client.app.pod.name, finding.reason);
         last.replace(key) != Some(key)
     });
-    found.extend(distinct.map(|(_, finding)| finding).take(REPORTED));
+    found.extend(distinct.map(|(_, finding)| finding).take(MAX_FINDINGS));
     found.extend(peers(case, clients));
 }
 
@@ -195,13 +195,13 @@ pub(super) fn deadlock(case: &Case<'_, '_>) -> Option<Finding> {
 fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     let message = |why: &str| {
         let port = client.port.map(|port| format!(":{port}")).unwrap_or_default();
-        let place = if **client.app.namespace == case.key.0 {
+        let location = if **client.app.namespace == case.key.0 {
             String::new()
         } else {
             format!(" in namespace {}", client.app.namespace)
         };
         format!(
-            "The client {}{place} uses {}{port} ({}), {why}.",
+            "The client {}{location} uses {}{port} ({}), {why}.",
             client.app.name(),
             client.host,
             client.setting.name
@@ -222,7 +222,7 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
         Link::Localhost => Some(format!("which is its own pod. This Service is {name}.{namespace}.svc")),
         Link::Pod
             if !case.pods.is_empty()
-                && !case.pods.iter().any(|own| own.subdomain.as_deref() == Some(name)) =>
+                && !case.pods.iter().any(|pod| pod.subdomain.as_deref() == Some(name)) =>
         {
             Some(format!(
                 "but the pods have no DNS records here: none has the subdomain or serviceName {name}"
@@ -266,10 +266,10 @@ fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {
     let (wanted, all) = (client.port?, ports(case.spec()));
     let server = case.applications.first();
     let targets = || case.service.ports.iter().map(|port| server?.target(port));
-    let place = all.iter().position(|port| port.port == i32::from(wanted));
+    let position = all.iter().position(|port| port.port == i32::from(wanted));
     let is_target = targets().any(|target| target == Some(wanted));
     if case.explanation.service.headless || client.link == Link::Pod {
-        let target = targets().nth(place?)?.filter(|_| !is_target)?;
+        let target = targets().nth(position?)?.filter(|_| !is_target)?;
         return Some(format!("but that name resolves to the pods, whose port is {target}"));
     }
     let role = if is_target {
@@ -279,7 +279,7 @@ fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {
     } else {
         "not one of its ports"
     };
-    (place.is_none() && !case.service.external_name).then(|| {
+    (position.is_none() && !case.service.external_name).then(|| {
         format!("but the Service listens on {}; {wanted} is {role}", listed(all.iter().map(|port| port.port)))
     })
 }

@@ -54,21 +54,21 @@ fn required_labels(selector: &Selector) -> impl Iterator<Item = (&str, &str)> {
 }
 
 pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     if lookup.snapshot.knows(Kind::Service) && lookup.snapshot.has_all_services() {
-        references(lookup, &mut found);
-        monitors(lookup, &mut found);
-        endpoints(lookup, &mut found);
-        clients(lookup, &mut found);
+        references(lookup, &mut findings);
+        monitors(lookup, &mut findings);
+        endpoints(lookup, &mut findings);
+        clients(lookup, &mut findings);
     }
     for (id, source) in lookup.snapshot.related.sources.iter().filter(|(id, _)| id.kind != "Service") {
         let finding = unknown_codes(&source.ignored);
-        found.extend(finding.map(|finding| Dangling { object: id.clone(), finding, service: None }));
+        findings.extend(finding.map(|finding| Dangling { object: id.clone(), finding, service: None }));
     }
-    policies(lookup, &mut found);
-    components(lookup, &mut found);
-    found.sort_by(|a, b| (a.service, &a.object).cmp(&(b.service, &b.object)));
-    found
+    policies(lookup, &mut findings);
+    components(lookup, &mut findings);
+    findings.sort_by(|a, b| (a.service, &a.object).cmp(&(b.service, &b.object)));
+    findings
 }
 
 /// Returns the Service that an unknown name was probably meant for, and a sentence that suggests it.
@@ -78,7 +78,7 @@ fn suggestion<'s>(lookup: &Lookup<'s>, namespace: &'s str, name: &'s str) -> (Op
     (key, key.map(|(namespace, name)| format!(" The closest is {namespace}/{name}.")).unwrap_or_default())
 }
 
-fn references<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
+fn references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let snapshot = lookup.snapshot;
     for (id, references) in &snapshot.related.references {
         let keys: BTreeSet<&Key> = references.iter().map(|reference| &reference.service).collect();
@@ -102,14 +102,14 @@ fn references<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
                 None if !snapshot.of_server => code.note(message + " It may be defined outside this input."),
                 _ => weigh(snapshot, id, absent, code.problem_if(is_route, message)),
             };
-            found.push(Dangling { object: id.clone(), finding, service });
+            findings.push(Dangling { object: id.clone(), finding, service });
         }
     }
 }
 
 /// Reports client addresses that can only refer to a Service, if the namespace has no such Service and no similar one. One client is named
 /// for each address.
-fn clients<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
+fn clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let mut missing = BTreeMap::new();
     for (app, host) in &lookup.unresolved {
         let Some(inside) = host.strip_suffix(".svc.cluster.local").or(host.strip_suffix(".svc")) else {
@@ -129,14 +129,14 @@ fn clients<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
             }
         }
     }
-    found.extend(missing.into_iter().map(|((namespace, name), (app, host))| {
+    findings.extend(missing.into_iter().map(|((namespace, name), (app, host))| {
         let message =
             format!("Its settings use {host}, but Service {name} was not found in namespace {namespace}.");
         Dangling { object: app.id(), finding: Code::ServiceMissing.note(message), service: None }
     }));
 }
 
-fn monitors<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
+fn monitors<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let (snapshot, mut index) = (lookup.snapshot, Labeled(HashMap::default()));
     for entry @ (key, service) in
         snapshot.services.iter().take_while(|_| !snapshot.related.monitors.is_empty())
@@ -205,7 +205,7 @@ fn monitors<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
                 None => (code.note(message), None),
             }
         };
-        found.push(Dangling { object: id.clone(), finding, service });
+        findings.push(Dangling { object: id.clone(), finding, service });
     }
 }
 
@@ -229,14 +229,14 @@ fn undeclared_target<'s>(
     pods().next().and(services.first()).map(|(key, _)| (*key, port))
 }
 
-fn endpoints<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
+fn endpoints<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     for (namespace, space) in &lookup.snapshot.index.namespaces {
         for (name, object) in &space.endpoints {
             if object.ready > 0 && !object.is_lock() && !space.services.contains_key(name) {
                 let (service, hint) = suggestion(lookup, namespace, name);
                 let finding = Code::EndpointsWithoutService
                     .note(format!("No Service has this name, so the addresses get no traffic.{hint}"));
-                found.push(Dangling {
+                findings.push(Dangling {
                     object: ObjectId::new("Endpoints", namespace, name),
                     finding,
                     service,
@@ -246,7 +246,7 @@ fn endpoints<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
     }
 }
 
-fn policies<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
+fn policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let related = &lookup.snapshot.related;
     if related.policies.is_empty() {
         return;
@@ -284,7 +284,7 @@ fn policies<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
         } else {
             continue;
         };
-        found.push(Dangling {
+        findings.push(Dangling {
             object: ObjectId::new("NetworkPolicy", namespace, name),
             finding,
             service: None,
@@ -293,7 +293,7 @@ fn policies<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
 }
 
 /// Node agents that every Service depends on. Cluster DNS has a Service, and so findings of its own.
-fn components<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
+fn components<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     const AGENTS: [&str; 8] = [
         "service-node-proxy",
         "service-announcer",
@@ -322,7 +322,7 @@ fn components<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
             let finding = Code::NodeAgentNotReady.warning(format!(
                 "{agent} is not ready on node {node}, so Services may fail there: {cause}."
             ));
-            found.push(Dangling { object: ObjectId::new("Pod", namespace, name), finding, service: None });
+            findings.push(Dangling { object: ObjectId::new("Pod", namespace, name), finding, service: None });
         }
     }
 }

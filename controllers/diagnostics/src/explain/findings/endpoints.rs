@@ -8,7 +8,7 @@ use super::absence::{Absent, Fit};
 use super::{Application, Case, selector};
 use crate::cache::{Hinting, Port, TargetPort};
 use crate::explain::code::Code;
-use crate::explain::details::spelt;
+use crate::explain::details::format_port;
 use crate::explain::finding::Finding;
 use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
@@ -17,9 +17,9 @@ use crate::keys;
 use crate::subsets::Subset;
 use crate::words::{counted, listed};
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     if case.service.deleting {
-        found.push(Code::Deleting.warning("The Service is being deleted."));
+        findings.push(Code::Deleting.warning("The Service is being deleted."));
     }
     if let Some(name) = &case.explanation.service.external_name {
         if name.parse::<IpAddr>().is_ok() {
@@ -28,40 +28,40 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             );
             // Some Ingress controllers read the field themselves.
             let is_routed = case.lookup.references.contains_key(case.key);
-            found.push(if is_routed {
+            findings.push(if is_routed {
                 Code::ExternalNameIsIP
                     .note(format!("{message} Its route works only if the controller reads the field itself."))
             } else {
                 Code::ExternalNameIsIP.problem(message)
             });
         }
-        alias(case, name, found);
-        found.push(
+        alias(case, name, findings);
+        findings.push(
             Code::ExternalName.note(format!("The Service is a DNS alias for {name} and has no endpoints.")),
         );
     } else if case.service.selector.is_none() {
-        found.push(
+        findings.push(
             Code::NoSelector.note("The Service has no selector, so its endpoints are managed separately."),
         );
-        published(case, found);
-        found.extend(chained(case));
+        published(case, findings);
+        findings.extend(chained(case));
     } else if case.snapshot.related.manual_endpoints.contains(case.key)
         && (case.pods.is_empty() || lists_others(case))
     {
         let message =
             "The Service has a selector, so the controller replaces the addresses in its Endpoints manifest.";
         let code = Code::EndpointsOverwritten;
-        found.push(if case.pods.is_empty() { code.problem(message) } else { code.warning(message) });
+        findings.push(if case.pods.is_empty() { code.problem(message) } else { code.warning(message) });
     } else if !case.snapshot.knows_state_of_pods(case.service) && !case.is_changed() {
-        published(case, found);
+        published(case, findings);
     }
     if !case.is_changed() {
-        drift(case, found);
+        drift(case, findings);
     }
     if case.service.hinting() != Hinting::Off && case.snapshot.knows_nodes() {
         let withheld =
             case.explanation.hints.iter().filter(|hints| !hints.given && hints.reason != "NoReadyEndpoints");
-        found.extend(withheld.map(|hints| {
+        findings.extend(withheld.map(|hints| {
             Code::HintsWithheld
                 .warning(format!("{} endpoints have no topology hints: {}.", hints.family, hints.message))
         }));
@@ -77,7 +77,7 @@ fn lists_others(case: &Case<'_, '_>) -> bool {
         .any(|address| !of_pods.contains(&address.ip))
 }
 
-fn alias(case: &Case<'_, '_>, name: &str, found: &mut Vec<Finding>) {
+fn alias(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Finding>) {
     let incomplete = match name.split('.').collect::<Vec<_>>()[..] {
         [_] | [.., "svc"] => true,
         [service, namespace] => {
@@ -88,7 +88,7 @@ fn alias(case: &Case<'_, '_>, name: &str, found: &mut Vec<Finding>) {
     // Tailscale's operator replaces the name.
     let mut annotations = case.object.metadata.annotations.iter().flatten();
     if incomplete && !annotations.any(|(key, _)| key.starts_with("tailscale.com/")) {
-        found.push(Code::ExternalNameIncomplete.warning(format!(
+        findings.push(Code::ExternalNameIncomplete.warning(format!(
             "externalName {name} is not a full DNS name, and search domains do not apply to an alias."
         )));
     }
@@ -96,7 +96,7 @@ fn alias(case: &Case<'_, '_>, name: &str, found: &mut Vec<Finding>) {
         if let TargetPort::Number(target @ 1..) = port.target
             && target != spec.port
         {
-            found.push(
+            findings.push(
                 Code::ExternalNamePortMapping.note(format!(
                     "An ExternalName Service does not translate port {} to {target}.",
                     spec.port
@@ -108,8 +108,8 @@ fn alias(case: &Case<'_, '_>, name: &str, found: &mut Vec<Finding>) {
 
 /// An Endpoints or EndpointSlice manifest in the namespace that belongs to no Service.
 fn unattached(case: &Case<'_, '_>) -> Option<String> {
-    const SEARCHED: usize = 50;
-    let mut backends = case.snapshot.related.manual_backends.get(&case.key.0)?.iter().take(SEARCHED);
+    const MAX_SEARCHED: usize = 50;
+    let mut backends = case.snapshot.related.manual_backends.get(&case.key.0)?.iter().take(MAX_SEARCHED);
     let (object, service) = backends
         .find(|(_, service)| !case.snapshot.services.contains_key(&(case.key.0.clone(), service.clone())))?;
     Some(if service.is_empty() {
@@ -156,7 +156,7 @@ fn chained(case: &Case<'_, '_>) -> Option<Finding> {
 }
 
 /// Checks a Service using only its EndpointSlices and Endpoints object.
-fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
     let subsets = manual_subsets(case);
     // A mirrored slice adds no information to its Endpoints object, which may be newer.
@@ -173,26 +173,27 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         let searched =
             case.is_new() || case.snapshot.knows(Kind::EndpointSlice) || case.snapshot.knows(Kind::Endpoints);
         if has_any || (case.service.selects_pods() && has_objects) {
-            found.push(
+            findings.push(
                 Code::NoReadyEndpoint
                     .problem("The Service's EndpointSlices and Endpoints list no ready address."),
             );
         } else if case.is_new() && has_objects {
-            found.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
+            findings.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
         } else if !case.service.selects_pods() && searched {
-            let meant = unattached(case).or_else(|| namesake(case));
-            let workload = if meant.is_some() { Fit::Likely } else { Fit::Possible };
+            let hint = unattached(case).or_else(|| namesake(case));
+            let workload = if hint.is_some() { Fit::Likely } else { Fit::Possible };
             let finding = Code::NoEndpoints.problem(format!(
                 "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.{}",
                 case.key.1,
-                meant.unwrap_or_default()
+                hint.unwrap_or_default()
             ));
-            found.push(case.lacking(Absent::Endpoints { workload }, finding));
+            findings.push(case.weigh_absence(Absent::Endpoints { workload }, finding));
         }
         return;
     }
-    let describe =
-        |port: &Port| spelt(&port.name, &port.port.unwrap_or_default().to_string(), port.protocol.name());
+    let describe = |port: &Port| {
+        format_port(&port.name, &port.port.unwrap_or_default().to_string(), port.protocol.name())
+    };
     let mut offered: Vec<String> = slices.clone().flat_map(|slice| slice.ports.clone()).collect();
     offered.extend(subsets.iter().flat_map(|subset| &subset.ports).map(describe));
     // A headless Service resolves to addresses whatever their ports are.
@@ -212,9 +213,9 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             format!("named \"{}\"", port.name)
         };
         let message = if same_name.is_empty() {
-            let have = if offered.is_empty() { "no ports".to_owned() } else { listed(&offered) };
+            let available = if offered.is_empty() { "no ports".to_owned() } else { listed(&offered) };
             format!(
-                "The Service needs an endpoint port {wanted} ({protocol}), but the endpoints have {have}."
+                "The Service needs an endpoint port {wanted} ({protocol}), but the endpoints have {available}."
             )
         } else {
             format!(
@@ -224,7 +225,7 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         };
         let code =
             if case.service.selects_pods() { Code::NamedPortMissing } else { Code::EndpointPortMismatch };
-        found.push(code.problem(message));
+        findings.push(code.problem(message));
     }
 }
 
@@ -246,7 +247,7 @@ fn is_unpublished(case: &Case<'_, '_>) -> bool {
         && case.pods.iter().any(|pod| pod.ready && is_old(pod.ready_since))
 }
 
-fn drift(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+fn drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let unpublished = is_unpublished(case);
     let effect = if unpublished { " No ready pod is published, so the Service gets no traffic." } else { "" };
     let count =
@@ -257,28 +258,29 @@ fn drift(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     }));
     if !changes.is_empty() {
         let message = format!("The EndpointSlices are out of date. Pending: {changes}.{effect}");
-        found.push(Code::SlicesDiffer.problem_if(unpublished, message));
+        findings.push(Code::SlicesDiffer.problem_if(unpublished, message));
     }
     let foreign = count(SliceState::NotOurs);
     if foreign > 0 {
         let slices = counted(foreign, "EndpointSlice");
-        found.push(
+        findings.push(
             Code::ForeignSlices.note(format!("The Service has {slices} managed outside the control plane.")),
         );
     }
     if !case.snapshot.knows(Kind::EndpointSlice) {
-        found.push(Code::SlicesUnknown.note("The input has no EndpointSlices; showing the expected state."));
+        findings
+            .push(Code::SlicesUnknown.note("The input has no EndpointSlices; showing the expected state."));
     }
     if let Some(endpoints) = &case.explanation.endpoints {
         let message = || format!("Endpoints object: {}.", endpoints.message);
         if matches!(endpoints.state, "ToUpdate" | "ToCreate" | "ToDelete") {
-            found.push(if unpublished && changes.is_empty() {
+            findings.push(if unpublished && changes.is_empty() {
                 Code::EndpointsDiffer.problem(message() + effect)
             } else {
                 Code::EndpointsDiffer.warning(message())
             });
         } else if endpoints.over_capacity {
-            found.push(Code::OverCapacity.warning(message()));
+            findings.push(Code::OverCapacity.warning(message()));
         }
     }
 }

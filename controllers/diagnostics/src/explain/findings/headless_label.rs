@@ -79,7 +79,7 @@ fn custom(snapshot: &Snapshot, service: &Key) -> Vec<Labeled> {
     names
         .filter_map(|name| snapshot.foreign.get(&(service.0.clone(), name.clone())))
         .filter(|slice| slice.is_labeled_headless && slice.service == service.1)
-        .map(|slice| Labeled { name: slice.facts.name.clone(), ready: slice.facts.ready })
+        .map(|slice| Labeled { name: slice.summary.name.clone(), ready: slice.summary.ready })
         .collect()
 }
 

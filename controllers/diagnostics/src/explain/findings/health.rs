@@ -31,12 +31,12 @@ pub(crate) fn of_service(snapshot: &Snapshot, key: &Key) -> Vec<(ObjectId, Vec<F
 
 /// The findings for an annotation on the Service or on its Endpoints object, where it has no effect.
 pub(crate) fn misplaced(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     let annotations = snapshot.services.get(key).and_then(|service| service.metadata.annotations.as_ref());
     if annotations.is_some_and(|annotations| annotations.contains_key(HEALTH_CHECK)) {
         let message =
             format!("The annotation {HEALTH_CHECK} is ignored on a Service, so nothing is probed for it.");
-        found.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::AnnotateSlice));
+        findings.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::AnnotateSlice));
     }
     // A mirrored slice inherits the annotation, and then has the finding itself.
     let names = snapshot.health.of_service.get(key).into_iter().flatten();
@@ -46,9 +46,9 @@ pub(crate) fn misplaced(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
             "The annotation {HEALTH_CHECK} of Endpoints {} is ignored: only EndpointSlices are checked.",
             key.1
         );
-        found.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::ConvertEndpoints));
+        findings.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::ConvertEndpoints));
     }
-    found
+    findings
 }
 
 fn label<'a>(slice: &'a EndpointSlice, key: &str) -> Option<&'a str> {
@@ -102,11 +102,11 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     }
     let endpoints = || slice.endpoints.iter().flatten();
     let cidrs = snapshot.health.cidrs.as_deref();
-    let refused = addresses(slice).filter_map(|address| {
+    let never_probed = addresses(slice).filter_map(|address| {
         let why = refusal(address, cidrs.unwrap_or_default())?;
         (cidrs.is_some() || why != Refusal::NotAllowed).then(|| format!("{address} {why}"))
     });
-    let refused = listed(refused);
+    let never_probed = listed(never_probed);
     let latest = |reasons: &[&str]| latest(snapshot, key, slice, reasons);
     let quoted =
         |event: &EventFacts| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
@@ -114,26 +114,30 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
         latest(&[reason, "HealthCheckResumed"]).map(|event| Code::EndpointNotProbed.warning(quoted(event)))
     };
 
-    let mut found = unchecked_copies(snapshot, key, slice);
-    if refused.is_empty() {
-        found.extend(not_probed("HealthCheckAddressNotAllowed"));
+    let mut findings = unchecked_copies(snapshot, key, slice);
+    if never_probed.is_empty() {
+        findings.extend(not_probed("HealthCheckAddressNotAllowed"));
     } else {
-        found
-            .push(Code::EndpointNotProbed.warning(format!("EndpointSlice {name}: never probed: {refused}.")));
+        findings.push(
+            Code::EndpointNotProbed.warning(format!("EndpointSlice {name}: never probed: {never_probed}.")),
+        );
     }
-    found.extend(not_probed("HealthCheckLimited"));
-    found.extend(not_probed("HealthCheckImpossible").map(|own| own.with_fix(Fix::HealthControllerPod)));
-    let has_unready =
-        endpoints().any(|one| one.conditions.as_ref().is_some_and(|own| own.ready == Some(false)));
+    findings.extend(not_probed("HealthCheckLimited"));
+    findings.extend(
+        not_probed("HealthCheckImpossible").map(|finding| finding.with_fix(Fix::HealthControllerPod)),
+    );
+    let has_unready = endpoints().any(|endpoint| {
+        endpoint.conditions.as_ref().is_some_and(|conditions| conditions.ready == Some(false))
+    });
     match latest(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {
         // By default, endpoints stay ready if all of them are unhealthy, so their conditions do not show the failure.
         Some(event) if event.reason == "AllEndpointsUnhealthy" => {
-            found.push(Code::AllEndpointsUnhealthy.problem(quoted(event)));
+            findings.push(Code::AllEndpointsUnhealthy.problem(quoted(event)));
         }
-        Some(event) if has_unready => found.push(Code::EndpointUnhealthy.warning(quoted(event))),
+        Some(event) if has_unready => findings.push(Code::EndpointUnhealthy.warning(quoted(event))),
         _ => {}
     }
-    found
+    findings
 }
 
 /// The slice's latest Event with one of these reasons, if it is a warning that still applies.
@@ -146,9 +150,9 @@ fn latest<'a>(
     // A manifest has no UID, and the Events of the slice that it replaces describe an earlier state.
     let uid = slice.metadata.uid.as_deref()?;
     let events = snapshot.health.events.get(key)?.iter();
-    let own = events.filter(|event| event.slice_uid == uid && reasons.contains(&&*event.facts.reason));
+    let relevant = events.filter(|event| event.slice_uid == uid && reasons.contains(&&*event.details.reason));
     // Times are whole seconds, but the names end in nanoseconds.
-    let event = &own.max_by_key(|event| (&event.facts.time, &event.name))?.facts;
+    let event = &relevant.max_by_key(|event| (&event.details.time, &event.name))?.details;
     // A fault can end without an Event while no controller runs, but its warning is then no longer repeated.
     let age = snapshot.now - event.time.parse::<k8s_openapi::jiff::Timestamp>().ok()?.as_second();
     let is_repeated = age <= REPEAT_WARNINGS.as_secs().cast_signed() + SLACK_SECONDS;

@@ -74,17 +74,17 @@ impl<'a> Isolation<'a> {
     }
 }
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
-    let mut own = Vec::new();
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
+    let mut per_application = Vec::new();
     for app in &case.applications {
-        ingress(case, app, &mut own);
+        ingress(case, app, &mut per_application);
     }
-    own.sort_by_key(Finding::rank);
-    own.dedup_by_key(|finding| finding.reason);
-    found.extend(own);
+    per_application.sort_by_key(Finding::rank);
+    per_application.dedup_by_key(|finding| finding.reason);
+    findings.extend(per_application);
 }
 
-fn ingress(case: &Case<'_, '_>, app: &Application<'_>, found: &mut Vec<Finding>) {
+fn ingress(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Finding>) {
     let policies = &case.lookup.policies;
     if let Some(egress) = Isolation::of(policies, app, |policy| policy.egress.as_ref())
         .filter(|egress| !egress.allows_dns(app.namespace))
@@ -94,13 +94,13 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, found: &mut Vec<Finding>)
             egress.subject("allows", "allow"),
             app.name()
         ));
-        found.push(absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, finding));
+        findings.push(absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, finding));
     }
     let Some(isolation) = Isolation::of(policies, app, |policy| policy.ingress.as_ref()) else {
         if case.lookup.advice
             && !case.snapshot.related.unreadable.iter().any(|(kind, _)| *kind == "NetworkPolicy")
         {
-            found.push(
+            findings.push(
                 Code::NoNetworkPolicy
                     .note(format!("No NetworkPolicy in the input restricts traffic to {}.", app.name())),
             );
@@ -125,10 +125,10 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, found: &mut Vec<Finding>)
     if !blocked.is_empty() {
         let subject = isolation.subject("isolates", "isolate");
         let message = format!("{subject} {pod}, and no rule allows {}.", listed(blocked));
-        found.push(blocked_at(case, app, Code::NetworkPolicyBlocks, message));
+        findings.push(blocked_at(case, app, Code::NetworkPolicyBlocks, message));
     }
     if !restricted.is_empty() {
-        found.push(Code::NetworkPolicyRestricts.note(format!(
+        findings.push(Code::NetworkPolicyRestricts.note(format!(
             "{} only these clients to reach {} of {pod}: {}.",
             isolation.subject("allows", "allow"),
             listed(restricted),
@@ -152,7 +152,7 @@ pub(super) fn between(
     let (policies, related) = (&case.lookup.policies, &case.snapshot.related);
     let server = case.applications.first().filter(|_| !client.profile.host_network)?;
     let ports = case.service.ports.iter().zip(service_api::service::ports(case.spec()));
-    let used = ports.filter(|(_, own)| port.is_none_or(|port| own.port == i32::from(port)));
+    let used = ports.filter(|(_, service_port)| port.is_none_or(|port| service_port.port == i32::from(port)));
     let targets: Vec<_> = used.filter_map(|(port, _)| Some((server.target(port)?, port.protocol))).collect();
     let rules_admit = |isolation: &Isolation<'_>, home: &str, other: &Application<'_>| -> Vec<bool> {
         let rules = targets

@@ -7,7 +7,7 @@ use crate::explain::finding::Finding;
 use crate::explain::profile::{Container, Meaning, Program, Setting, bare, image_ports};
 use crate::words::listed;
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let of_ports = case.service.ports.iter().filter_map(|port| {
         case.applications.iter().find_map(|app| {
             let target = app.target(port)?;
@@ -16,22 +16,22 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             if app.is_proven_ready() && server.probes_port(target) && !app.profile.host_network {
                 return None;
             }
-            on_loopback(app, server, target).or_else(|| elsewhere(case, app, server, port, target))
+            on_loopback(app, server, target).or_else(|| on_another_port(case, app, server, port, target))
         })
     });
     // A single setting or command usually determines all ports, so each code is reported once.
     let mut of_ports: Vec<Finding> = of_ports.collect();
     of_ports.sort_by_key(Finding::rank);
     of_ports.dedup_by_key(|finding| finding.reason);
-    found.extend(of_ports);
-    found.extend(case.applications.iter().find_map(|app| probes(case, app)));
+    findings.extend(of_ports);
+    findings.extend(case.applications.iter().find_map(|app| probes(case, app)));
 }
 
 /// Whether a probe or a setting shows that the application listens on a port.
 pub(super) fn is_confirmed(app: &Application<'_>, port: u16) -> bool {
     app.profile.containers.iter().any(|container| {
         (app.is_proven_ready() && container.probes_port(port))
-            || app.configuration(container).own_ports().any(|(_, own)| own == port)
+            || app.configuration(container).own_ports().any(|(_, configured)| configured == port)
     })
 }
 
@@ -55,7 +55,7 @@ fn on_loopback(app: &Application<'_>, server: &Container, target: u16) -> Option
     )
 }
 
-fn elsewhere(
+fn on_another_port(
     case: &Case<'_, '_>,
     app: &Application<'_>,
     server: &Container,
@@ -153,7 +153,7 @@ fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
             || app.configuration(container).mentions(port)
             || image_ports(&container.image).contains(&port)
             || container.ports.is_empty()
-            || case.service.ports.iter().any(|own| app.target(own) == Some(port));
+            || case.service.ports.iter().any(|service_port| app.target(service_port) == Some(port));
         let message = || {
             format!(
                 "{} uses port {port}, but the container declares {}.",

@@ -1,6 +1,6 @@
 //! The findings for a Service. `check`, `explain`, `simulate` and the web UI all get them from here.
 //!
-//! Each child module is a group of rules over one [`Case`]. A rule reads only its Service and at the indexes in
+//! Each child module is a group of rules over one [`Case`]. A rule reads only its Service and the indexes in
 //! [`Lookup`], so checking every Service takes linear time.
 
 pub(crate) mod absence;
@@ -110,10 +110,10 @@ impl<'a> Lookup<'a> {
     /// The workload with this name, ignoring words such as `service` and `deployment`.
     fn workload(&self, namespace: &str, name: &str) -> Option<&Application<'a>> {
         let key = |namespace: &str, name: &str| (namespace.to_owned(), names::words(name).join("-"));
-        let places = self.workloads.get_or_init(|| {
+        let positions = self.workloads.get_or_init(|| {
             self.applications.iter().map(|app| key(app.namespace, app.workload())).zip(0..).collect()
         });
-        self.applications.get(*places.get(&key(namespace, name))?)
+        self.applications.get(*positions.get(&key(namespace, name))?)
     }
 
     fn selects(&self, service: &Key, app: &Application<'_>) -> bool {
@@ -124,7 +124,7 @@ impl<'a> Lookup<'a> {
                 !selector.is_empty()
                     && selector
                         .iter()
-                        .all(|(key, value)| app.labels.get(key).is_some_and(|own| **own == **value))
+                        .all(|(key, value)| app.labels.get(key).is_some_and(|label| **label == **value))
             })
     }
 
@@ -139,13 +139,13 @@ impl<'a> Lookup<'a> {
     /// warning.
     pub(super) fn meant_for(&self, key: &Key) -> impl Iterator<Item = Finding> {
         let from = &self.dangling[self.dangling.partition_point(|found| found.service < Some(key))..];
-        let own = from.iter().take_while(move |found| found.service == Some(key));
-        own.filter(|found| !is_ignored(self.snapshot.ignored_by(&found.object), found.finding.reason)).map(
-            |found| Finding {
+        let related = from.iter().take_while(move |found| found.service == Some(key));
+        related
+            .filter(|found| !is_ignored(self.snapshot.ignored_by(&found.object), found.finding.reason))
+            .map(|found| Finding {
                 severity: found.finding.severity.max(Severity::Warning),
                 ..in_object(&found.object, &found.finding)
-            },
-        )
+            })
     }
 }
 
@@ -187,7 +187,7 @@ impl<'s> Case<'_, 's> {
     }
 
     /// Applies the rule of evidence to a finding about the Service that is based on a missing object.
-    fn lacking(&self, absent: Absent<'_>, finding: Finding) -> Finding {
+    fn weigh_absence(&self, absent: Absent<'_>, finding: Finding) -> Finding {
         absence::weigh(self.snapshot, &ObjectId::service(self.key), absent, finding)
     }
 
@@ -242,42 +242,44 @@ pub(super) fn of_service(
         pods_known,
     };
 
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     // A reference is checked together with the referring object, but reported on the Service.
-    access::references(&case, &mut found);
-    clients::check(&case, &mut found);
+    access::references(&case, &mut findings);
+    clients::check(&case, &mut findings);
     if snapshot.related.is_context(&ObjectId::service(key)) {
-        return found;
+        return findings;
     }
     let of_manifest = snapshot.related.findings.get(&ObjectId::service(key)).into_iter().flatten();
-    found.extend(of_manifest.map(|(finding, _)| finding.clone()));
-    found.extend(unknown_codes(snapshot.ignored_by(&ObjectId::service(key))));
+    findings.extend(of_manifest.map(|(finding, _)| finding.clone()));
+    findings.extend(unknown_codes(snapshot.ignored_by(&ObjectId::service(key))));
     if service.selects_pods() {
-        found.extend(selector::check(&case));
+        findings.extend(selector::check(&case));
     }
     if service.selects_pods() && pods_known {
-        pods::check(&case, &mut found);
-        ports::check(&case, &mut found);
-        listeners::check(&case, &mut found);
-        workloads::check(&case, &mut found);
-        isolation::check(&case, &mut found);
+        pods::check(&case, &mut findings);
+        ports::check(&case, &mut findings);
+        listeners::check(&case, &mut findings);
+        workloads::check(&case, &mut findings);
+        isolation::check(&case, &mut findings);
     }
-    found.extend(nodes::check(&case));
-    endpoints::check(&case, &mut found);
-    found.extend(headless_label::of_service(snapshot, key));
+    findings.extend(nodes::check(&case));
+    endpoints::check(&case, &mut findings);
+    findings.extend(headless_label::of_service(snapshot, key));
     let slices = health::of_service(snapshot, key).into_iter();
-    found.extend(slices.filter(|(id, _)| !snapshot.related.is_from_file(id)).flat_map(|(_, found)| found));
-    found.extend(health::misplaced(snapshot, key));
-    access::check(&case, &mut found);
-    found.extend(clients::deadlock(&case));
-    allocation::check(&case, &mut found);
+    findings.extend(
+        slices.filter(|(id, _)| !snapshot.related.is_from_file(id)).flat_map(|(_, findings)| findings),
+    );
+    findings.extend(health::misplaced(snapshot, key));
+    access::check(&case, &mut findings);
+    findings.extend(clients::deadlock(&case));
+    allocation::check(&case, &mut findings);
     if lookup.advice {
-        advice::check(&case, &mut found);
+        advice::check(&case, &mut findings);
     }
-    causes::drop_effects(&mut found);
-    found.sort_by_cached_key(Finding::rank);
-    found.dedup();
-    found
+    causes::drop_effects(&mut findings);
+    findings.sort_by_cached_key(Finding::rank);
+    findings.dedup();
+    findings
 }
 
 /// The findings for the manifests that provide a Service's backends. `check` lists them under those objects.
@@ -300,7 +302,10 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
         let is_backend = *id.key.1 == *service.name
             || template.is_some_and(|(template, selector)| {
                 template.labels.contain_all(selector)
-                    || template.selector.as_ref().is_some_and(|own| selects(own, selector))
+                    || template
+                        .selector
+                        .as_ref()
+                        .is_some_and(|workload_selector| selects(workload_selector, selector))
             });
         for (finding, _) in findings {
             let may_be_backend = finding.reason == Code::UnknownKind.name()
@@ -343,11 +348,11 @@ fn in_object(id: &ObjectId, finding: &Finding) -> Finding {
 
 fn group_by_ports<'s>(snapshot: &'s Snapshot, service: &Service, pods: &[&'s Pod]) -> Vec<Backends<'s>> {
     let mut groups: Vec<Backends<'s>> = Vec::new();
-    let mut places: HashMap<&[NamedPort], usize> = HashMap::default();
+    let mut positions: HashMap<&[NamedPort], usize> = HashMap::default();
     for pod in pods.iter().copied().filter(|pod| !pod.terminating) {
         let ports = snapshot.ports_of(&service.namespace, pod);
-        let place = *places.entry(ports).or_insert(groups.len());
-        match groups.get_mut(place) {
+        let position = *positions.entry(ports).or_insert(groups.len());
+        match groups.get_mut(position) {
             Some(group) => group.count += 1,
             None => groups.push(Backends { example: pod, ports, count: 1 }),
         }

@@ -8,7 +8,7 @@ use crate::explain::related::Key;
 use crate::explain::snapshot::Snapshot;
 
 /// The maximum number of Services compared per index entry.
-const CANDIDATES: usize = 20;
+const MAX_CANDIDATES: usize = 20;
 
 type Entries<'a> = Vec<(&'a Key, &'a Service)>;
 
@@ -71,22 +71,25 @@ impl<'a> Names<'a> {
     pub(super) fn similar(&self, namespace: &'a str, name: &'a str, port: Option<u16>) -> Option<&'a Key> {
         let wanted = words(name);
         let lists = wanted.iter().chain(&[""]).filter_map(|word| self.words.get(&(namespace, *word)));
-        let scored = lists.flat_map(|list| list.iter().take(CANDIDATES)).filter_map(|(key, service)| {
-            let own = words(&key.1);
+        let scored = lists.flat_map(|list| list.iter().take(MAX_CANDIDATES)).filter_map(|(key, service)| {
+            let candidate = words(&key.1);
             let within =
                 |few: &[&str], many: &[&str]| !few.is_empty() && few.iter().all(|word| many.contains(word));
-            let has_port =
-                port.map(|port| ports(spec_of(service)).iter().any(|own| own.port == i32::from(port)));
+            let has_port = port.map(|port| {
+                ports(spec_of(service)).iter().any(|service_port| service_port.port == i32::from(port))
+            });
             let is_typo = name.len() > 2
                 && name.len().abs_diff(key.1.len()) <= 2
                 && strsim::osa_distance(name, &key.1) <= 1 + usize::from(name.len() > 7);
             let is_variant = match has_port {
                 Some(has) => {
-                    has && (within(&own, &wanted) || within(&wanted, &own) || own.last() == wanted.last())
+                    has && (within(&candidate, &wanted)
+                        || within(&wanted, &candidate)
+                        || candidate.last() == wanted.last())
                 }
-                None => !wanted.is_empty() && own.ends_with(&wanted),
+                None => !wanted.is_empty() && candidate.ends_with(&wanted),
             };
-            (own == wanted || is_variant || (is_typo && has_port != Some(false)))
+            (candidate == wanted || is_variant || (is_typo && has_port != Some(false)))
                 .then(|| (strsim::osa_distance(name, &key.1), *key))
         });
         scored.min().map(|(_, key)| key)

@@ -12,7 +12,7 @@ use crate::explain::related::ObjectId;
 use crate::explain::snapshot::Snapshot;
 
 /// The maximum number of overlaps that one finding names. A ServiceCIDR can overlap the pod network of every Node.
-const NAMED: usize = 3;
+const MAX_NAMED: usize = 3;
 
 /// One finding for each CIDR and each node port range that has an overlap.
 pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
@@ -50,9 +50,9 @@ pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
 }
 
 fn summary(overlaps: &[String]) -> String {
-    let named = overlaps[..overlaps.len().min(NAMED)].join(", and ");
-    if overlaps.len() > NAMED {
-        format!("{named} (`ranges` lists {} more)", overlaps.len() - NAMED)
+    let named = overlaps[..overlaps.len().min(MAX_NAMED)].join(", and ");
+    if overlaps.len() > MAX_NAMED {
+        format!("{named} (`ranges` lists {} more)", overlaps.len() - MAX_NAMED)
     } else {
         named
     }

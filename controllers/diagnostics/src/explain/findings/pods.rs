@@ -9,13 +9,13 @@ use crate::explain::related::ObjectId;
 use crate::explain::report::{PodState, PodVerdict};
 use crate::words::{counted, listed};
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let pods = &case.explanation.pods;
-    found.extend(readiness(case));
+    findings.extend(readiness(case));
     let lost: Vec<&String> =
         pods.iter().filter(|pod| pod.reason == Reason::NodeUnknown).map(|pod| &pod.name).collect();
     if !lost.is_empty() {
-        found.push(
+        findings.push(
             Code::NodeUnknown
                 .warning(format!("Pods are bound to nodes that do not exist: {}.", listed(lost))),
         );
@@ -25,12 +25,13 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         if case.explanation.counts.ready > 0
             && !verdicts.any(|of| of.family == *family && of.state == PodState::Ready)
         {
-            found.push(Code::NoEndpointsOfFamily.warning(format!("No ready pod has an {family} address.")));
+            findings
+                .push(Code::NoEndpointsOfFamily.warning(format!("No ready pod has an {family} address.")));
         }
     }
-    found.extend(host_names(case));
-    found.extend(restarts(case));
-    found.extend(mixed_releases(case));
+    findings.extend(host_names(case));
+    findings.extend(restarts(case));
+    findings.extend(mixed_releases(case));
 }
 
 fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
@@ -60,10 +61,12 @@ fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
 /// Returns the reason from the pod's status and its latest warning Event, because only an Event explains why a probe or a mount fails.
 fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     let id = ObjectId { kind: "Pod".to_owned(), key: (case.key.0.clone(), pod.name.clone()) };
-    let own = pod.message.trim_end_matches('.');
+    let from_status = pod.message.trim_end_matches('.');
     match case.snapshot.warnings.get(&id).filter(|event| !pod.message.contains(&event.message)) {
-        Some(event) => format!("{own}; last warning: {}", event.message.trim_end().trim_end_matches('.')),
-        None => own.to_owned(),
+        Some(event) => {
+            format!("{from_status}; last warning: {}", event.message.trim_end().trim_end_matches('.'))
+        }
+        None => from_status.to_owned(),
     }
 }
 
@@ -98,9 +101,9 @@ fn mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
     let key = ["app.kubernetes.io/instance", "release"].into_iter().find(|key| first.get(key).is_some())?;
     let releases = case.pods.iter().filter_map(|pod| case.labels_of(pod)?.get(key));
     // A Service that does not belong to one release may span several on purpose.
-    let own = case.service.labels.get(key)?;
-    let mixed =
-        releases.clone().any(|release| release == own) && releases.clone().any(|release| release != own);
+    let service_release = case.service.labels.get(key)?;
+    let mixed = releases.clone().any(|release| release == service_release)
+        && releases.clone().any(|release| release != service_release);
     mixed.then(|| {
         Code::MixedBackends.warning(format!(
             "The selector omits {key}, so it matches the pods of several releases: {}.",

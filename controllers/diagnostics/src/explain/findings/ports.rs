@@ -6,7 +6,7 @@
 use super::{Application, Backends, Case, listeners};
 use crate::cache::{NamedPort, ServicePort, TargetPort};
 use crate::explain::code::Code;
-use crate::explain::details::{describe_port, spelt};
+use crate::explain::details::{describe_port, format_port};
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::target_ports;
@@ -16,16 +16,16 @@ use crate::words::{counted, listed};
 const SIDECAR_WORDS: [&str; 5] = ["dapr", "envoy", "istio", "linkerd", "proxy"];
 const SIDECAR_PORTS: [i32; 6] = [3500, 4191, 15020, 15021, 15090, 20200];
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for (port, spec) in case.service.ports.iter().zip(service_api::service::ports(case.spec())) {
-        found.extend(mismatch(case, port, spec.port));
-        found.extend(shadowed(case, port));
-        found.extend(crossed(case, port, spec.port));
+        findings.extend(mismatch(case, port, spec.port));
+        findings.extend(shadowed(case, port));
+        findings.extend(crossed(case, port, spec.port));
         let mut targets = case.backends.iter().filter_map(|group| target_ports::number(port, group.ports));
         if case.explanation.service.headless
             && let Some(target) = targets.find(|target| *target != spec.port)
         {
-            found.push(Code::HeadlessPortMapping.note(format!(
+            findings.push(Code::HeadlessPortMapping.note(format!(
                 "A headless Service does not translate port {} to {target}: clients connect to the pods directly.",
                 spec.port
             )));
@@ -45,19 +45,20 @@ fn serves(port: &ServicePort, declared: &NamedPort) -> bool {
 }
 
 fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
-    let (having, lacking): (Vec<&Backends<'_>>, Vec<_>) =
+    let (with_port, without_port): (Vec<&Backends<'_>>, Vec<_>) =
         case.backends.iter().partition(|group| group.ports.iter().any(|declared| serves(port, declared)));
-    let group = lacking.iter().find(|group| !group.ports.is_empty()).or(lacking.first())?;
+    let group = without_port.iter().find(|group| !group.ports.is_empty()).or(without_port.first())?;
     let (pod, protocol) = (case.name_of(group.example), port.protocol.name());
     let declared = match group.ports {
         [] => "no ports".to_owned(),
         ports => format!("only {}", listed(ports.iter().map(describe_port))),
     };
     let count = |groups: &[&Backends<'_>]| groups.iter().map(|group| group.count).sum::<usize>();
-    let share = format!("{} of {}", count(&lacking), counted(count(&lacking) + count(&having), "pod"));
+    let share =
+        format!("{} of {}", count(&without_port), counted(count(&without_port) + count(&with_port), "pod"));
     let other_protocol = group.ports.iter().find(|declared| is_target(port, declared));
     let gets_sidecars = case.snapshot.related.gets_sidecars(&case.service.namespace, &group.example.name);
-    Some(match (&port.target, having.is_empty(), other_protocol) {
+    Some(match (&port.target, with_port.is_empty(), other_protocol) {
         (TargetPort::Name(name), true, None) if gets_sidecars => {
             let message = format!(
                 "Port {number} targets the {protocol} port named \"{name}\", but {pod} declares {declared}. An injected sidecar may add it."
@@ -76,7 +77,7 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
             let message = format!(
                 "Port {number} targets the {protocol} port named \"{name}\", which is missing on {share}: {pod} declares {declared}."
             );
-            if is_selected_by_mistake(case, port, group, &having) {
+            if is_selected_by_mistake(case, port, group, &with_port) {
                 Code::MixedBackends.warning(message)
             } else {
                 Code::NamedPortMissing.warning(message).with_fix(Fix::PortOnSomePods)
@@ -100,7 +101,7 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
                 code.warning(format!("{message} port and targetPort may be swapped."))
             } else if gets_sidecars && SIDECAR_PORTS.contains(target) {
                 code.note(format!("{message} An injected sidecar may listen there."))
-            } else if case.service.ports.iter().any(|other| group.ports.iter().any(|own| serves(other, own))) {
+            } else if case.service.ports.iter().any(|other| group.ports.iter().any(|declared| serves(other, declared))) {
                 // Further ports, as for metrics, are often left undeclared.
                 code.note(message)
             } else {
@@ -115,7 +116,7 @@ fn is_selected_by_mistake(
     case: &Case<'_, '_>,
     port: &ServicePort,
     group: &Backends<'_>,
-    having: &[&Backends<'_>],
+    with_port: &[&Backends<'_>],
 ) -> bool {
     let workload = |group: &Backends<'_>| {
         Application::of(case.snapshot, &case.service.namespace, &group.example.name).map(|app| app.workload())
@@ -128,7 +129,7 @@ fn is_selected_by_mistake(
     // A Service may lead each of its ports to other pods.
     let has_any_port =
         case.service.ports.iter().any(|port| group.ports.iter().any(|declared| is_target(port, declared)));
-    !has_any_port && !having.iter().any(is_variant_of)
+    !has_any_port && !with_port.iter().any(is_variant_of)
 }
 
 /// A name that two containers of one pod give to different ports.
@@ -154,7 +155,7 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
     let message = |why: &str| {
         format!(
             "Port {} targets {} of {}, {why}.",
-            spelt(&port.name, &number.to_string(), port.protocol.name()),
+            format_port(&port.name, &number.to_string(), port.protocol.name()),
             describe_port(reached),
             case.name_of(group.example)
         )
@@ -169,7 +170,7 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
             .then(|| Code::PortsCrossed.note(message("but a Service does not terminate TLS")));
     }
     let is_auxiliary = |name: &str| ["metric", "health", "prom"].iter().any(|word| name.contains(word));
-    let meant = group
+    let intended = group
         .ports
         .iter()
         .filter(|other| other.number != reached.number && other.protocol == port.protocol)
@@ -179,13 +180,14 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
         && (is_auxiliary(&case.key.1) || !(is_auxiliary(&reached.name) || is_auxiliary(&port.name)));
     let same_container = |app: &Application<'_>| {
         app.profile.containers.iter().any(|container| {
-            [meant, reached]
+            [intended, reached]
                 .iter()
-                .all(|port| container.ports.iter().any(|own| i32::from(*own) == port.number))
+                .all(|port| container.ports.iter().any(|declared| i32::from(*declared) == port.number))
         })
     };
-    let swapped = case.service.ports.iter().any(|other| other.name == reached.name && serves(other, meant));
-    let message = message(&format!("which also has {}", describe_port(meant)));
+    let swapped =
+        case.service.ports.iter().any(|other| other.name == reached.name && serves(other, intended));
+    let message = message(&format!("which also has {}", describe_port(intended)));
     if is_dedicated {
         None
     } else if swapped || is_auxiliary(&reached.name) != is_auxiliary(&port.name) {

@@ -19,7 +19,7 @@ use crate::text::{Labels, Text};
 use crate::words::listed;
 
 /// The maximum number of candidates scored per index entry. This limits the cost of a suggestion, and never suppresses the finding itself.
-const CANDIDATES: usize = 50;
+const MAX_CANDIDATES: usize = 50;
 
 /// Pods with the same labels, or a workload's pod template.
 struct Candidate<'a> {
@@ -74,48 +74,48 @@ impl<'a> LabelIndex<'a> {
         index
             .all
             .sort_by_key(|candidate| (candidate.namespace, candidate.template.is_some(), candidate.name));
-        for (place, candidate) in index.all.iter().enumerate() {
-            index.by_namespace.entry(candidate.namespace).or_default().push(place);
+        for (position, candidate) in index.all.iter().enumerate() {
+            index.by_namespace.entry(candidate.namespace).or_default().push(position);
             if candidate.template.is_some() {
                 let folder = snapshot.related.directory_of(&candidate.id());
-                index.by_folder.entry((candidate.namespace, folder)).or_default().push(place);
+                index.by_folder.entry((candidate.namespace, folder)).or_default().push(position);
             }
             for (key, value) in candidate.labels.iter() {
-                index.by_value.entry((candidate.namespace, value)).or_default().push(place);
-                index.by_label.entry((key, value)).or_default().push(place);
+                index.by_value.entry((candidate.namespace, value)).or_default().push(position);
+                index.by_label.entry((key, value)).or_default().push(position);
             }
         }
         for (namespace, name) in snapshot.services.keys() {
             let selector =
                 snapshot.index.service(namespace, name).and_then(|service| service.selector.as_ref());
-            for place in selector.map(|selector| index.matching(namespace, selector)).unwrap_or_default() {
-                index.all[place].has_service = true;
+            for position in selector.map(|selector| index.matching(namespace, selector)).unwrap_or_default() {
+                index.all[position].has_service = true;
             }
         }
         index
     }
 
-    fn at(&self, places: Option<&'a Vec<usize>>) -> impl Iterator<Item = &Candidate<'a>> {
-        places.into_iter().flatten().map(|place| &self.all[*place])
+    fn at(&self, positions: Option<&'a Vec<usize>>) -> impl Iterator<Item = &Candidate<'a>> {
+        positions.into_iter().flatten().map(|position| &self.all[*position])
     }
 
     /// The positions of the candidates that a selector matches in a namespace.
     fn matching(&self, namespace: &'a str, selector: &'a Labels) -> Vec<usize> {
         let lists = selector.iter().map(|(_, value)| self.by_value.get(&(namespace, &**value)));
-        let shortest = lists.min_by_key(|places| places.map_or(0, Vec::len)).flatten();
+        let shortest = lists.min_by_key(|positions| positions.map_or(0, Vec::len)).flatten();
         shortest
             .into_iter()
             .flatten()
             .copied()
-            .filter(|place| self.all[*place].labels.contain_all(selector))
+            .filter(|position| self.all[*position].labels.contain_all(selector))
             .collect()
     }
 
     /// A candidate that the selector matches in any namespace.
     fn anywhere(&'a self, selector: &'a Labels) -> Option<&'a Candidate<'a>> {
         let lists = selector.iter().map(|(key, value)| self.by_label.get(&(&**key, &**value)));
-        let shortest = lists.min_by_key(|places| places.map_or(0, Vec::len))?;
-        self.at(shortest).take(CANDIDATES).find(|other| other.labels.contain_all(selector))
+        let shortest = lists.min_by_key(|positions| positions.map_or(0, Vec::len))?;
+        self.at(shortest).take(MAX_CANDIDATES).find(|other| other.labels.contain_all(selector))
     }
 
     /// The candidates worth comparing with a Service, the most similar first.
@@ -130,7 +130,7 @@ impl<'a> LabelIndex<'a> {
         let lists = values
             .map(|value| self.by_value.get(&(namespace, value)))
             .chain([self.by_namespace.get(namespace), self.by_folder.get(&(namespace, folder))]);
-        let candidates = lists.flat_map(|places| self.at(places).take(CANDIDATES));
+        let candidates = lists.flat_map(|positions| self.at(positions).take(MAX_CANDIDATES));
         let mut scored: Vec<_> = candidates.map(|other| (similarity(selector, name, other), other)).collect();
         scored.sort_by_key(|(score, _)| Reverse(*score));
         scored
@@ -150,7 +150,7 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let mut finding = match index.matching(&case.key.0, selector).first().map(|place| &index.all[*place]) {
         Some(Candidate { template: Some(template), description, .. }) => {
             let finding = without_replicas(&related.qualified(&case.key.0, description), template);
-            if template.stored { finding } else { case.lacking(Absent::Autoscaler, finding) }
+            if template.stored { finding } else { case.weigh_absence(Absent::Autoscaler, finding) }
         }
         _ => without_match(case, index, selector)?,
     };
@@ -194,7 +194,8 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     };
     let unverified = |cause: String| Some(Code::NoPods.note(cause).with_fix(Fix::CheckOnCluster));
     let labels: Vec<_> = selector.iter().map(|(key, value)| (&**key, &**value)).collect();
-    let lacking = |workload, finding| Some(case.lacking(Absent::Pods { labels: &labels, workload }, finding));
+    let without_pods =
+        |workload, finding| Some(case.weigh_absence(Absent::Pods { labels: &labels, workload }, finding));
     let fits = nearby.iter().map(|(score, other)| fit(case, selector, *score, other));
     let best_fit = fits.max().unwrap_or(Fit::None);
 
@@ -202,9 +203,10 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     if let Some(other) = elsewhere.filter(|_| best_fit < Fit::Certain || case.snapshot.knows(Kind::Pod)) {
         let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
         let workload = describe(other);
-        let place = other.namespace;
-        let cause =
-            format!("It matches {workload} in namespace {place}, but the Service is in {namespace}.{hint}");
+        let other_namespace = other.namespace;
+        let cause = format!(
+            "It matches {workload} in namespace {other_namespace}, but the Service is in {namespace}.{hint}"
+        );
         if related.assumes_namespace(&id) || related.assumes_namespace(&other.id()) {
             return unverified(format!(
                 "{cause} One of them has no namespace, so both may be applied to the same one."
@@ -215,7 +217,10 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
             (false, false) => Fit::None,
             _ => Fit::Possible,
         };
-        return lacking(best_fit.max(others_fit), Code::NoPods.problem(cause).with_fix(Fix::SameNamespace));
+        return without_pods(
+            best_fit.max(others_fit),
+            Code::NoPods.problem(cause).with_fix(Fix::SameNamespace),
+        );
     }
     if let Some((_, other)) = intended.or(nearby.first()).filter(|_| case.is_new() || !case.pods_known)
         && labels_itself(case, selector, other)
@@ -227,7 +232,7 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     {
         return None;
     }
-    lacking(best_fit, Code::NoPods.problem(hint))
+    without_pods(best_fit, Code::NoPods.problem(hint))
 }
 
 /// How strongly the input suggests that the Service is meant for a workload.
@@ -235,8 +240,8 @@ fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'
     let is_alongside = case.snapshot.related.are_alongside(&ObjectId::service(case.key), &other.id());
     let is_typo = score > NEAR * selector.iter().len();
     let is_namesake = names::words(other.name) == names::words(&case.key.1);
-    let has_port = other.template.is_some_and(|own| has_target(case, own));
-    let may_have_port = has_port || other.template.is_some_and(|own| own.ports.is_empty());
+    let has_port = other.template.is_some_and(|template| has_target(case, template));
+    let may_have_port = has_port || other.template.is_some_and(|template| template.ports.is_empty());
     let is_certain = if is_alongside {
         is_typo || is_obvious(case, selector, score, other)
     } else {
@@ -258,16 +263,18 @@ fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'
 /// match the template either.
 fn is_rejected_for_labels(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
     let id = other.id();
-    let own = other.template.and_then(|template| template.selector.as_ref());
+    let workload_selector = other.template.and_then(|template| template.selector.as_ref());
     case.snapshot.related.are_alongside(&id, &ObjectId::service(case.key))
-        && own.is_some_and(|own| selects(own, selector) && !selects(own, other.labels))
+        && workload_selector.is_some_and(|workload_selector| {
+            selects(workload_selector, selector) && !selects(workload_selector, other.labels)
+        })
 }
 
 /// Whether a template declares a target port of the Service.
 fn has_target(case: &Case<'_, '_>, template: &Template) -> bool {
     let mut targets =
         case.service.ports.iter().filter_map(|port| target_ports::number(port, &template.ports));
-    targets.any(|target| template.ports.iter().any(|own| own.number == target))
+    targets.any(|target| template.ports.iter().any(|port| port.number == target))
 }
 
 /// Whether a workload has no Service, and its labels, its name or its ports suggest this one.
@@ -275,7 +282,7 @@ fn is_obvious(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Cand
     other.lacks_service()
         && (2 * score > EXACT * selector.iter().len()
             || names::words(other.name) == names::words(&case.key.1)
-            || (!case.pods_known && other.template.is_some_and(|own| has_target(case, own))))
+            || (!case.pods_known && other.template.is_some_and(|template| has_target(case, template))))
 }
 
 /// Whether pods lack only labels that they may add at run time, as replicated databases do after an election.

@@ -12,13 +12,13 @@ const VARIANT_LABELS: [&str; 6] =
 const IDENTITY_LABELS: [&str; 6] =
     ["app", "app.kubernetes.io/name", "component", "app.kubernetes.io/component", "tier", "role"];
 
-pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
-    found.extend(namesake(case));
-    if !found
+pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
+    findings.extend(namesake(case));
+    if !findings
         .iter()
         .any(|finding| [Code::MixedBackends.name(), Code::NamedPortMissing.name()].contains(&finding.reason))
     {
-        found.extend(mixed(case).or_else(|| hook(case)));
+        findings.extend(mixed(case).or_else(|| hook(case)));
     }
 }
 
@@ -28,17 +28,17 @@ fn namesake(case: &Case<'_, '_>) -> Option<Finding> {
     if selected.workload() == case.key.1 || !case.snapshot.has_all_services() {
         return None;
     }
-    let meant = lookup
+    let intended = lookup
         .workload(&case.key.0, &case.key.1)
         .filter(|app| !app.is_job() && !lookup.selects(case.key, app))?;
-    let is_copy = meant.workload() != selected.workload()
-        && lookup.services_of(meant).next().is_none()
+    let is_copy = intended.workload() != selected.workload()
+        && lookup.services_of(intended).next().is_none()
         && lookup.services_of(selected).nth(1).is_some();
     is_copy.then(|| {
         Code::WrongWorkload.warning(format!(
             "The selector matches {}, which has another Service, while no Service selects {}.",
             selected.name(),
-            meant.name()
+            intended.name()
         ))
     })
 }

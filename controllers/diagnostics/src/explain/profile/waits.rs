@@ -32,11 +32,11 @@ fn of_step(step: &str) -> Option<Wait> {
     })?;
     let (arguments, resolves_only) = (words.collect::<Vec<_>>(), RESOLVE.contains(&program));
     let is_port = |word: &str| word.parse::<u16>().is_ok();
-    let host = arguments.iter().enumerate().find_map(|(place, word)| {
+    let host = arguments.iter().enumerate().find_map(|(position, word)| {
         let address = word.split_once("://").map_or(*word, |(_, rest)| rest);
         let is_host = word.contains(':')
-            || matches!(arguments[..place], [.., "-h" | "--host"])
-            || (program.starts_with("nc") && arguments.get(place + 1).is_some_and(|next| is_port(next)))
+            || matches!(arguments[..position], [.., "-h" | "--host"])
+            || (program.starts_with("nc") && arguments.get(position + 1).is_some_and(|next| is_port(next)))
             || (resolves_only && *word != "hosts");
         let host = address.split('/').next()?.rsplit('@').next()?.split(':').next()?;
         (is_host && host.starts_with(|c: char| c.is_ascii_lowercase())).then_some(host)

@@ -182,7 +182,8 @@ impl Snapshot {
     /// Whether any Service has the condition Announced set to true.
     #[must_use]
     pub fn expects_announcers(&self) -> bool {
-        let mut conditions = self.services.values().filter_map(|own| condition(own, ANNOUNCED_CONDITION));
+        let mut conditions =
+            self.services.values().filter_map(|service| condition(service, ANNOUNCED_CONDITION));
         conditions.any(|announced| announced.status == "True")
     }
 
@@ -196,7 +197,9 @@ impl Snapshot {
     #[must_use]
     pub fn has_load_balancers(&self) -> bool {
         let mut all = self.services.iter();
-        all.any(|(key, own)| is_load_balancer(own) && !self.related.is_context(&ObjectId::service(key)))
+        all.any(|(key, service)| {
+            is_load_balancer(service) && !self.related.is_context(&ObjectId::service(key))
+        })
     }
 
     /// Whether a manifest defines a ServicePool or a NodePortRange, whose rules apply to every namespace.

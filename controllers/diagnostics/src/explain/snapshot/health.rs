@@ -33,7 +33,7 @@ pub(crate) struct Health {
 pub(crate) struct SliceEvent {
     pub name: String,
     pub slice_uid: String,
-    pub facts: EventFacts,
+    pub details: EventFacts,
 }
 
 /// The ready addresses of a slice or an Endpoints object that has no health check.

@@ -99,7 +99,7 @@ impl Subject {
 
     /// Whether objects of this namespace are kept in full.
     fn is_in(&self, namespace: &str) -> bool {
-        self.namespace().is_none_or(|own| own == namespace)
+        self.namespace().is_none_or(|subject| subject == namespace)
     }
 
     fn is_address(&self, text: &str) -> bool {
@@ -114,14 +114,14 @@ impl Subject {
     /// Whether the subject includes, or may include, the Service of this name.
     fn concerns(&self, namespace: &str, service: &str) -> bool {
         match self {
-            Self::Service { namespace: own, name } => own == namespace && name == service,
+            Self::Service { namespace: subject, name } => subject == namespace && name == service,
             _ => self.is_in(namespace),
         }
     }
 }
 
 /// The namespace and name of the object that a history or an Event describes. A cluster-scoped object has an empty namespace.
-pub(super) type Told = (String, String);
+pub(super) type HistoryKey = (String, String);
 
 /// The state of a cluster, limited to the objects and details that the subject needs.
 #[derive(Debug, Default)]
@@ -137,8 +137,8 @@ pub struct Snapshot {
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
     /// The history of changes, keyed by the object that it describes and by the kind and name of the changed object.
-    pub(super) histories: BTreeMap<(Told, String), HistoryWire>,
-    pub(super) events: BTreeMap<Told, Vec<EventFacts>>,
+    pub(super) histories: BTreeMap<(HistoryKey, String), HistoryWire>,
+    pub(super) events: BTreeMap<HistoryKey, Vec<EventFacts>>,
     /// The latest warning Event of each pod, and of each Service or its Endpoints.
     pub(super) warnings: BTreeMap<ObjectId, EventFacts>,
     /// The names of the slices in `foreign`, by Service.
@@ -226,10 +226,10 @@ impl Snapshot {
     pub fn selected(&self) -> Vec<String> {
         let Subject::Selected { kind, namespace, selector } = &self.subject else { return Vec::new() };
         if *kind == Kind::Service {
-            let own = self.services.iter().filter(|((own, _), _)| own == namespace);
+            let in_namespace = self.services.iter().filter(|((candidate, _), _)| candidate == namespace);
             let labels = |service: &Service| service.metadata.labels.clone().unwrap_or_default();
-            let meets = own.filter(|(_, service)| selector.matches(&labels(service)));
-            return meets.map(|((_, name), _)| name.clone()).collect();
+            let selected = in_namespace.filter(|(_, service)| selector.matches(&labels(service)));
+            return selected.map(|((_, name), _)| name.clone()).collect();
         }
         let Some(space) = self.index.namespace(namespace) else { return Vec::new() };
         let matching = space.pods.by_labels().filter(|(labels, _)| selects(selector, labels));
@@ -245,10 +245,11 @@ impl Snapshot {
         let Some(service) = self.services.get(&key) else { return (Vec::new(), Vec::new()) };
         let spec = spec_of(service);
         let addresses = cluster_ips(spec).iter().filter_map(|ip| ip.parse().ok()).collect();
-        let own = ports(spec).iter().filter_map(|port| port.node_port).chain(spec.health_check_node_port);
-        let own: BTreeSet<u16> =
-            own.filter_map(|port| u16::try_from(port).ok().filter(|port| *port != 0)).collect();
-        (addresses, own.into_iter().collect())
+        let node_ports =
+            ports(spec).iter().filter_map(|port| port.node_port).chain(spec.health_check_node_port);
+        let node_ports: BTreeSet<u16> =
+            node_ports.filter_map(|port| u16::try_from(port).ok().filter(|port| *port != 0)).collect();
+        (addresses, node_ports.into_iter().collect())
     }
 
     /// Whether a Service is waiting for a cluster IP or a node port.
@@ -288,7 +289,7 @@ impl Snapshot {
                 let object: IPAddress = read(json)?;
                 if let Some(ip) = object.metadata.name.as_deref().and_then(|name| name.parse().ok()) {
                     if self.subject == Subject::Address(ip) {
-                        self.remember(("", &ip.to_string()), "IPAddress", &ip.to_string(), json)?;
+                        self.record_history(("", &ip.to_string()), "IPAddress", &ip.to_string(), json)?;
                     }
                     self.addresses.insert(ip, object);
                 }
@@ -297,8 +298,8 @@ impl Snapshot {
             Kind::ServiceCidr => {
                 let object: ServiceCIDR = read(json)?;
                 let name = object.metadata.name.clone().unwrap_or_default();
-                if matches!(&self.subject, Subject::Cidr(asked) if *asked == name) {
-                    self.remember(("", &name), "ServiceCIDR", &name, json)?;
+                if matches!(&self.subject, Subject::Cidr(subject) if *subject == name) {
+                    self.record_history(("", &name), "ServiceCIDR", &name, json)?;
                 }
                 self.cidrs.retain(|known| known.metadata.name != object.metadata.name);
                 self.cidrs.push(object);
@@ -309,7 +310,7 @@ impl Snapshot {
                 let name = object.metadata.name.clone().unwrap_or_default();
                 if matches!(self.subject, Subject::NodePort(port) if port_of(&name) == Some(port)) {
                     let port = port_of(&name).unwrap_or_default().to_string();
-                    self.remember(("", &port), "NodePort", &name, json)?;
+                    self.record_history(("", &port), "NodePort", &name, json)?;
                 }
                 self.node_ports.insert(name, object);
                 Ok(())
@@ -351,16 +352,16 @@ impl Snapshot {
         if concerned {
             self.index.apply_service(&wire);
             // The Service's history is also the history of its addresses and node ports.
-            let told = match self.subject {
+            let described = match self.subject {
                 Subject::Address(ip) => claims::has(&object, Value::Address(ip)).then(|| ip.to_string()),
                 Subject::NodePort(port) => claims::has(&object, Value::Port(port)).then(|| port.to_string()),
                 _ => None,
             };
-            if let Some(told) = told {
-                self.remember(("", &told), "Service", &format!("{}/{}", key.0, key.1), json)?;
+            if let Some(described) = described {
+                self.record_history(("", &described), "Service", &format!("{}/{}", key.0, key.1), json)?;
             }
             if self.service_details {
-                self.remember((&key.0, &key.1), "Service", &key.1, json)?;
+                self.record_history((&key.0, &key.1), "Service", &key.1, json)?;
             }
         }
         self.services.insert(key, object);
@@ -381,14 +382,19 @@ impl Snapshot {
         let key = (meta.namespace.clone(), meta.name.clone());
         match &self.subject {
             Subject::Slice { name, .. } if *name == key.1 => {
-                self.remember((&key.0, &key.1), "EndpointSlice", &key.1, json)?;
+                self.record_history((&key.0, &key.1), "EndpointSlice", &key.1, json)?;
             }
             _ if self.service_details => {
-                self.remember((&key.0, service), "EndpointSlice", &key.1, json)?;
+                self.record_history((&key.0, service), "EndpointSlice", &key.1, json)?;
             }
             _ => {}
         }
-        if wire.endpoints.iter().flat_map(|own| &own.addresses).any(|ip| self.subject.is_address(ip)) {
+        if wire
+            .endpoints
+            .iter()
+            .flat_map(|endpoint| &endpoint.addresses)
+            .any(|ip| self.subject.is_address(ip))
+        {
             self.listed_in.insert((key.0.clone(), service.to_owned()), format!("EndpointSlice {}", key.1));
         }
         self.health.add_slice(&wire, service, json);
@@ -416,13 +422,13 @@ impl Snapshot {
         let subsets = wire.subsets.iter().map(|subset| routing(subset, &mut self.index.shared));
         self.subsets.insert(key.clone(), subsets.collect());
         let mut addresses =
-            wire.subsets.iter().flat_map(|own| own.addresses.iter().chain(&own.not_ready_addresses));
+            wire.subsets.iter().flat_map(|subset| subset.addresses.iter().chain(&subset.not_ready_addresses));
         if addresses.any(|address| self.subject.is_address(&address.ip)) {
             self.listed_in.insert(key.clone(), format!("Endpoints {}", key.1));
         }
         self.health.add_endpoints(&wire);
         if self.service_details {
-            self.remember((&key.0, &key.1), "Endpoints", &key.1, json)?;
+            self.record_history((&key.0, &key.1), "Endpoints", &key.1, json)?;
         }
         self.published_in.insert(key.0);
         // Unlike the controllers' cache, this keeps all addresses, because it cannot read them again when a selector is removed.
@@ -444,14 +450,15 @@ impl Snapshot {
         };
         let mut wire: EventWire = read(json)?;
         let object = std::mem::take(&mut wire.involved_object);
-        if namespace.is_some_and(|own| object.namespace != *own) {
+        if namespace.is_some_and(|expected| object.namespace != *expected) {
             return Ok(());
         }
-        let own_name = std::mem::take(&mut wire.metadata.name);
+        let event_name = std::mem::take(&mut wire.metadata.name);
         let event = EventFacts::from(wire);
         let key = (if kind == "ServiceCIDR" { String::new() } else { object.namespace }, object.name);
         if object.kind == "EndpointSlice" {
-            let event = health::SliceEvent { name: own_name, slice_uid: object.uid, facts: event.clone() };
+            let event =
+                health::SliceEvent { name: event_name, slice_uid: object.uid, details: event.clone() };
             self.health.events.entry(key.clone()).or_default().push(event);
         }
         let is_kind = object.kind == kind || (kind == "Service" && object.kind == "Endpoints");
@@ -476,7 +483,8 @@ impl Snapshot {
         let mut found = Vec::new();
         for (namespace, space) in &self.index.namespaces {
             for (_, set) in space.pods.by_labels() {
-                let having = set.filter(|pod| !pod.finished && pod.ips.iter().any(|own| *own == ip.into()));
+                let having =
+                    set.filter(|pod| !pod.finished && pod.ips.iter().any(|address| *address == ip.into()));
                 found.extend(having.map(|pod| format!("{namespace}/{}", pod.name)));
             }
         }
@@ -488,22 +496,22 @@ impl Snapshot {
     pub(super) fn slice_names<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a str> {
         let space = self.index.namespace(namespace).into_iter();
         let sets = space.flat_map(|space| space.slices.values().chain(space.mirrors.values()));
-        let ours = sets.flat_map(SliceSet::slices).map(|slice| &*slice.name);
-        let foreign = self.foreign.keys().filter(move |(own, _)| own == namespace);
-        ours.chain(foreign.map(|(_, name)| name.as_str()))
+        let managed = sets.flat_map(SliceSet::slices).map(|slice| &*slice.name);
+        let foreign = self.foreign.keys().filter(move |(candidate, _)| candidate == namespace);
+        managed.chain(foreign.map(|(_, name)| name.as_str()))
     }
 
     /// Records who changed an object, under the object that this history describes.
-    fn remember(
+    fn record_history(
         &mut self,
-        (namespace, told): (&str, &str),
+        (namespace, described): (&str, &str),
         kind: &str,
         name: &str,
         json: &[u8],
     ) -> Result<(), serde_json::Error> {
         let wire: HistoryWire = partial::metadata(json)?;
-        let told = (namespace.to_owned(), told.to_owned());
-        self.histories.insert((told, format!("{kind} {name}")), wire);
+        let described = (namespace.to_owned(), described.to_owned());
+        self.histories.insert((described, format!("{kind} {name}")), wire);
         Ok(())
     }
 }

@@ -117,7 +117,7 @@ impl Snapshot {
     }
 
     /// `json` is the whole pod, if more than its labels matter.
-    fn put_pod(&mut self, wire: &PodWire, json: Option<&[u8]>) {
+    fn insert_pod(&mut self, wire: &PodWire, json: Option<&[u8]>) {
         let (pod, labels) = Pod::read(wire, &mut self.index.shared);
         let namespace = self.index.shared.texts.text(&wire.metadata.namespace);
         self.has_redacted_pods |= is_redacted(&pod);
@@ -141,23 +141,23 @@ impl Snapshot {
         };
         if !is_in {
             if self.subject.is_of_services() {
-                self.put_pod(&wire, None);
+                self.insert_pod(&wire, None);
             }
             return Ok(());
         }
-        self.put_pod(&wire, Some(json));
+        self.insert_pod(&wire, Some(json));
         let ready = wire.status.conditions.iter().any(|c| c.r#type == "Ready" && c.status == "True");
-        let asked = match &self.subject {
+        let is_subject = match &self.subject {
             Subject::Pod { name, .. } => *name == wire.metadata.name,
             Subject::Selected { kind: Kind::Pod, selector, .. } => {
                 selector.matches(&wire.metadata.labels.0.iter().cloned().collect())
             }
             _ => false,
         };
-        if !ready || asked {
+        if !ready || is_subject {
             let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
-            if asked {
-                self.remember((&key.0, &key.1), "Pod", &key.1, json)?;
+            if is_subject {
+                self.record_history((&key.0, &key.1), "Pod", &key.1, json)?;
             }
             // A status that was edited beyond repair only makes the explanation less specific.
             self.pods.extend(read::<PodDetailWire>(json).map(|detail| (key, PodDetail::from(detail))));

@@ -135,7 +135,7 @@ impl Draft {
     }
 
     /// Like `snapshot`, but with the slices that the plan creates. Also returns those slices as JSON.
-    fn carried_out(&self) -> (Snapshot, Vec<Value>) {
+    fn with_written_slices(&self) -> (Snapshot, Vec<Value>) {
         let mut snapshot = self.snapshot();
         let service = snapshot.index.service("n", "s").unwrap().clone();
         let planned = Planned::of_pods(&snapshot.index, &service, self.max, true);
@@ -209,7 +209,7 @@ fn placed_as_explained(explanation: &ServiceExplanation) -> Placed {
 proptest! {
     #[test]
     fn the_explanation_matches_the_written_slices(draft in draft()) {
-        let (snapshot, written) = draft.carried_out();
+        let (snapshot, written) = draft.with_written_slices();
         let explanation = explained(&snapshot, &draft);
         prop_assert_eq!(placed_as_explained(&explanation), placed_on_the_wire(&written));
         prop_assert_eq!(explanation.slices.len(), written.len());
@@ -221,7 +221,7 @@ proptest! {
 
     #[test]
     fn verdicts_are_the_same_before_and_after_slices_are_written(draft in draft()) {
-        let (before, after) = (explained(&draft.snapshot(), &draft), explained(&draft.carried_out().0, &draft));
+        let (before, after) = (explained(&draft.snapshot(), &draft), explained(&draft.with_written_slices().0, &draft));
         for (before, after) in before.pods.iter().zip(&after.pods) {
             prop_assert_eq!((&before.name, before.state, before.reason), (&after.name, after.state, after.reason));
             for family in &before.families {
@@ -233,24 +233,24 @@ proptest! {
 
     #[test]
     fn each_reason_is_supported_by_the_objects(draft in draft()) {
-        let explanation = explained(&draft.carried_out().0, &draft);
+        let explanation = explained(&draft.with_written_slices().0, &draft);
         for pod in &explanation.pods {
             let number: usize = pod.name[1..].parse().unwrap();
-            let own = &draft.pods[number];
+            let drafted = &draft.pods[number];
             let right = match pod.reason {
-                Reason::Ready => own.ready && !own.terminating,
-                Reason::Published => draft.publish && (!own.ready || own.terminating),
-                Reason::ConditionNotTrue => !own.ready && !own.terminating && !draft.publish,
-                Reason::Terminating => own.terminating,
-                Reason::TerminalPhase => own.finished,
-                Reason::NoAddress => own.ips == [false, false],
-                Reason::NoAddressOfFamily => own.ips != [true, true],
-                Reason::NoNode => own.node.is_none() && !draft.publish,
-                Reason::NodeUnknown => own.node.is_some_and(|node| node > 3) && !draft.publish,
-                Reason::NamedPortMissing => draft.by_name && !own.named_port,
+                Reason::Ready => drafted.ready && !drafted.terminating,
+                Reason::Published => draft.publish && (!drafted.ready || drafted.terminating),
+                Reason::ConditionNotTrue => !drafted.ready && !drafted.terminating && !draft.publish,
+                Reason::Terminating => drafted.terminating,
+                Reason::TerminalPhase => drafted.finished,
+                Reason::NoAddress => drafted.ips == [false, false],
+                Reason::NoAddressOfFamily => drafted.ips != [true, true],
+                Reason::NoNode => drafted.node.is_none() && !draft.publish,
+                Reason::NodeUnknown => drafted.node.is_some_and(|node| node > 3) && !draft.publish,
+                Reason::NamedPortMissing => draft.by_name && !drafted.named_port,
                 _ => false,
             };
-            prop_assert!(right, "{:?} of {:?}", pod, own);
+            prop_assert!(right, "{:?} of {:?}", pod, drafted);
         }
     }
 }
@@ -281,7 +281,7 @@ fn good_pod() -> PodDraft {
 
 #[test]
 fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
-    for (condition, gate, reason, said) in [
+    for (condition, gate, reason, message) in [
         ("True", "example.com/lb", Reason::ReadinessGate, "readiness gate example.com/lb is not True"),
         (
             "False",
@@ -297,7 +297,7 @@ fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
             {"type": "ContainersReady", "status": condition, "reason": "Down", "message": "a is down"}]);
         add(&mut snapshot, Kind::Pod, &pod);
         let explanation = service(&snapshot, "n", "s", &Question::default()).unwrap();
-        assert_eq!((explanation.pods[0].reason, explanation.pods[0].message.as_str()), (reason, said));
+        assert_eq!((explanation.pods[0].reason, explanation.pods[0].message.as_str()), (reason, message));
     }
 }
 
@@ -379,9 +379,9 @@ fn the_documentation_and_the_schema_are_current() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&file, &schema).unwrap();
     }
-    let kept = std::fs::read_to_string(&file).unwrap_or_default();
+    let stored = std::fs::read_to_string(&file).unwrap_or_default();
     assert!(
-        kept == schema,
+        stored == schema,
         "docs/explain.schema.json is not current: UPDATE_DOCS=1 cargo test -p service-controllers-diagnostics explain"
     );
 }

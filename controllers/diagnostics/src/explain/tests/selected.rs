@@ -14,7 +14,7 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
         object
     };
     let draft = plain(vec![good_pod(), PodDraft { ready: false, ..good_pod() }]);
-    let (_, slices) = draft.carried_out();
+    let (_, slices) = draft.with_written_slices();
     let mut objects = vec![
         (Kind::Node, json!({"metadata": {"name": "node-0"}})),
         (Kind::Event, event("Service", "s", "Mended")),

@@ -145,9 +145,9 @@ impl Definition {
             (_, "ServiceCIDR" | "NodePortRange" | "ServicePool") => links.share(Name::Ranges),
             (_, "ConfigMap") => {
                 links.names.push(Name::ConfigMap(self.id.key.clone()));
-                links
-                    .references
-                    .extend(Settings::of_config_map(&object).values().flat_map(|own| self.called(own)));
+                links.references.extend(
+                    Settings::of_config_map(&object).values().flat_map(|settings| self.called(settings)),
+                );
             }
             (_, "Endpoints" | "EndpointSlice") => {
                 let service =

@@ -27,7 +27,12 @@ impl File {
 
     /// A sort key that is greatest for the file itself, then for its folder, its subfolders and each enclosing folder in turn.
     pub(super) fn closeness(&self, other: &Self) -> (usize, bool, bool) {
-        let shared = self.path.iter().zip(&other.path).take_while(|(own, others)| own == others).count();
+        let shared = self
+            .path
+            .iter()
+            .zip(&other.path)
+            .take_while(|(component, counterpart)| component == counterpart)
+            .count();
         let same_environment = self.environment.is_some() && self.environment == other.environment;
         (shared, self.folder() == other.folder(), same_environment)
     }

@@ -32,14 +32,14 @@ impl<'a> Index<'a> {
         let mut by_object: HashMap<usize, Vec<usize>> = HashMap::default();
         let mut by_name: HashMap<Name, Vec<usize>> = HashMap::default();
         let mut sorted: Vec<usize> = (0..definitions.len()).collect();
-        sorted.sort_by_key(|own| &files[definitions[*own].file].path);
-        for own in sorted {
-            by_object.entry(objects[own]).or_default().push(own);
-            for name in &links[own].names {
-                by_name.entry(name.clone()).or_default().push(own);
+        sorted.sort_by_key(|position| &files[definitions[*position].file].path);
+        for position in sorted {
+            by_object.entry(objects[position]).or_default().push(position);
+            for name in &links[position].names {
+                by_name.entry(name.clone()).or_default().push(position);
             }
         }
-        if !definitions.iter().any(|own| own.role == Role::Pool) {
+        if !definitions.iter().any(|definition| definition.role == Role::Pool) {
             by_name.remove(&Name::Balancers);
         }
         Self { files, definitions, objects, links, by_object, by_name }
@@ -66,10 +66,10 @@ impl<'a> Index<'a> {
 
     /// Whether the definition `to` matches a reference. A name contains only one label of a selector, so this compares the others.
     fn matches(&self, from: usize, name: &Name, to: usize) -> bool {
-        let (own, other) = (&self.links[from], &self.links[to]);
+        let (referrer, other) = (&self.links[from], &self.links[to]);
         let has_labels = match name {
-            Name::Pods(_) => own.labels.iter().all(|label| other.labels.contains(label)),
-            Name::Selectors(_) => other.labels.iter().all(|label| own.labels.contains(label)),
+            Name::Pods(_) => referrer.labels.iter().all(|label| other.labels.contains(label)),
+            Name::Selectors(_) => other.labels.iter().all(|label| referrer.labels.contains(label)),
             _ => true,
         };
         has_labels && self.file(from).sees(self.file(to))
@@ -85,24 +85,24 @@ impl<'a> Index<'a> {
     /// Omits the targets that are nearer to a different definition of the referring object, unless no other is as close.
     fn own_targets(&self, from: usize, name: &Name, targets: &[usize]) -> Vec<usize> {
         let is_copy = |other: usize| self.is_copy(from, other);
-        let (mut own, others): (Vec<usize>, Vec<usize>) =
+        let (mut kept, others): (Vec<usize>, Vec<usize>) =
             targets.iter().partition(|to| self.nearest(**to, self.objects[from]).any(is_copy));
         let closeness = |to: &usize| self.file(from).closeness(self.file(*to));
-        let best = own.iter().map(closeness).max();
-        own.extend(others.into_iter().filter(|to| Some(closeness(to)) > best));
+        let best = kept.iter().map(closeness).max();
+        kept.extend(others.into_iter().filter(|to| Some(closeness(to)) > best));
         if matches!(name, Name::Pods(_)) {
             // Examples that reuse names also reuse labels, so their selectors stop at the nearest match.
-            let nearest = own.iter().filter(|to| self.matches(from, name, **to)).map(closeness).max();
+            let nearest = kept.iter().filter(|to| self.matches(from, name, **to)).map(closeness).max();
             let is_example = self.has_variants(from);
-            own.retain(|to| Some(closeness(to)) >= nearest || !(is_example || self.has_variants(*to)));
+            kept.retain(|to| Some(closeness(to)) >= nearest || !(is_example || self.has_variants(*to)));
         }
-        own
+        kept
     }
 
     /// Whether the object has a different definition for the same environment.
-    fn has_variants(&self, own: usize) -> bool {
-        self.visible(own, self.objects[own]).any(|other| {
-            self.file(other).environment == self.file(own).environment && !self.is_copy(own, other)
+    fn has_variants(&self, position: usize) -> bool {
+        self.visible(position, self.objects[position]).any(|other| {
+            self.file(other).environment == self.file(position).environment && !self.is_copy(position, other)
         })
     }
 
@@ -135,7 +135,7 @@ impl<'a> Index<'a> {
 
     /// The other objects that are needed to check `subjects`.
     pub(super) fn resolve(&self, subjects: &[usize]) -> Resolved {
-        let own: HashSet<usize> = subjects.iter().map(|subject| self.objects[*subject]).collect();
+        let subject_objects: HashSet<usize> = subjects.iter().map(|subject| self.objects[*subject]).collect();
         let mut resolved = Resolved::new();
         let mut hints = VecDeque::new();
         let mut pending = subjects.to_vec();
@@ -147,7 +147,7 @@ impl<'a> Index<'a> {
                     hints.extend(self.guesses(from, name).into_iter().map(|name| (from, name)));
                 }
                 let kept = self.own_targets(from, name, &targets);
-                for to in targets.into_iter().filter(|to| !own.contains(&self.objects[*to])) {
+                for to in targets.into_iter().filter(|to| !subject_objects.contains(&self.objects[*to])) {
                     // An entry that stays empty keeps a hint from adding the object.
                     let known = resolved.entry(self.objects[to]).or_default();
                     if kept.contains(&to) && !known.iter().any(|other| self.is_copy(*other, to)) {
@@ -165,7 +165,9 @@ impl<'a> Index<'a> {
             }
         }
         while let Some((from, name)) = hints.pop_front() {
-            for object in self.around(from, &name).into_iter().filter(|object| !own.contains(object)) {
+            for object in
+                self.around(from, &name).into_iter().filter(|object| !subject_objects.contains(object))
+            {
                 resolved.entry(object).or_insert_with(|| {
                     let to = self.nearest(from, object).min_by_key(|to| self.definitions[*to].digest);
                     let workload = to.filter(|to| self.definitions[*to].role == Role::Workload);

@@ -149,54 +149,67 @@ impl Layout {
             self.select(&objects)
         };
         let set = |Selection { subjects, targets, mut view }| {
-            let file = |own: &usize| &self.files[self.definitions[*own].file];
+            let file = |position: &usize| &self.files[self.definitions[*position].file];
             let mut all = [&subjects[..], &targets].concat();
             // Copies of a Service take the place of the first, so the same Service loses a conflict in every set.
-            all.sort_by_key(|own| (objects[*own], *own));
+            all.sort_by_key(|position| (objects[*position], *position));
             all.dedup();
-            view.context = targets.iter().map(|own| file(own).name.clone()).collect();
-            for own in &subjects {
-                view.context.remove(&file(own).name);
+            view.context = targets.iter().map(|position| file(position).name.clone()).collect();
+            for position in &subjects {
+                view.context.remove(&file(position).name);
             }
-            let files: BTreeSet<usize> = all.iter().map(|own| self.definitions[*own].file).collect();
-            let files = files.iter().map(|own| &self.files[*own]);
-            let members = all.iter().map(|own| fingerprint(&file(own).name, &self.definitions[*own].json));
+            let files: BTreeSet<usize> =
+                all.iter().map(|position| self.definitions[*position].file).collect();
+            let files = files.iter().map(|position| &self.files[*position]);
+            let members = all
+                .iter()
+                .map(|position| fingerprint(&file(position).name, &self.definitions[*position].json));
             Set {
                 members: (!is_whole).then(|| members.collect()),
                 objects: all,
                 files: files.clone().map(|file| file.name.clone()).collect(),
                 view,
-                findings: subjects.iter().filter_map(|own| findings.get(own)).flatten().cloned().collect(),
+                findings: subjects
+                    .iter()
+                    .filter_map(|position| findings.get(position))
+                    .flatten()
+                    .cloned()
+                    .collect(),
                 namespaces: files
                     .filter_map(|file| Some((file.name.clone(), file.namespace.clone()?)))
                     .collect(),
                 local_folders: Arc::clone(&folders),
             }
         };
-        selections.into_iter().filter(|own| !own.subjects.is_empty()).map(set).collect()
+        selections.into_iter().filter(|selection| !selection.subjects.is_empty()).map(set).collect()
     }
 
     /// For each definition, the position of the first one to which it is an alternative, or else its own.
     fn objects(&self) -> Vec<usize> {
         let (mut first, mut exposed) = (HashMap::default(), HashMap::default());
         let object = |position: usize| {
-            let own = &self.definitions[position];
-            if matches!(own.role, Role::Ambient | Role::Unrelated) {
+            let definition = &self.definitions[position];
+            if matches!(definition.role, Role::Ambient | Role::Unrelated) {
                 return position;
             }
             // A manifest is applied on top of a stored object, so it is not an alternative to it.
-            *first.entry((own.identity(&self.files[own.file]), own.is_stored)).or_insert_with(|| {
-                // Services of different types that expose the same pods on the same node port are variants of one.
-                let value = if own.role == Role::Service { own.value() } else { Value::Null };
-                let spec = &value["spec"];
-                let mut ports = items(&spec["ports"]).iter().filter_map(|port| port["nodePort"].as_u64());
-                let variant = ports.find_map(|port| {
-                    let key = (&own.id.key.0, own.is_stored, spec["selector"].clone(), port);
-                    let (other, its_type) = exposed.entry(key).or_insert((position, spec["type"].clone()));
-                    (*its_type != spec["type"]).then_some(*other)
-                });
-                variant.unwrap_or(position)
-            })
+            *first
+                .entry((definition.identity(&self.files[definition.file]), definition.is_stored))
+                .or_insert_with(|| {
+                    // Services of different types that expose the same pods on the same node port are variants of one.
+                    let value =
+                        if definition.role == Role::Service { definition.value() } else { Value::Null };
+                    let spec = &value["spec"];
+                    let mut ports = items(&spec["ports"]).iter().filter_map(|port| port["nodePort"].as_u64());
+                    let variant = ports.find_map(|port| {
+                        let key =
+                            (&definition.id.key.0, definition.is_stored, spec["selector"].clone(), port);
+                        let (other, its_type) =
+                            exposed.entry(key).or_insert((position, spec["type"].clone()));
+                        (*its_type != spec["type"]).then_some(*other)
+                    });
+                    variant.unwrap_or(position)
+                })
         };
         (0..self.definitions.len()).map(object).collect()
     }
@@ -207,30 +220,32 @@ impl Layout {
             self.files.iter().filter_map(|file| file.environment.as_ref()).collect();
         let mut pairs = self.definitions.iter().zip(objects);
         environments.len() <= 1
-            && pairs.all(|(own, first)| own.is_stored || own.file == self.definitions[*first].file)
+            && pairs.all(|(definition, first)| {
+                definition.is_stored || definition.file == self.definitions[*first].file
+            })
     }
 
     fn select(&self, objects: &[usize]) -> Vec<Selection> {
         let index = Index::new(&self.files, &self.definitions, objects);
         // The files of a folder are equally near to everything, unless they define the same object.
-        let has_rival = |own: &usize| {
-            let mut others = index.visible(*own, objects[*own]).map(|other| index.file(other));
+        let has_rival = |position: &usize| {
+            let mut others = index.visible(*position, objects[*position]).map(|other| index.file(other));
             others.any(|other| {
-                other.folder() == index.file(*own).folder() && other.name != index.file(*own).name
+                other.folder() == index.file(*position).folder() && other.name != index.file(*position).name
             })
         };
         let rivals: HashSet<_> =
-            (0..objects.len()).filter(has_rival).map(|own| &index.file(own).name).collect();
+            (0..objects.len()).filter(has_rival).map(|position| &index.file(position).name).collect();
         let mut places: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         let mut ambient = BTreeMap::new();
-        for (position, own) in self.definitions.iter().enumerate() {
-            let file = &self.files[own.file];
+        for (position, definition) in self.definitions.iter().enumerate() {
+            let file = &self.files[definition.file];
             places
                 .entry((file.folder(), &file.environment, rivals.get(&file.name)))
                 .or_default()
                 .push(position);
-            if own.role == Role::Ambient {
-                ambient.insert((&own.id, own.digest, &file.environment), position);
+            if definition.role == Role::Ambient {
+                ambient.insert((&definition.id, definition.digest, &file.environment), position);
             }
         }
         let mut selections = Vec::new();
@@ -238,7 +253,7 @@ impl Layout {
         let mut shared: BTreeMap<_, Selection> = BTreeMap::new();
         for ((_, environment, _), subjects) in places {
             let resolved = index.resolve(&subjects);
-            let mut involved = subjects.iter().map(|own| &objects[*own]).chain(resolved.keys());
+            let mut involved = subjects.iter().map(|position| &objects[*position]).chain(resolved.keys());
             if involved.all(|object| index.visible(subjects[0], *object).count() == 1) {
                 let selection = shared.entry(environment).or_default();
                 selection.subjects.extend(subjects);
@@ -271,9 +286,12 @@ impl Layout {
     /// The findings about repeated Services and guessed namespaces, by definition.
     fn findings(&self) -> HashMap<usize, Vec<(ObjectId, Finding)>> {
         let mut services: HashMap<&ObjectId, Vec<usize>> = HashMap::default();
-        for (position, own) in self.definitions.iter().enumerate() {
-            if own.role == Role::Service && !own.is_stored && !self.files[own.file].is_rendered {
-                services.entry(&own.id).or_default().push(position);
+        for (position, definition) in self.definitions.iter().enumerate() {
+            if definition.role == Role::Service
+                && !definition.is_stored
+                && !self.files[definition.file].is_rendered
+            {
+                services.entry(&definition.id).or_default().push(position);
             }
         }
         let duplicates = services.into_values().filter_map(|copies| self.duplicate(copies));
@@ -286,19 +304,22 @@ impl Layout {
 
     /// The one finding for a Service that several files define, and the definition to report it for.
     fn duplicate(&self, mut copies: Vec<usize>) -> Option<(usize, Finding)> {
-        copies.dedup_by_key(|own| self.definitions[*own].file);
+        copies.dedup_by_key(|position| self.definitions[*position].file);
         let last = *copies.last().filter(|_| copies.len() > 1)?;
-        let file = |own: usize| &self.files[self.definitions[own].file];
-        let name = |own: usize| format!("{}:{}", file(own).name, self.definitions[own].line);
-        let selector = |own: usize| self.definitions[own].value().pointer("/spec/selector").cloned();
+        let file = |position: usize| &self.files[self.definitions[position].file];
+        let name = |position: usize| format!("{}:{}", file(position).name, self.definitions[position].line);
+        let selector =
+            |position: usize| self.definitions[position].value().pointer("/spec/selector").cloned();
         // Separate files are usually alternatives, unless one was copied for other pods and kept the name.
         let mut first_in_folder = HashMap::default();
-        for &own in &copies {
-            let first = *first_in_folder.entry((file(own).folder(), &file(own).environment)).or_insert(own);
-            if selector(first) != selector(own) {
-                let places = format!("in {} and in {}", name(first), name(own));
+        for &position in &copies {
+            let first = *first_in_folder
+                .entry((file(position).folder(), &file(position).environment))
+                .or_insert(position);
+            if selector(first) != selector(position) {
+                let places = format!("in {} and in {}", name(first), name(position));
                 let message = format!("The Service is defined {places}, with different selectors.");
-                return Some((own, Code::DuplicateService.warning(message)));
+                return Some((position, Code::DuplicateService.warning(message)));
             }
         }
         let all = listed(copies.into_iter().map(name));

@@ -39,11 +39,11 @@ fn is_application(definition: &Definition) -> bool {
 pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, is_chosen: bool) -> Folders {
     let mut destinations = HashMap::default();
     let mut named: HashMap<Vec<String>, HashSet<&str>> = HashMap::default();
-    for own in all.iter().filter(|own| !own.is_stored) {
-        if is_application(own) && !own.omits_namespace {
-            named.entry(files[own.file].folder().to_vec()).or_default().insert(&own.id.key.0);
-        } else if matches!(own.id.kind.as_str(), "Application" | "Kustomization")
-            && let Some(spec) = own.value().get("spec")
+    for definition in all.iter().filter(|definition| !definition.is_stored) {
+        if is_application(definition) && !definition.omits_namespace {
+            named.entry(files[definition.file].folder().to_vec()).or_default().insert(&definition.id.key.0);
+        } else if matches!(definition.id.kind.as_str(), "Application" | "Kustomization")
+            && let Some(spec) = definition.value().get("spec")
             && let Some(namespace) =
                 spec["destination"]["namespace"].as_str().or(spec["targetNamespace"].as_str())
             && !namespace.is_empty()
@@ -54,8 +54,11 @@ pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, 
             }
         }
     }
-    let omitting: HashSet<usize> =
-        all.iter().filter(|own| own.omits_namespace && !own.is_stored).map(|own| own.file).collect();
+    let omitting: HashSet<usize> = all
+        .iter()
+        .filter(|definition| definition.omits_namespace && !definition.is_stored)
+        .map(|definition| definition.file)
+        .collect();
     let mut applied = Folders::default();
     for (position, file) in files.iter_mut().enumerate() {
         // A path in an Application starts at the repository's root, which may be anywhere in the file's path.
@@ -69,8 +72,12 @@ pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, 
             file.namespace = certain.or_else(|| Some(((*guess?).to_owned(), true)));
         }
     }
-    for own in all.iter_mut().filter(|own| own.omits_namespace) {
-        files[own.file].namespace.as_ref().map_or(default, |(name, _)| name).clone_into(&mut own.id.key.0);
+    for definition in all.iter_mut().filter(|definition| definition.omits_namespace) {
+        files[definition.file]
+            .namespace
+            .as_ref()
+            .map_or(default, |(name, _)| name)
+            .clone_into(&mut definition.id.key.0);
     }
     applied
 }
@@ -78,11 +85,11 @@ pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, 
 /// A note for the first Service or workload of each file whose namespace is a guess.
 pub(super) fn notes(files: &[File], all: &[Definition]) -> impl Iterator<Item = (usize, Finding)> {
     let mut noted = HashSet::default();
-    all.iter().enumerate().filter_map(move |(position, own)| {
-        let (namespace, _) = files[own.file].namespace.as_ref().filter(|(_, is_guess)| *is_guess)?;
+    all.iter().enumerate().filter_map(move |(position, definition)| {
+        let (namespace, _) = files[definition.file].namespace.as_ref().filter(|(_, is_guess)| *is_guess)?;
         let note = Code::NamespaceOmitted.note(format!(
             "It has no namespace, but the manifests alongside it are in {namespace}. It was checked in that namespace."
         ));
-        (own.omits_namespace && is_application(own) && noted.insert(own.file)).then_some((position, note))
+        (definition.omits_namespace && is_application(definition) && noted.insert(definition.file)).then_some((position, note))
     })
 }

@@ -19,27 +19,32 @@ use crate::paint::{Look, Paint};
 pub(super) use others::{address, cidr, node_port, pod, range, slice};
 
 /// Formats the explanation of a Service.
-pub(super) fn service(found: &ServiceExplanation, can_probe: bool, paint: Paint, show: usize) -> String {
+pub(super) fn service(
+    explanation: &ServiceExplanation,
+    can_probe: bool,
+    paint: Paint,
+    show: usize,
+) -> String {
     let mut page = Page::new(paint, show);
-    page.head(found);
+    page.head(explanation);
     if can_probe {
-        page.suggest_probe(found);
+        page.suggest_probe(explanation);
     }
-    page.values(found);
-    page.pods(found);
+    page.values(explanation);
+    page.pods(explanation);
     // The sibling components of a healthy Service are one label off by design.
-    if found.counts.ready < found.counts.selected.max(1) {
-        page.near_misses(&found.near_misses);
+    if explanation.counts.ready < explanation.counts.selected.max(1) {
+        page.near_misses(&explanation.near_misses);
     }
-    page.slices(&found.slices);
-    page.hints(&found.hints);
-    page.endpoints(found.endpoints.as_ref());
-    for policy in &found.traffic_policies {
+    page.slices(&explanation.slices);
+    page.hints(&explanation.hints);
+    page.endpoints(explanation.endpoints.as_ref());
+    for policy in &explanation.traffic_policies {
         page.heading("TRAFFIC POLICY");
         let named = named(&policy.nodes_that_drop);
         page.line(Look::Plain, &format!("{}{named}", policy.message));
     }
-    page.history(&found.changes, &found.events, &found.unknown);
+    page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
 }
 
@@ -117,8 +122,8 @@ impl Page {
         self.out += &self.paint.table(rows);
     }
 
-    fn head(&mut self, found: &ServiceExplanation) {
-        let service = &found.service;
+    fn head(&mut self, explanation: &ServiceExplanation) {
+        let service = &explanation.service;
         let selector: Vec<String> =
             service.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let mut summary = vec![service.r#type.clone()];
@@ -132,45 +137,45 @@ impl Page {
         summary.extend(service.publish_not_ready_addresses.then(|| "publishNotReadyAddresses".to_owned()));
         summary.extend((service.hinting != "Off").then(|| format!("hints by {}", service.hinting)));
         self.title(&format!("Service {}/{}", service.namespace, service.name), &summary.join(", "));
-        let (look, verdict) = verdict(found);
+        let (look, verdict) = verdict(explanation);
         self.line(look, &format!("Verdict: {verdict}"));
-        self.findings(&found.findings);
+        self.findings(&explanation.findings);
     }
 
-    fn suggest_probe(&mut self, found: &ServiceExplanation) {
-        if found.unknown.iter().any(Unknown::is_next_step) {
-            let service = &found.service;
+    fn suggest_probe(&mut self, explanation: &ServiceExplanation) {
+        if explanation.unknown.iter().any(Unknown::is_next_step) {
+            let service = &explanation.service;
             let command = format!("service-controller-manager probe {}/{}", service.namespace, service.name);
             self.line(Look::Plain, &format!("If connections fail, test them from the cluster: {command}"));
         }
     }
 
-    fn values(&mut self, found: &ServiceExplanation) {
-        if !found.addresses.is_empty() {
+    fn values(&mut self, explanation: &ServiceExplanation) {
+        if !explanation.addresses.is_empty() {
             self.heading("ADDRESSES");
-            let row = |fact: &AddressFacts| {
-                vec![plain(fact.role), plain(&fact.address), plain(&fact.origin.message)]
+            let row = |entry: &AddressFacts| {
+                vec![plain(entry.role), plain(&entry.address), plain(&entry.origin.message)]
             };
-            let rows: Vec<Row> = with_header("TYPE ADDRESS ORIGIN", found.addresses.iter().map(row));
+            let rows: Vec<Row> = with_header("TYPE ADDRESS ORIGIN", explanation.addresses.iter().map(row));
             self.table(&rows);
         }
-        if !found.ports.is_empty() {
+        if !explanation.ports.is_empty() {
             self.heading("PORTS");
-            let row = |fact: &PortFacts| {
-                let target = fact.target_port.as_deref().map(|target| format!(" -> {target}"));
-                let node = fact.node_port.map(|port| port.to_string()).unwrap_or_default();
-                let origin = fact.origin.as_ref().map(|origin| origin.message.clone()).unwrap_or_default();
-                let name = if fact.name.is_empty() { "-" } else { &fact.name };
-                let port = format!("{}/{}{}", fact.port, fact.protocol, target.unwrap_or_default());
+            let row = |entry: &PortFacts| {
+                let target = entry.target_port.as_deref().map(|target| format!(" -> {target}"));
+                let node = entry.node_port.map(|port| port.to_string()).unwrap_or_default();
+                let origin = entry.origin.as_ref().map(|origin| origin.message.clone()).unwrap_or_default();
+                let name = if entry.name.is_empty() { "-" } else { &entry.name };
+                let port = format!("{}/{}{}", entry.port, entry.protocol, target.unwrap_or_default());
                 vec![plain(name), plain(port), plain(node), plain(origin)]
             };
-            let rows: Vec<Row> = with_header("NAME PORT NODE-PORT ORIGIN", found.ports.iter().map(row));
+            let rows: Vec<Row> = with_header("NAME PORT NODE-PORT ORIGIN", explanation.ports.iter().map(row));
             self.table(&rows);
         }
     }
 
-    fn pods(&mut self, found: &ServiceExplanation) {
-        let counts = &found.counts;
+    fn pods(&mut self, explanation: &ServiceExplanation) {
+        let counts = &explanation.counts;
         if counts.selected == 0 {
             return;
         }
@@ -178,7 +183,7 @@ impl Page {
             "PODS: {} selected, {} ready, {} not ready, {} excluded",
             counts.selected, counts.ready, counts.not_ready, counts.left_out
         ));
-        let mut pods: Vec<&PodVerdict> = found.pods.iter().collect();
+        let mut pods: Vec<&PodVerdict> = explanation.pods.iter().collect();
         // Faulty pods come first. The sort is stable, so each group stays ordered by name.
         pods.sort_by_key(|pod| {
             (
@@ -223,10 +228,10 @@ impl Page {
     }
 
     fn hints(&mut self, hints: &[HintFacts]) {
-        for facts in hints.iter().filter(|facts| facts.reason != "Off") {
-            self.heading(&format!("HINTS: {}", facts.family));
-            let look = if facts.given { Look::Green } else { Look::Yellow };
-            self.line(look, &format!("{}: {}", facts.reason, facts.message));
+        for summary in hints.iter().filter(|summary| summary.reason != "Off") {
+            self.heading(&format!("HINTS: {}", summary.family));
+            let look = if summary.given { Look::Green } else { Look::Yellow };
+            self.line(look, &format!("{}: {}", summary.reason, summary.message));
             let row = |zone: &ZoneFacts| {
                 let name = if zone.zone.is_empty() { "<no zone>" } else { &zone.zone };
                 let share = zone.cpu_share.map(|share| format!("{:.0}% of the CPU", share * 100.0));
@@ -238,25 +243,30 @@ impl Page {
                     plain([share, least].into_iter().flatten().collect::<Vec<_>>().join(", ")),
                 ]
             };
-            let rows: Vec<Row> = with_header("ZONE READY HINTED DETAILS", facts.zones.iter().map(row));
+            let rows: Vec<Row> = with_header("ZONE READY HINTED DETAILS", summary.zones.iter().map(row));
             self.table(&rows);
         }
     }
 
-    fn endpoints(&mut self, facts: Option<&EndpointsFacts>) {
-        let Some(facts) = facts.filter(|facts| facts.exists || facts.state != "None") else { return };
+    fn endpoints(&mut self, summary: Option<&EndpointsFacts>) {
+        let Some(summary) = summary.filter(|summary| summary.exists || summary.state != "None") else {
+            return;
+        };
         self.heading("ENDPOINTS OBJECT");
-        let look = if facts.state.starts_with("To") { Look::Yellow } else { Look::Plain };
-        self.line(look, &facts.message);
-        if facts.only_in_slices.count > 0 {
-            let named = named(&facts.only_in_slices);
+        let look = if summary.state.starts_with("To") { Look::Yellow } else { Look::Plain };
+        self.line(look, &summary.message);
+        if summary.only_in_slices.count > 0 {
+            let named = named(&summary.only_in_slices);
             self.line(
                 Look::Plain,
-                &format!("{} only in EndpointSlices{named}", counted(facts.only_in_slices.count, "address")),
+                &format!(
+                    "{} only in EndpointSlices{named}",
+                    counted(summary.only_in_slices.count, "address")
+                ),
             );
         }
-        if facts.only_in_endpoints.count > 0 {
-            let (count, named) = (facts.only_in_endpoints.count, named(&facts.only_in_endpoints));
+        if summary.only_in_endpoints.count > 0 {
+            let (count, named) = (summary.only_in_endpoints.count, named(&summary.only_in_endpoints));
             self.line(Look::Plain, &format!("{} only in Endpoints{named}", counted(count, "address")));
         }
     }
@@ -315,14 +325,15 @@ fn without_repeated_creations(changes: &[Change]) -> Vec<Change> {
     rows
 }
 
-fn verdict(found: &ServiceExplanation) -> (Look, String) {
-    let lacks_pods =
-        found.pods.is_empty() && !found.service.selector.is_empty() && found.service.external_name.is_none();
-    let lacks_endpoints = found.service.selector.is_empty()
-        && found.service.external_name.is_none()
-        && found.slices.is_empty()
-        && found.endpoints.is_none();
-    match found.findings.first().map(|finding| (finding.severity, finding.reason)) {
+fn verdict(explanation: &ServiceExplanation) -> (Look, String) {
+    let lacks_pods = explanation.pods.is_empty()
+        && !explanation.service.selector.is_empty()
+        && explanation.service.external_name.is_none();
+    let lacks_endpoints = explanation.service.selector.is_empty()
+        && explanation.service.external_name.is_none()
+        && explanation.slices.is_empty()
+        && explanation.endpoints.is_none();
+    match explanation.findings.first().map(|finding| (finding.severity, finding.reason)) {
         Some((Severity::Problem, code @ ("NoClusterIP" | "NoNodePort"))) => {
             (Look::Yellow, format!("pending ({code})"))
         }
@@ -360,12 +371,12 @@ fn pod_row(pod: &PodVerdict) -> Row {
     if let Some(reason) = pod.not_in_endpoints {
         let _ = write!(why, "; not in the Endpoints object: {reason}");
     }
-    let places: Vec<String> = pod.families.iter().filter_map(place).collect();
+    let slices: Vec<String> = pod.families.iter().filter_map(slice_and_hints).collect();
     vec![
         plain(&pod.name),
         (look, format!("{:?}", pod.state)),
         plain(if pod.reason == Reason::Ready { "-".to_owned() } else { pod.reason.to_string() }),
-        plain(places.join(" ")),
+        plain(slices.join(" ")),
         plain(pod.zone.as_ref().map_or_else(
             || pod.node.clone().unwrap_or_default(),
             |zone| format!("{} in {zone}", pod.node.as_deref().unwrap_or_default()),
@@ -375,7 +386,7 @@ fn pod_row(pod: &PodVerdict) -> Row {
 }
 
 /// The slice that a pod is in, and the zones and nodes of its hints.
-fn place(family: &FamilyVerdict) -> Option<String> {
+fn slice_and_hints(family: &FamilyVerdict) -> Option<String> {
     let slice = family.slice.as_ref()?;
     let hints = family.hints.as_ref().map(|hints| {
         let all: Vec<&str> = hints.zones.iter().chain(&hints.nodes).map(String::as_str).collect();

@@ -12,19 +12,19 @@ use super::{Page, Row, SLICE_COLUMNS, named, plain, pod_row, slice_row, with_hea
 use crate::paint::{Look, Paint};
 
 /// Formats the explanation of a pod.
-pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -> String {
+pub(in super::super) fn pod(explanation: &PodExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
-    let pod = &found.pod;
+    let pod = &explanation.pod;
     let mut summary: Vec<String> = Vec::new();
     summary.push(pod.node.as_ref().map_or("not scheduled".to_owned(), |node| format!("on {node}")));
     summary.push(if pod.addresses.is_empty() { "no address".to_owned() } else { pod.addresses.join(" ") });
     summary.push(if pod.ready { "ready" } else { "not ready" }.to_owned());
     summary.extend(pod.terminating.then(|| "terminating".to_owned()));
     page.title(&format!("Pod {}/{}", pod.namespace, pod.name), &summary.join(", "));
-    page.findings(&found.findings);
-    if !found.services.is_empty() {
+    page.findings(&explanation.findings);
+    if !explanation.services.is_empty() {
         page.heading("SERVICES");
-        let rows: Vec<Row> = found
+        let rows: Vec<Row> = explanation
             .services
             .iter()
             .map(|of| {
@@ -35,31 +35,31 @@ pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -
             .collect();
         page.table(&with_header("NAME STATE REASON SLICE NODE DETAILS", rows));
     }
-    if !found.near_services.is_empty() {
+    if !explanation.near_services.is_empty() {
         page.heading("NEAR MISSES");
-        for near in &found.near_services {
+        for near in &explanation.near_services {
             page.line(Look::Yellow, &format!("Service {}: the pod is {}", near.service, near.message));
         }
     }
-    page.history(&found.changes, &found.events, &found.unknown);
+    page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
 }
 
 /// Formats the explanation of an EndpointSlice.
-pub(in super::super) fn slice(found: &SliceExplanation, paint: Paint, show: usize) -> String {
+pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
-    let of = if found.service.is_empty() {
+    let of = if explanation.service.is_empty() {
         "no Service".to_owned()
     } else {
-        format!("for Service {}", found.service)
+        format!("for Service {}", explanation.service)
     };
-    page.title(&format!("EndpointSlice {}/{}", found.namespace, found.slice.name), &of);
-    page.findings(&found.findings);
-    page.table(&with_header(SLICE_COLUMNS, [slice_row(&found.slice)]));
-    if !found.endpoints.is_empty() {
+    page.title(&format!("EndpointSlice {}/{}", explanation.namespace, explanation.slice.name), &of);
+    page.findings(&explanation.findings);
+    page.table(&with_header(SLICE_COLUMNS, [slice_row(&explanation.slice)]));
+    if !explanation.endpoints.is_empty() {
         page.heading("ENDPOINTS");
         let flag = |name: &str, value: Option<bool>| value.map(|value| format!("{name}={value}"));
-        let rows: Vec<Row> = found
+        let rows: Vec<Row> = explanation
             .endpoints
             .iter()
             .take(show)
@@ -84,9 +84,9 @@ pub(in super::super) fn slice(found: &SliceExplanation, paint: Paint, show: usiz
             })
             .collect();
         page.table(&with_header("ADDRESS POD CONDITIONS HINTS DETAILS", rows));
-        page.more(found.endpoints.len());
+        page.more(explanation.endpoints.len());
     }
-    page.history(&found.changes, &found.events, &found.unknown);
+    page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
 }
 
@@ -107,42 +107,42 @@ fn look(holding: Holding) -> Look {
 }
 
 /// Formats the explanation of an address.
-pub(in super::super) fn address(found: &AddressExplanation, paint: Paint, show: usize) -> String {
+pub(in super::super) fn address(explanation: &AddressExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
-    page.title(&found.address, "");
-    holding(&mut page, found.holding, &found.unknown, &found.message);
-    page.list("Services", &found.services);
-    page.list("Pods", &found.pods);
-    page.line(Look::Plain, &found.frees);
-    page.history(&found.changes, &[], &found.unknown);
+    page.title(&explanation.address, "");
+    holding(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
+    page.list("Services", &explanation.services);
+    page.list("Pods", &explanation.pods);
+    page.line(Look::Plain, &explanation.frees);
+    page.history(&explanation.changes, &[], &explanation.unknown);
     page.out
 }
 
 /// Formats the explanation of a node port.
-pub(in super::super) fn node_port(found: &NodePortExplanation, paint: Paint, show: usize) -> String {
+pub(in super::super) fn node_port(explanation: &NodePortExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
-    page.title(&format!("Node port {}", found.port), "");
-    holding(&mut page, found.holding, &found.unknown, &found.message);
-    page.list("Services", &found.services);
-    for clash in &found.clashes {
+    page.title(&format!("Node port {}", explanation.port), "");
+    holding(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
+    page.list("Services", &explanation.services);
+    for clash in &explanation.clashes {
         page.line(Look::Yellow, clash);
     }
-    page.line(Look::Plain, &found.frees);
-    page.history(&found.changes, &[], &found.unknown);
+    page.line(Look::Plain, &explanation.frees);
+    page.history(&explanation.changes, &[], &explanation.unknown);
     page.out
 }
 
 /// Formats the explanation of a ServiceCIDR.
-pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize) -> String {
+pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
-    page.title(&format!("ServiceCIDR {}", found.name), "");
+    page.title(&format!("ServiceCIDR {}", explanation.name), "");
     let is_full =
-        found.parts.iter().any(|part| [part.lower, part.upper].iter().all(|[used, size]| used == size));
-    page.line(if found.usable && !is_full { Look::Green } else { Look::Yellow }, &found.message);
-    if let Some(condition) = &found.condition {
+        explanation.parts.iter().any(|part| [part.lower, part.upper].iter().all(|[used, size]| used == size));
+    page.line(if explanation.usable && !is_full { Look::Green } else { Look::Yellow }, &explanation.message);
+    if let Some(condition) = &explanation.condition {
         page.line(Look::Plain, &format!("Condition {condition}"));
     }
-    let rows: Vec<Row> = found
+    let rows: Vec<Row> = explanation
         .parts
         .iter()
         .map(|part| {
@@ -155,29 +155,35 @@ pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize)
         })
         .collect();
     page.table(&with_header("CIDR LOWER-BAND UPPER-BAND", rows));
-    for clash in found.parts.iter().flat_map(|part| part.clashes.iter().map(move |clash| (part, clash))) {
+    for clash in explanation.parts.iter().flat_map(|part| part.clashes.iter().map(move |clash| (part, clash)))
+    {
         page.line(Look::Yellow, &format!("{} {}", clash.0.cidr, clash.1));
     }
-    page.line(Look::Plain, &format!("{}{}", found.frees, named(&found.blockers)));
-    page.history(&found.changes, &found.events, &found.unknown);
+    page.line(Look::Plain, &format!("{}{}", explanation.frees, named(&explanation.blockers)));
+    page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
 }
 
 /// Formats the explanation of a NodePortRange or a ServicePool.
-pub(in super::super) fn range(kind: Kind, found: &RangeExplanation, paint: Paint, show: usize) -> String {
+pub(in super::super) fn range(
+    kind: Kind,
+    explanation: &RangeExplanation,
+    paint: Paint,
+    show: usize,
+) -> String {
     let mut page = Page::new(paint, show);
-    page.title(&format!("{} {}", kind.name(), found.name), "");
-    page.findings(&found.findings);
+    page.title(&format!("{} {}", kind.name(), explanation.name), "");
+    page.findings(&explanation.findings);
     // Entries with nothing free were already printed as findings.
-    for usage in found.usage.iter().filter(|usage| usage.free > 0) {
+    for usage in explanation.usage.iter().filter(|usage| usage.free > 0) {
         page.line(Look::Green, &usage.message);
     }
-    if found.usage.is_empty() {
+    if explanation.usage.is_empty() {
         page.line(
             Look::Yellow,
             "No value is known to be usable: each is excluded, outside the ranges, or not in the input.",
         );
     }
-    page.history(&[], &[], &found.unknown);
+    page.history(&[], &[], &explanation.unknown);
     page.out
 }

@@ -13,32 +13,32 @@ use service_controllers::input::Input;
 use service_page::{Explainer, Later, Refused};
 use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
 
-use super::{ExplainError, load, missing, qualified};
+use super::{ExplainError, load, missing, with_certainty};
 
 /// The maximum number of explanations that are computed concurrently. Further requests wait.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT: usize = 2;
 
 /// Explains the objects that a client can read.
-pub(crate) struct Explains {
+pub(crate) struct ClusterExplainer {
     client: Client,
     max_endpoints_per_slice: usize,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
-impl Explains {
+impl ClusterExplainer {
     /// Creates an explainer that reads through `client`. `max_endpoints_per_slice` must match the controllers' setting.
     pub(crate) fn new(client: Client, max_endpoints_per_slice: usize) -> Self {
-        Self { client, max_endpoints_per_slice, places: Semaphore::new(AT_ONCE) }
+        Self { client, max_endpoints_per_slice, permits: Semaphore::new(MAX_CONCURRENT) }
     }
 
-    async fn answer(&self, subject: Subject) -> Result<Value, Refused> {
+    async fn respond(&self, subject: Subject) -> Result<Value, Refused> {
         let question = Question {
             max_endpoints_per_slice: self.max_endpoints_per_slice,
             now: Timestamp::now().as_second(),
         };
         let (client, handle) = (self.client.clone(), Handle::current());
         // The semaphore is never closed, so this cannot fail.
-        let _place = self.places.acquire().await;
+        let _permit = self.permits.acquire().await;
         let explaining = spawn_blocking(move || {
             let input = if subject == Subject::All {
                 let mut input = Input::new(Snapshot::of_server(subject), "default");
@@ -49,10 +49,10 @@ impl Explains {
             };
             let mut snapshot = input.finish(question.now);
             snapshot.omit_pod_messages();
-            found(&snapshot, &question)
+            explanation(&snapshot, &question)
         });
         match explaining.await {
-            Ok(explained) => explained.map_err(|error| refused(&error)),
+            Ok(explained) => explained.map_err(|error| error_response(&error)),
             Err(error) => {
                 Err(Refused { status: StatusCode::INTERNAL_SERVER_ERROR, message: error.to_string() })
             }
@@ -60,7 +60,7 @@ impl Explains {
     }
 }
 
-impl Explainer for Explains {
+impl Explainer for ClusterExplainer {
     fn explain<'a>(
         &'a self,
         kind: &'a str,
@@ -72,12 +72,12 @@ impl Explainer for Explains {
                 status: StatusCode::BAD_REQUEST,
                 message: format!("cannot explain {kind} {name:?}"),
             })?;
-            self.answer(subject).await
+            self.respond(subject).await
         })
     }
 
     fn check(&self) -> Later<'_, Result<Value, Refused>> {
-        Box::pin(self.answer(Subject::All))
+        Box::pin(self.respond(Subject::All))
     }
 }
 
@@ -95,7 +95,7 @@ fn subject(kind: &str, namespace: &str, name: &str) -> Option<Subject> {
     }
 }
 
-fn found(snapshot: &Snapshot, question: &Question) -> Result<Value, ExplainError> {
+fn explanation(snapshot: &Snapshot, question: &Question) -> Result<Value, ExplainError> {
     let subject = snapshot.subject();
     let (value, kind, what) = match subject {
         Subject::Service { namespace, name } => {
@@ -113,7 +113,7 @@ fn found(snapshot: &Snapshot, question: &Question) -> Result<Value, ExplainError
         Subject::Address(ip) => {
             let found = explain::address(snapshot, *ip);
             (
-                Some(qualified(&found, found.holding.is_certain(&found.unknown))),
+                Some(with_certainty(&found, found.holding.is_certain(&found.unknown))),
                 Kind::IpAddress,
                 ip.to_string(),
             )
@@ -121,7 +121,7 @@ fn found(snapshot: &Snapshot, question: &Question) -> Result<Value, ExplainError
         Subject::NodePort(port) => {
             let found = explain::node_port(snapshot, *port);
             (
-                Some(qualified(&found, found.holding.is_certain(&found.unknown))),
+                Some(with_certainty(&found, found.holding.is_certain(&found.unknown))),
                 Kind::NodePort,
                 port.to_string(),
             )
@@ -143,7 +143,7 @@ fn json(found: Option<impl Serialize>) -> Option<Value> {
     found.and_then(|found| serde_json::to_value(found).ok())
 }
 
-fn refused(error: &ExplainError) -> Refused {
+fn error_response(error: &ExplainError) -> Refused {
     let status = match error {
         ExplainError::Subject(_) | ExplainError::AllNamespaces | ExplainError::Dump(_) => {
             StatusCode::BAD_REQUEST
@@ -173,8 +173,8 @@ mod tests {
     #[test]
     fn a_missing_object_returns_404_with_similar_names() {
         let near = vec!["demo/hello".to_owned()];
-        let said = refused(&ExplainError::NotFound { what: "Service demo/helo".to_owned(), near });
-        assert_eq!(said.status, StatusCode::NOT_FOUND);
-        assert_eq!(said.message, "Service demo/helo not found; did you mean demo/hello?");
+        let response = error_response(&ExplainError::NotFound { what: "Service demo/helo".to_owned(), near });
+        assert_eq!(response.status, StatusCode::NOT_FOUND);
+        assert_eq!(response.message, "Service demo/helo not found; did you mean demo/hello?");
     }
 }
