@@ -86,7 +86,7 @@ impl Cluster {
             tokio::select! {
                 () = changed.notified() => send_changes(false),
                 report = reports.recv() => match report {
-                    Some(Report::Standings(election_results)) => self.0.lock().set_election_results(election_results),
+                    Some(Report::ElectionResults(results)) => self.0.lock().set_election_results(results),
                     Some(Report::Membership(membership)) => {
                         if membership.has_joined && starting.take().is_some() {
                             tracing::info!("joined the election");

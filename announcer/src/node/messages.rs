@@ -39,7 +39,7 @@ pub(crate) enum Input {
 /// A message from the thread. The thread does not log, because a full pipe would block it.
 #[derive(Debug)]
 pub(crate) enum Report {
-    Standings(Vec<(IpAddr, ElectionResult)>),
+    ElectionResults(Vec<(IpAddr, ElectionResult)>),
     Membership(Membership),
     /// The pairs of an address and a previous holder to which this node forwards that address's connections.
     Forwarding(BTreeSet<(IpAddr, NodeId)>),

@@ -105,7 +105,7 @@ impl Responder {
             }
             if let Some(farewell) = self.election.farewell(now) {
                 let abandoned = self.election.held().map(|address| (address, ElectionResult::Abandoned));
-                self.report(Report::Standings(abandoned.collect()));
+                self.report(Report::ElectionResults(abandoned.collect()));
                 return self.broadcast(&farewell);
             }
             let next = if has_more { now } else { self.election.next_step() };
@@ -211,7 +211,7 @@ impl Responder {
             let _ = self.forwarder.send(Request::Install(forwards));
         }
         if !output.election_results.is_empty() {
-            self.report(Report::Standings(output.election_results));
+            self.report(Report::ElectionResults(output.election_results));
         }
         if let Some(membership) = output.membership {
             self.report(Report::Membership(membership));
