@@ -13,13 +13,14 @@
 #   health         health checks, which have no peer
 #   check          how `check` scales, which has no peer
 #   logs           how `logs` scales, which has no peer
+#   soak           growth of memory with ever-new names, next to ten repeating names
 #
 #   SCM_BINARY      the binary to measure (default: a new release build)
 #   BENCH_EXAMPLES  a directory with the example program "tools" (default: a new debug build, because it only drives the load)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(allocation controllers admission faults proxy load-balancer packet-loss health check logs)
+groups=(allocation controllers admission faults proxy load-balancer packet-loss health check logs soak)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -66,5 +67,10 @@ for group; do
     health) hack/bench/health.py "$SCM_BINARY" ;;
     check) hack/bench/check.py 1000 10000 ;;
     logs) hack/bench/logs.py ;;
+    soak)
+        hack/bench/soak.py "$SCM_BINARY" --workload nodes
+        echo
+        hack/bench/soak.py "$SCM_BINARY" --workload services --count 3000
+        ;;
     esac
 done
