@@ -4,6 +4,7 @@
 //! can reuse first the value that has been unused for the longest time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 
 use k8s_openapi::api::core::v1::Service;
 use service_api::service::{ports, protocol, spec_of};
@@ -113,6 +114,22 @@ impl Cooling {
         freed.at.saturating_add(self.cool_down)
     }
 
+    /// The release times of the values that are cooling down at `now`. A release that lies further in the future than the cool-down
+    /// was recorded before the clock was set back, and would otherwise withhold its value for the whole step.
+    fn cooling_releases(&self, now: Seconds) -> Range<Seconds> {
+        let next_second = now.saturating_add(1);
+        next_second.saturating_sub(self.cool_down)..next_second.saturating_add(self.cool_down)
+    }
+
+    pub(super) fn is_cooling(&self, freed: &Freed, now: Seconds) -> bool {
+        self.cooling_releases(now).contains(&freed.at)
+    }
+
+    /// The values that were released at these times, oldest first.
+    fn released_in(&self, times: Range<Seconds>) -> impl DoubleEndedIterator<Item = &(Seconds, Kind, Key)> {
+        self.by_time.range((times.start, Kind::V4, 0)..(times.end.max(times.start), Kind::V4, 0))
+    }
+
     /// All remembered values, whether or not their cool-down has ended.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Kind, Key, &Freed)> {
         self.entries.iter().map(|((kind, key), freed)| (*kind, *key, freed))
@@ -120,17 +137,14 @@ impl Cooling {
 
     /// The values that are cooling down at `now`, latest first.
     pub(super) fn cooling_at(&self, now: Seconds) -> impl Iterator<Item = (Kind, Key, &Freed)> {
-        self.by_time
-            .iter()
-            .rev()
-            .filter_map(|&(_, kind, key)| Some((kind, key, self.get(kind, key)?)))
-            .take_while(move |(.., freed)| self.end_of(freed) > now)
+        let cooling = self.released_in(self.cooling_releases(now)).rev();
+        cooling.filter_map(|&(_, kind, key)| Some((kind, key, self.get(kind, key)?)))
     }
 
     /// The values of a kind whose cool-down has ended at `now`, oldest first.
     pub(super) fn cooled(&self, kind: Kind, now: Seconds) -> impl Iterator<Item = Key> {
-        let latest_release = now.saturating_sub(self.cool_down);
-        let cooled = self.by_time.iter().take_while(move |(at, ..)| *at <= latest_release);
+        let Range { start, end } = self.cooling_releases(now);
+        let cooled = self.released_in(Seconds::MIN..start).chain(self.released_in(end..Seconds::MAX));
         cooled.filter(move |(_, own_kind, _)| *own_kind == kind).map(|(.., key)| *key)
     }
 
@@ -142,8 +156,7 @@ impl Cooling {
 
     /// When the next cool-down after `now` ends.
     pub(super) fn next_end(&self, now: Seconds) -> Option<Seconds> {
-        let still_cooling = (now.saturating_sub(self.cool_down) + 1, Kind::V4, 0);
-        self.by_time.range(still_cooling..).next().map(|(at, ..)| at.saturating_add(self.cool_down))
+        self.released_in(self.cooling_releases(now)).next().map(|(at, ..)| at.saturating_add(self.cool_down))
     }
 
     /// How much longer the value is withheld from `service`, and the Service that released it. Returns `None` if the value is not
@@ -156,8 +169,7 @@ impl Cooling {
         now: Seconds,
     ) -> Option<(Seconds, Option<&ServiceKey>)> {
         let freed = self.get(kind, key).filter(|freed| freed.owner.as_ref() != Some(service))?;
-        let remaining = self.end_of(freed) - now;
-        (remaining > 0).then_some((remaining, freed.owner.as_ref()))
+        self.is_cooling(freed, now).then(|| (self.end_of(freed) - now, freed.owner.as_ref()))
     }
 }
 
@@ -180,6 +192,18 @@ mod tests {
         assert_eq!(cooled(80), [8, 9]);
         assert_eq!(cooled(90), [8, 9, 7]);
         assert_eq!(cooling.cooled(Kind::Port, 90).count(), 0);
+    }
+
+    #[test]
+    fn a_cool_down_ends_when_the_clock_is_set_back_by_more_than_its_length() {
+        let (mut cooling, other) = (Cooling::new(5), ServiceKey::new("a", "api"));
+        cooling.insert(Kind::Port, 7, freed("web", 10_000));
+        assert!(cooling.remaining_for(Kind::Port, 7, &other, 9_995).is_some(), "clocks may differ a little");
+        cooling.insert(Kind::Port, 8, freed("web", 6_400));
+        assert_eq!(cooling.remaining_for(Kind::Port, 7, &other, 6_401), None);
+        assert_eq!(cooling.cooled(Kind::Port, 6_401).collect::<Vec<_>>(), [7]);
+        assert_eq!(cooling.cooling_at(6_401).map(|(_, key, _)| key).collect::<Vec<_>>(), [8]);
+        assert_eq!((cooling.next_end(6_401), cooling.next_end(6_405)), (Some(6_405), None));
     }
 
     #[test]

@@ -18,7 +18,7 @@ impl<R: Rng> Chooser<'_, R> {
         let candidates = cooling.released_by(&self.service, kind).filter_map(|key| {
             let (value, freed) = (Value::at(kind, key)?, cooling.get(kind, key)?);
             // During the cool-down no other Service can get the value, so a hold can only be this Service's own.
-            let is_held_for_another = cooling.end_of(freed) <= self.now && self.pools.is_held(value);
+            let is_held_for_another = !cooling.is_cooling(freed, self.now) && self.pools.is_held(value);
             let is_usable = !is_held_for_another
                 && !self.hints.leaked.contains(&value)
                 && wanted.reuse_of(value, &self.service) == Reuse::Available

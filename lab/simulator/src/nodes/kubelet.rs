@@ -9,7 +9,9 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
+use super::clock::Clock;
 use super::lifecycle::{self, Moment, PodEvent};
 use super::probes::ProbeKind;
 use super::probing::{Due, Ended, Found, Probing};
@@ -26,6 +28,7 @@ struct Known {
     node: usize,
     addresses: Vec<IpAddr>,
     start: Timestamp,
+    clock: Clock,
     told: HashMap<String, i64>,
     /// The probe results, if the pod's probes really run.
     probing: Option<Probing>,
@@ -83,14 +86,15 @@ impl Kubelets {
     /// Records a probe result. The caller must then sync the pod.
     pub(super) fn found(&mut self, ask: &Ask, found: &Found, now: Timestamp) {
         let known = self.pods.get_mut(&ask.key).filter(|known| known.uid == ask.uid);
-        if let Some(probing) = known.and_then(|known| known.probing.as_mut()) {
-            probing.found(&ask.due, found, now);
+        if let Some(Known { probing: Some(probing), clock, .. }) = known {
+            probing.found(&ask.due, found, clock.read(now));
         }
     }
 
     /// Records a container exit or an eviction. The caller must then sync the pod.
     pub(super) fn ended(&mut self, key: &Key, what: &Ended, now: Timestamp) {
-        if let Some(probing) = self.pods.get_mut(key).and_then(|known| known.probing.as_mut()) {
+        if let Some(Known { probing: Some(probing), clock, .. }) = self.pods.get_mut(key) {
+            let now = clock.read(now);
             match what {
                 Ended::Container { name, code } => probing.exited(name, *code, now),
                 Ended::Evicted(why) => probing.evicted(why, now),
@@ -136,7 +140,7 @@ impl Kubelets {
         pod: &Value,
         (node, readiness): (usize, Readiness),
         now: Timestamp,
-    ) -> Result<Option<Timestamp>, Full> {
+    ) -> Result<Option<Instant>, Full> {
         if self.pods.get(key).is_some_and(|known| known.uid != meta(pod, "uid") || known.node != node) {
             self.forget(key);
         }
@@ -154,7 +158,7 @@ impl Kubelets {
             return Ok(None);
         }
         match self.advance(key, pod, now) {
-            Ok(next) => return Ok(self.news(key, next)),
+            Ok(next) => return Ok(self.next_sync(key, next)),
             Err(error) if error.code() == 404 => {}
             Err(error) => {
                 tracing::warn!(namespace = %key.0, pod = %key.1, %error, "failed to update the status of a simulated pod");
@@ -164,13 +168,13 @@ impl Kubelets {
     }
 
     /// Returns the time of the pod's next sync, unless the same time was already returned.
-    fn news(&mut self, key: &Key, next: Option<Timestamp>) -> Option<Timestamp> {
+    fn next_sync(&mut self, key: &Key, next: Option<Timestamp>) -> Option<Instant> {
         let known = self.pods.get_mut(key)?;
         if known.wake == next {
             return None;
         }
         known.wake = next;
-        next
+        known.clock.instant_of(next?)
     }
 
     fn count(&mut self, key: &Key, pod: &Value) {
@@ -206,11 +210,13 @@ impl Kubelets {
         if !host_network {
             self.used.extend(&addresses);
         }
+        let start: Timestamp = started.unwrap_or(now);
         let known = Known {
             uid: meta(pod, "uid").to_owned(),
             node,
             addresses,
-            start: started.unwrap_or(now),
+            start,
+            clock: Clock::starting_at(start.max(now)),
             told: HashMap::new(),
             probing: self.asks.then(|| Probing::of(pod)),
             wake: None,
@@ -222,6 +228,7 @@ impl Kubelets {
 
     fn advance(&mut self, key: &Key, pod: &Value, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
         let Some(known) = self.pods.get_mut(key) else { return Ok(None) };
+        let now = known.clock.read(now);
         let simulated = &self.simulated_nodes[known.node];
         let place = (known.addresses.as_slice(), known.start);
         let mut moment = lifecycle::at(pod, simulated, place, known.probing.as_ref(), now);

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+mod clock;
 mod kubelet;
 mod lifecycle;
 mod loss;

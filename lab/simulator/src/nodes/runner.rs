@@ -5,11 +5,13 @@ use std::collections::{BinaryHeap, HashMap};
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
 use super::kubelet::{Ask, Kubelets};
 use super::probing::{Ended, Found};
@@ -22,8 +24,10 @@ use crate::registry::error::ApiError;
 use crate::registry::object::{meta, parse, time_text};
 use crate::store::{Event, EventType};
 
-/// The interval at which the scheduler retries an unschedulable pod, in milliseconds.
-const RETRY: i64 = 2_000;
+/// The interval at which the scheduler retries an unschedulable pod.
+const RETRY: Duration = Duration::from_secs(2);
+/// The longest wait for a timer.
+const LONGEST_WAIT: Duration = Duration::from_hours(1);
 
 /// A request to run a container's probe in a pod that really runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +86,7 @@ pub async fn run(
                     answers.spawn(answer(Arc::clone(prober), ask));
                 }
             }
-            let wait = simulation.time_to_wake(Timestamp::now());
+            let next_wake = simulation.next_wake();
             let followed = tokio::select! {
                 () = &mut stop => return Ok(()),
                 Some(answered) = answers.join_next() => {
@@ -110,7 +114,7 @@ pub async fn run(
                     }
                     Ok(())
                 }),
-                () = tokio::time::sleep(wait) => {
+                () = sleep_until(next_wake) => {
                     simulation.wake(Timestamp::now());
                     Ok(())
                 }
@@ -145,10 +149,10 @@ struct Simulation {
     /// The Node object of each simulated node, if it exists.
     nodes: Vec<Option<Value>>,
     /// The unschedulable pods, each with the message of its last Event and the time of its next retry.
-    pending: HashMap<Key, (String, Timestamp)>,
+    pending: HashMap<Key, (String, Instant)>,
     /// The node to which the last pod was bound.
     last: Option<usize>,
-    wakes: BinaryHeap<Reverse<(Timestamp, Key)>>,
+    wakes: BinaryHeap<Reverse<(Instant, Key)>>,
 }
 
 impl Simulation {
@@ -223,15 +227,14 @@ impl Simulation {
         self.nodes[number].as_ref().map_or(Readiness::Unsaid, taints::readiness)
     }
 
-    fn time_to_wake(&self, now: Timestamp) -> std::time::Duration {
-        const LONG: i64 = 3_600_000;
-        let wait =
-            self.wakes.peek().map_or(LONG, |Reverse((at, _))| at.as_millisecond() - now.as_millisecond());
-        std::time::Duration::from_millis(u64::try_from(wait).unwrap_or_default())
+    fn next_wake(&self) -> Instant {
+        let latest = Instant::now() + LONGEST_WAIT;
+        self.wakes.peek().map_or(latest, |Reverse((at, _))| latest.min(*at))
     }
 
     fn wake(&mut self, now: Timestamp) {
-        while self.wakes.peek().is_some_and(|Reverse((at, _))| *at <= now) {
+        let instant = Instant::now();
+        while self.wakes.peek().is_some_and(|Reverse((at, _))| *at <= instant) {
             let Some(Reverse((_, key))) = self.wakes.pop() else { return };
             self.look(&key, now);
         }
@@ -264,7 +267,7 @@ impl Simulation {
             self.wakes.extend(next.map(|next| Reverse((next, key))));
         } else {
             tracing::warn!(pod = %key.1, node, "the node's pod range is full");
-            self.wakes.push(Reverse((later(now, RETRY), key)));
+            self.wakes.push(Reverse((Instant::now() + RETRY, key)));
         }
     }
 
@@ -298,13 +301,15 @@ impl Simulation {
     /// Reports why a pod is unschedulable, once for each reason, and schedules a retry.
     fn wait(&mut self, pod: &Value, key: &Key, reason: &Unschedulable, now: Timestamp) {
         let message = &reason.0;
-        let (told, again) = self.pending.get(key).cloned().unwrap_or_default();
-        let next = if again > now { again } else { later(now, RETRY) };
-        if next != again {
-            self.wakes.push(Reverse((next, key.clone())));
-        }
+        let previous = self.pending.remove(key);
+        let scheduled = previous.as_ref().map(|(_, retry)| *retry).filter(|retry| *retry > Instant::now());
+        let next = scheduled.unwrap_or_else(|| {
+            let retry = Instant::now() + RETRY;
+            self.wakes.push(Reverse((retry, key.clone())));
+            retry
+        });
         self.pending.insert(key.clone(), (message.clone(), next));
-        if told == *message {
+        if previous.is_some_and(|(reported, _)| reported == *message) {
             return;
         }
         let about = About { object: pod, component: "default-scheduler", host: "" };
@@ -334,6 +339,32 @@ fn mark_unschedulable(pod: &mut Value, message: &str, now: Timestamp) {
     }));
 }
 
-fn later(now: Timestamp, millis: i64) -> Timestamp {
-    now.saturating_add(jiff::SignedDuration::from_millis(millis)).unwrap_or(now)
+#[cfg(test)]
+mod tests {
+    use jiff::SignedDuration;
+    use service_api::address::Family;
+
+    use super::*;
+    use crate::nodes::{Settings, simulated_nodes};
+    use crate::testing;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pod_starts_and_stays_running_when_the_clock_is_set_back() {
+        let local = Local::new(testing::api(), "kubelet");
+        let nodes = simulated_nodes(&Settings { count: 1, zones: vec!["a".into()] }, &[Family::V4]).unwrap();
+        let pod = json!({"metadata": {"name": "web"},
+            "spec": {"nodeName": nodes[0].name, "containers": [{"name": "c", "image": "i:1"}]}});
+        local.create(PODS, "default", &pod).unwrap();
+        let mut simulation = Simulation::new(local.clone(), nodes, false);
+        let phase = || local.get(PODS, "default", "web").unwrap()["status"]["phase"].clone();
+        let (key, start): (Key, _) = (("default".into(), "web".into()), Timestamp::now());
+        simulation.look(&key, start);
+        assert_eq!(phase(), "Pending");
+
+        sleep_until(simulation.next_wake()).await;
+        simulation.wake(start - SignedDuration::from_hours(1));
+        assert_eq!(phase(), "Running");
+        simulation.look(&key, start - SignedDuration::from_hours(2));
+        assert_eq!(phase(), "Running");
+    }
 }
