@@ -180,7 +180,17 @@ impl<I: Index> Store<I> {
         Ok(answer)
     }
 
-    /// Runs a transaction only for its result, and discards its changes.
+    /// Runs a transaction only for its result, and discards its changes. Like [`Self::write`], it gives up waiting for a disk that hangs.
+    pub fn try_dry_run<T, E>(
+        &self,
+        work: impl FnOnce(&mut Tx<'_, I>) -> Result<T, E>,
+    ) -> Result<T, WriteError<E>> {
+        let mut writer = self.writer().ok_or(WriteError::Storage(StoreError::Slow))?;
+        let state = self.inner.state.read();
+        work(&mut Tx::new(&state, &mut writer.workspace)).map_err(WriteError::Aborted)
+    }
+
+    /// Like [`Self::try_dry_run`], but waits for the disk without a limit.
     pub fn dry_run<T>(&self, work: impl FnOnce(&mut Tx<'_, I>) -> T) -> T {
         let mut writer = self.inner.writer.lock();
         let state = self.inner.state.read();

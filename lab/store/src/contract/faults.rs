@@ -59,7 +59,7 @@ fn store_on(mood: &Arc<Mood>) -> Store<Revisions> {
     Store::with_backend(state, Workspace::default(), Some(backend), Arc::default()).unwrap()
 }
 
-/// Writes wait for a slow disk, up to a timeout. Reads do not wait, and the store reports the problem.
+/// Writes and dry runs wait for a slow disk, up to a timeout. Reads do not wait, and the store reports the problem.
 #[test]
 fn a_slow_disk_does_not_block_readers() {
     let mood = Arc::new(Mood::default());
@@ -74,7 +74,12 @@ fn a_slow_disk_does_not_block_readers() {
     while mood.asked.load(Ordering::SeqCst) < 2 {
         std::thread::yield_now();
     }
+    let dry_run = std::thread::spawn({
+        let store = store.clone();
+        move || store.try_dry_run(|tx| tx.put(PODS, pod("d", "r", 1)).map(drop))
+    });
     let another = store.write(|tx| tx.put(PODS, pod("d", "r", 1)));
+    assert!(matches!(dry_run.join().unwrap(), Err(WriteError::Storage(StoreError::Slow))));
     assert!(matches!(another, Err(WriteError::Storage(StoreError::Slow))));
     assert_eq!(see(&store), before, "reads go on, and nothing has happened yet");
     assert!(store.trouble().unwrap().contains("waiting for a disk write"), "{:?}", store.trouble());

@@ -133,7 +133,7 @@ impl Api {
         dry_run: bool,
         work: impl FnOnce(&mut Tx<'_>) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
-        if dry_run { self.store.dry_run(work) } else { Ok(self.store.write(work)?) }
+        Ok(if dry_run { self.store.try_dry_run(work) } else { self.store.write(work) }?)
     }
 
     fn context(&self, now: Timestamp, options: &WriteOptions) -> Context<'_> {
