@@ -33,7 +33,7 @@ pub(crate) fn with_next_step(error: &ClusterError) -> String {
     let message = error.to_string();
     let unreachable = matches!(error, ClusterError::Unreachable { .. } | ClusterError::Silent { .. });
     // An address from a pod's environment comes with its own advice.
-    if unreachable && !message.contains("KUBERNETES_SERVICE_HOST") {
+    if unreachable && !error.has_address_hint() {
         message + "; check that it is running and that the kubeconfig's context points to it"
     } else {
         message

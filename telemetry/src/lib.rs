@@ -8,6 +8,7 @@
 
 pub mod admin;
 pub mod args;
+mod expiry_metrics;
 pub mod levels;
 mod lines;
 pub mod logfmt;

@@ -1,4 +1,5 @@
-//! The resource usage of the process, under the metric names that all Prometheus client libraries use.
+//! The metrics that every component exports: its resource usage, under the names that all Prometheus client libraries use, and the
+//! expiry of its credentials.
 
 use std::fmt;
 
@@ -83,7 +84,7 @@ impl Collector for ProcessMetrics {
                 gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
             }
         }
-        Ok(())
+        crate::expiry_metrics::encode(&mut encoder)
     }
 }
 
@@ -110,6 +111,8 @@ mod tests {
                 "process_virtual_memory_max_bytes gauge",
                 "process_open_fds gauge",
                 "process_max_fds gauge",
+                "service_certificate_expiration_timestamp_seconds gauge",
+                "service_certificate_renewal_timestamp_seconds gauge",
             ]
         );
         let value = |name: &str| {

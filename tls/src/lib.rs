@@ -1,4 +1,5 @@
-//! TLS for every server of the product: a local CA, certificate reloading ([`reload`]) and the HTTPS accept loop ([`server`]).
+//! TLS for the whole product: a local CA, certificate reloading ([`reload`]), warnings before a certificate ends ([`expiry`]) and the
+//! HTTPS accept loop ([`server`]).
 //!
 //! The lab stores its CA in the data directory, so that a kubeconfig outlives a restart. Serving certificates are generated
 //! at each start and never leave memory.
@@ -13,21 +14,23 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use jiff::{Timestamp, tz::TimeZone};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType, date_time_ymd,
+    KeyUsagePurpose, SanType,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{RootCertStore, ServerConfig, crypto::ring};
 
+pub mod expiry;
 mod private_file;
 pub mod reload;
 pub mod server;
 pub mod unverified;
+mod validity;
 
 pub use private_file::write_private;
+pub use validity::{Validity, set_unlimited_validity};
 
 const NAMES: &[&str] = &[
     "localhost",
@@ -124,7 +127,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "service-lab");
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        set_validity(&mut params, 1);
+        set_unlimited_validity(&mut params);
         let cert = params.signed_by(&key, &self.issuer)?;
         let chain = vec![cert.der().clone()];
         Ok((chain, PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()))))
@@ -170,15 +173,8 @@ fn authority_params() -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, "service-lab-ca");
     params.key_usages =
         vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-    set_validity(&mut params, 20);
+    set_unlimited_validity(&mut params);
     params
-}
-
-/// Makes a certificate valid from the start of last year, to tolerate clock skew, until `years` full years after the current one.
-fn set_validity(params: &mut CertificateParams, years: i32) {
-    let year = i32::from(Timestamp::now().to_zoned(TimeZone::UTC).year());
-    params.not_before = date_time_ymd(year - 1, 1, 1);
-    params.not_after = date_time_ymd(year + 1 + years, 1, 1);
 }
 
 #[cfg(test)]
@@ -192,6 +188,19 @@ mod tests {
         let second = Authority::load_or_generate(dir.path()).unwrap();
         assert_eq!(first.pem(), second.pem());
         second.server_config(&["127.0.0.1".parse().unwrap()]).unwrap();
+    }
+
+    #[test]
+    fn generated_certificates_are_valid_whatever_the_clock_shows() {
+        let authority = Authority::generate().unwrap();
+        let (mut chain, _) = authority.certificate(&[]).unwrap();
+        chain.push(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap());
+        for certificate in chain {
+            let validity = Validity::of_certificate(&certificate).unwrap();
+            for now in ["1970-01-01T00:00:00Z", "2200-01-01T00:00:00Z"] {
+                assert!(validity.contains(now.parse().unwrap()), "{validity:?}");
+            }
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::{
     fmt,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -28,13 +28,13 @@ use crate::metrics::RequestMetrics;
 
 pub(super) const USER_AGENT: &str = concat!("service-controller-manager/", env!("CARGO_PKG_VERSION"));
 /// The minimum time between two reloads, which are likely to return the same credentials.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-const RELOADED: &str = "reloaded the credentials and CA certificates after an authentication failure";
+const RELOADED: &str = "reloaded the credentials and CA certificates";
 const NOT_RELOADED: &str = "failed to reload the credentials and CA certificates";
 
 /// Builds a session from the current credentials.
-pub(super) type Make = Box<dyn Fn() -> BoxFuture<'static, Result<Session, ClusterError>> + Send>;
+pub(super) type NewSession = Box<dyn Fn() -> BoxFuture<'static, Result<Session, ClusterError>> + Send>;
 
 /// A transport and the token file, which is read separately.
 pub(super) struct Session {
@@ -44,7 +44,7 @@ pub(super) struct Session {
 
 /// Reloads the credentials while the server rejects them, and keeps the new session until it is taken.
 struct Renewal {
-    make: Mutex<Make>,
+    make: Mutex<NewSession>,
     state: Mutex<State>,
     /// Notified when there is a session to take.
     renewed: Arc<Notify>,
@@ -67,7 +67,7 @@ impl Renewal {
             if std::mem::replace(&mut state.in_flight, true) {
                 return;
             }
-            state.started.map_or(Duration::ZERO, |started| AGAIN_AFTER.saturating_sub(started.elapsed()))
+            state.started.map_or(Duration::ZERO, |started| RELOAD_INTERVAL.saturating_sub(started.elapsed()))
         };
         let renewal = Arc::clone(self);
         tokio::spawn(async move {
@@ -97,6 +97,21 @@ impl Renewal {
     }
 }
 
+/// Starts reloads of a connection's credentials, without keeping the connection alive.
+pub(super) struct Reloader(Weak<Renewal>);
+
+impl Reloader {
+    pub(super) fn is_connected(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    pub(super) fn reload(&self) {
+        if let Some(renewal) = self.0.upgrade() {
+            renewal.start();
+        }
+    }
+}
+
 /// The current session.
 pub(super) struct Connection {
     session: Session,
@@ -107,7 +122,7 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Creates a connection with an initial session. `make` builds the later ones.
-    pub(super) fn new(session: Session, make: Make, watched: Watched) -> Self {
+    pub(super) fn new(session: Session, make: NewSession, watched: Watched) -> Self {
         let Watched { requests, renewed } = watched;
         let renewal = Renewal {
             make: Mutex::new(make),
@@ -116,6 +131,10 @@ impl Connection {
             accepted: AtomicBool::new(true),
         };
         Self { session, renewal: Arc::new(renewal), warnings: Arc::default(), requests }
+    }
+
+    pub(super) fn reloader(&self) -> Reloader {
+        Reloader(Arc::downgrade(&self.renewal))
     }
 }
 
@@ -271,7 +290,7 @@ mod tests {
         let _log = tracing::subscriber::set_default(log);
         let (status, made) = (Arc::new(AtomicU16::new(401)), Arc::new(AtomicU16::new(0)));
         let (next, counted) = (Arc::clone(&status), Arc::clone(&made));
-        let again: Make = Box::new(move || {
+        let again: NewSession = Box::new(move || {
             counted.fetch_add(1, Relaxed);
             let session = session(Arc::clone(&next));
             Box::pin(async move { Ok(session) })

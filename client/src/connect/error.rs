@@ -92,6 +92,30 @@ pub enum ClusterError {
     },
 }
 
+impl ClusterError {
+    /// Whether the message already says how to correct an unreachable address.
+    #[must_use]
+    pub fn has_address_hint(&self) -> bool {
+        matches!(self, Self::Unreachable { url, .. } | Self::Silent { url } if !address_hint(url).is_empty())
+    }
+
+    /// Adds the faults of the credentials to an error that they can have caused. A server says only "Unauthorized", or sends a TLS alert.
+    pub(super) fn with_faults(self, faults: &[String]) -> Self {
+        if faults.is_empty() {
+            return self;
+        }
+        let faults = faults.join("; ");
+        match self {
+            Self::Refused { url, message } => Self::Refused { url, message: format!("{message}; {faults}") },
+            Self::Unreachable { url, source } if tls::cause(&*source).is_some() => {
+                let message = format!("{}; {faults}", describe(&source));
+                Self::Unreachable { url, source: Box::new(kube::Error::Service(message.into())) }
+            }
+            error => error,
+        }
+    }
+}
+
 /// kube's own messages repeat the path in debug notation, and the parser's `error:` prefix.
 fn describe_kubeconfig(error: &FileError) -> String {
     match error {
@@ -138,7 +162,9 @@ fn invalid_server(server: &str) -> String {
 fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => format!("HTTP {}: {}", status.code, in_a_line(&status.message)),
-        error => with_causes(error) + tls::limit(error),
+        error => {
+            with_causes(error) + tls::limit(error) + tls::server_expiry(error).unwrap_or_default().as_str()
+        }
     }
 }
 

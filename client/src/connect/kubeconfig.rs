@@ -1,15 +1,23 @@
 //! Reads kubeconfig files, selects a context, and returns the settings of a client.
 
-use std::path::PathBuf;
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use kube::{
     Config,
-    config::{AuthInfo, Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError},
+    config::{Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::proxy::{Environment, ProxyError};
+use super::{
+    lenient,
+    proxy::{Environment, ProxyError},
+};
 
 /// Why no server can be determined from a kubeconfig.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +66,37 @@ pub(super) struct Read {
     pub(super) config: Config,
     /// The name of that context.
     pub(super) context: String,
+    pub(super) origins: Origins,
+    /// The context's user, if no file defines it. As with kubectl, that is not an error, because a server may need no credentials.
+    undefined_user: Option<String>,
+}
+
+/// The kubeconfig files that define the cluster and the user of a context, and therefore contain their inline certificates.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Origins {
+    pub(super) cluster: PathBuf,
+    pub(super) user: PathBuf,
+}
+
+impl Read {
+    /// Logs the settings that are unsafe or may not work.
+    pub(super) fn warn(&self) {
+        if let Some(user) = &self.undefined_user {
+            tracing::warn!(
+                user,
+                context = self.context,
+                "user not found in the kubeconfig; sending no credentials"
+            );
+        }
+        if self.config.accept_invalid_certs {
+            tracing::warn!("insecure-skip-tls-verify is set; the API server's certificate is not verified");
+        }
+        if self.config.auth_info.auth_provider.as_ref().is_some_and(|provider| provider.name == "oidc") {
+            tracing::warn!(
+                "the id-token of auth-provider oidc is not refreshed; when it expires, run kubectl, or use an exec plugin"
+            );
+        }
+    }
 }
 
 /// Merges `files` as kubectl does (the first to set a value wins) and selects a context. An error names the files at fault.
@@ -67,27 +106,64 @@ pub(super) fn read(
     server: Option<&http::Uri>,
     environment: &Environment,
 ) -> Result<Read, (PathBuf, Box<FileError>)> {
-    let mut merged = Kubeconfig::default();
+    let (mut merged, mut sources) = (Kubeconfig::default(), Vec::new());
     for file in files {
         let failed = |error: KubeconfigError| (file.clone(), Box::new(FileError::from(error)));
-        let mut next = Kubeconfig::read_from(file).map_err(failed)?;
+        let mut next = read_file(file).map_err(failed)?;
         // kubectl writes an empty string for an unset context.
         next.current_context.take_if(|name| name.is_empty());
-        merged = merged.merge(next).map_err(failed)?;
+        merged = merged.merge(next.clone()).map_err(failed)?;
+        sources.push((file.as_path(), next));
     }
     if let Some(server) = server {
         for cluster in merged.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
             cluster.server = Some(server.to_string());
         }
     }
-    from(merged, context, environment).map_err(|error| {
+    from(merged, &sources, context, environment).map_err(|error| {
         let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
         (names.join(":").into(), Box::new(error))
     })
 }
 
+/// Reads one file, in UTF-8 or in UTF-16 with a byte order mark. It is read only once, because it may be a pipe.
+fn read_file(file: &Path) -> Result<Kubeconfig, KubeconfigError> {
+    let text = File::open(file)
+        .and_then(|opened| {
+            io::read_to_string(
+                DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(opened),
+            )
+        })
+        .map_err(|error| KubeconfigError::ReadConfig(error, file.to_owned()))?;
+    let mut kubeconfig =
+        Kubeconfig::from_yaml(&text).or_else(|error| lenient::kubeconfig(&text).ok_or(error))?;
+    resolve_paths(&mut kubeconfig, file.parent().unwrap_or(file));
+    Ok(kubeconfig)
+}
+
+/// Paths in a kubeconfig are relative to its directory. A command without a separator is looked up in `PATH` instead.
+fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
+    let resolve = |path: Option<&mut String>| {
+        if let Some(path) = path.filter(|path| !path.is_empty()) {
+            *path = directory.join(&*path).to_string_lossy().into_owned();
+        }
+    };
+    for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
+        resolve(cluster.certificate_authority.as_mut());
+    }
+    for user in kubeconfig.auth_infos.iter_mut().filter_map(|named| named.auth_info.as_mut()) {
+        resolve(user.client_certificate.as_mut());
+        resolve(user.client_key.as_mut());
+        resolve(user.token_file.as_mut());
+        let command = user.exec.as_mut().and_then(|exec| exec.command.as_mut());
+        resolve(command.filter(|command| command.contains(std::path::MAIN_SEPARATOR)));
+    }
+}
+
+/// Selects a context of the kubeconfig that was merged from `sources`.
 fn from(
     mut kubeconfig: Kubeconfig,
+    sources: &[(&Path, Kubeconfig)],
     context: Option<&str>,
     environment: &Environment,
 ) -> Result<Read, FileError> {
@@ -101,19 +177,30 @@ fn from(
     if let Some(namespace) = &context.namespace {
         config.default_namespace.clone_from(namespace);
     }
-    config.auth_info = user(&kubeconfig, context);
+    let user_name = context.user.as_deref().filter(|name| !name.is_empty());
+    let user = kubeconfig.auth_infos.iter().find(|named| named.name == user_name.unwrap_or_default());
+    let undefined_user = user_name.filter(|_| user.is_none()).map(str::to_owned);
+    config.auth_info = user.and_then(|named| named.auth_info.clone()).unwrap_or_default();
     if let Some(exec) = config.auth_info.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
         exec.cluster = Some(ExecAuthCluster::try_from(cluster)?);
     }
-    if config.accept_invalid_certs {
-        tracing::warn!("insecure-skip-tls-verify is set; the API server's certificate is not verified");
+    let origins = origins(sources, context);
+    Ok(Read { config, context: kubeconfig.current_context.unwrap_or_default(), origins, undefined_user })
+}
+
+fn origins(sources: &[(&Path, Kubeconfig)], context: &Context) -> Origins {
+    let first_file = |defines: &dyn Fn(&Kubeconfig) -> bool| {
+        sources
+            .iter()
+            .find(|(_, source)| defines(source))
+            .map(|(file, _)| file.to_path_buf())
+            .unwrap_or_default()
+    };
+    let user = context.user.as_deref().unwrap_or_default();
+    Origins {
+        cluster: first_file(&|source| source.clusters.iter().any(|named| named.name == context.cluster)),
+        user: first_file(&|source| source.auth_infos.iter().any(|named| named.name == user)),
     }
-    if config.auth_info.auth_provider.as_ref().is_some_and(|provider| provider.name == "oidc") {
-        tracing::warn!(
-            "the id-token of auth-provider oidc is not refreshed; when it expires, run kubectl, or use an exec plugin"
-        );
-    }
-    Ok(Read { config, context: kubeconfig.current_context.unwrap_or_default() })
 }
 
 /// The settings of a cluster. `Config::from_custom_kubeconfig` is not used, because it also parses `HTTPS_PROXY` and `NO_PROXY`,
@@ -141,17 +228,6 @@ fn cluster_config(cluster: &Cluster, environment: &Environment) -> Result<Config
     Ok(config)
 }
 
-/// The user of a context. As with kubectl, a missing one is not an error, because a server may need no credentials.
-fn user(kubeconfig: &Kubeconfig, context: &Context) -> AuthInfo {
-    let Some(user) = context.user.as_deref() else { return AuthInfo::default() };
-    let named = kubeconfig.auth_infos.iter().find(|named| named.name == user);
-    if named.is_none() && !user.is_empty() {
-        let context = kubeconfig.current_context.as_deref();
-        tracing::warn!(user, context, "user not found in the kubeconfig; sending no credentials");
-    }
-    named.and_then(|named| named.auth_info.clone()).unwrap_or_default()
-}
-
 /// Reads the fields of a cluster or a user as kubectl does: an empty string is unset, and base64 may have line breaks.
 fn normalize<T: Serialize + DeserializeOwned>(section: &mut T) {
     let Value::Object(mut fields) = json!(section) else { return };
@@ -160,13 +236,7 @@ fn normalize<T: Serialize + DeserializeOwned>(section: &mut T) {
         if name.ends_with("-data") {
             text.retain(|character| !matches!(character, '\r' | '\n'));
         }
-        // kube has resolved an empty path to the directory of the kubeconfig.
-        let is_path = matches!(
-            name.as_str(),
-            "certificate-authority" | "client-certificate" | "client-key" | "tokenFile"
-        );
-        let is_unset = text.is_empty() || (is_path && text.ends_with('/'));
-        !is_unset
+        !text.is_empty()
     });
     if let Ok(normalized) = serde_json::from_value(fields.into()) {
         *section = normalized;
@@ -208,7 +278,7 @@ mod tests {
         "users": [{"name": "me", "user": {"token": "t"}}]}"#;
 
     fn read(text: &str) -> Result<Config, FileError> {
-        let read = from(serde_json::from_str(text).unwrap(), None, &Environment::default());
+        let read = from(serde_json::from_str(text).unwrap(), &[], None, &Environment::default());
         read.map(|read| read.config)
     }
 
@@ -222,9 +292,9 @@ mod tests {
     #[test]
     fn an_explicit_context_overrides_the_current_one() {
         let file = || serde_json::from_str(WHOLE).unwrap();
-        let read = from(file(), Some("play"), &Environment::default()).unwrap();
+        let read = from(file(), &[], Some("play"), &Environment::default()).unwrap();
         assert_eq!((read.context.as_str(), read.config.cluster_url.host()), ("play", Some("toy")));
-        assert!(from(file(), Some("gone"), &Environment::default()).is_err());
+        assert!(from(file(), &[], Some("gone"), &Environment::default()).is_err());
     }
 
     #[rstest]

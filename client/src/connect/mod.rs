@@ -4,7 +4,9 @@
 
 mod connection;
 mod error;
+mod expiry;
 mod kubeconfig;
+mod lenient;
 mod plain_http;
 mod plugin;
 mod proxy;
@@ -27,7 +29,13 @@ use std::{
 
 use futures::future::BoxFuture;
 use http::{Request, Uri};
+use jiff::Timestamp;
 use kube::{Client, Config, client::Body, config::AuthInfo};
+use service_tls::{
+    Validity,
+    expiry::{Credential, Renewal, Usage},
+    reload::FILE_PERIOD,
+};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout_at},
@@ -39,9 +47,10 @@ use crate::{
     protobuf::{ContentType, accept_json_only},
     retry::retrying,
 };
-use connection::{Connection, Session};
+use connection::{Connection, Reloader, Session};
 use error::{PLACEHOLDER, REACHABLE_WITHIN};
-use kubeconfig::Read;
+use expiry::{Expiring, InUse};
+use kubeconfig::Origins;
 use plugin::PluginToken;
 use token_file::TokenFile;
 
@@ -61,6 +70,9 @@ struct Source {
     /// The server that the settings named at startup.
     server: Option<Uri>,
     content_type: ContentType,
+    origins: Origins,
+    /// Shared by all clones.
+    in_use: Arc<InUse>,
 }
 
 impl Source {
@@ -71,11 +83,13 @@ impl Source {
             in_cluster(address)?
         } else {
             let environment = proxy::Environment::of_process();
-            let Read { config, context } =
-                kubeconfig::read(&self.files, self.context.as_deref(), address.as_ref(), &environment)
-                    .map_err(|(file, source)| ClusterError::Kubeconfig { file, source })?;
-            self.context = Some(context);
-            config
+            let read = kubeconfig::read(&self.files, self.context.as_deref(), address.as_ref(), &environment)
+                .map_err(|(file, source)| ClusterError::Kubeconfig { file, source })?;
+            if self.server.is_none() {
+                read.warn();
+            }
+            (self.context, self.origins) = (Some(read.context), read.origins);
+            read.config
         };
         let now = &config.cluster_url;
         if !matches!(now.scheme_str(), Some("http" | "https")) {
@@ -93,6 +107,15 @@ impl Source {
         }
         plain_http::withhold_credentials(&mut config);
         Ok(config)
+    }
+
+    /// Returns the credentials that the files contain now. A pipe cannot be read again, and trying could block.
+    fn reread(&mut self) -> Option<Expiring> {
+        if !self.files.iter().all(|file| file.is_file()) {
+            return None;
+        }
+        let config = self.read().ok()?;
+        Some(Expiring::of(&config, &self.origins))
     }
 }
 
@@ -169,9 +192,10 @@ pub async fn connect_with(
     watched: Watched,
     content_type: ContentType,
 ) -> Result<Client, ClusterError> {
-    let source = Source { content_type, ..place.into().source(false) };
+    let in_use = Arc::new(InUse::monitored());
+    let source = Source { content_type, in_use: Arc::clone(&in_use), ..place.into().source(false) };
     let (client, url) = build(source, watched).await?;
-    match reach(&client, &url).await {
+    match reach(&client, &url).await.map_err(|error| error.with_faults(&in_use.faults(Timestamp::now()))) {
         // The server, or the node's Service proxy, may not run yet. A restart would only add the kubelet's backoff to the wait.
         Err(error @ (ClusterError::Unreachable { .. } | ClusterError::Silent { .. })) => {
             tracing::warn!(%error, "waiting for the API server");
@@ -184,8 +208,10 @@ pub async fn connect_with(
 /// Connects a one-off command to the server that kubectl would use, in JSON. GET requests are [retried](retrying).
 pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
     let source = Source { content_type: ContentType::Json, ..place.into().source(true) };
+    let in_use = Arc::clone(&source.in_use);
     let (client, url) = build(source, watched).await?;
-    reach_with(&client, &url, Patience::FailIfRefused).await?;
+    let reached = reach_with(&client, &url, WhenRefused::Fail).await;
+    reached.map_err(|error| error.with_faults(&in_use.faults(Timestamp::now())))?;
     Ok(retrying(&client))
 }
 
@@ -214,9 +240,9 @@ fn is_unsupported(version: &str) -> bool {
 
 /// What to do while nothing listens at the API server's address, or it denies requests because it is starting.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Patience {
-    WaitForStart,
-    FailIfRefused,
+enum WhenRefused {
+    Wait,
+    Fail,
 }
 
 fn is_refused(error: &kube::Error) -> bool {
@@ -228,10 +254,10 @@ fn is_refused(error: &kube::Error) -> bool {
 
 /// Waits until the API server responds.
 async fn reach(client: &Client, url: &str) -> Result<(), ClusterError> {
-    reach_with(client, url, Patience::WaitForStart).await
+    reach_with(client, url, WhenRefused::Wait).await
 }
 
-async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<(), ClusterError> {
+async fn reach_with(client: &Client, url: &str, when_refused: WhenRefused) -> Result<(), ClusterError> {
     let mut deadline = Instant::now() + REACHABLE_WITHIN;
     let mut first_denied = None;
     loop {
@@ -254,7 +280,7 @@ async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<()
                 // kube-apiserver listens before it has loaded the RBAC rules.
                 let denied_for = first_denied.get_or_insert_with(Instant::now).elapsed();
                 deadline = Instant::now() + REACHABLE_WITHIN;
-                if patience == Patience::FailIfRefused || denied_for >= REACHABLE_WITHIN {
+                if when_refused == WhenRefused::Fail || denied_for >= REACHABLE_WITHIN {
                     return match status.code {
                         401 => Err(ClusterError::Refused { url: url.to_owned(), message: status.message }),
                         // Nothing depends on the version.
@@ -269,7 +295,7 @@ async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<()
             }
             Err(source)
                 if Instant::now() + RETRY >= deadline
-                    || (patience == Patience::FailIfRefused
+                    || (when_refused == WhenRefused::Fail
                         && (is_refused(&source) || tls::cause(&source).is_some())) =>
             {
                 return Err(ClusterError::Unreachable { url: url.to_owned(), source: Box::new(source) });
@@ -280,16 +306,20 @@ async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<()
     }
 }
 
-/// A client that reloads its credentials when the server rejects them.
+/// A client that reloads its credentials when the server rejects them. That of a long-running component also follows their files.
 async fn client(config: Config, source: Source, watched: Watched) -> Result<Client, ClusterError> {
     let (namespace, content_type) = (config.default_namespace.clone(), source.content_type);
     let trusted = watch::Sender::new(0);
-    let first = session(config, trusted.clone()).await?;
+    let first = session(config, &source, trusted.clone()).await?;
+    source.in_use.report(Timestamp::now());
+    let reloaded_source = source.clone();
     let reload = move || -> BoxFuture<'static, Result<Session, ClusterError>> {
-        let (mut source, trusted) = (source.clone(), trusted.clone());
-        Box::pin(async move { session(source.read()?, trusted).await })
+        Box::pin(reloaded_session(reloaded_source.clone(), trusted.clone()))
     };
     let connection = Connection::new(first, Box::new(reload), watched);
+    if source.in_use.is_monitored() {
+        tokio::spawn(follow_files(source, connection.reloader()));
+    }
     let connection = connection.map_request(move |mut request: Request<Body>| {
         if content_type == ContentType::Json {
             accept_json_only(request.headers_mut());
@@ -299,14 +329,53 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
     Ok(Client::new(connection, namespace))
 }
 
-/// A transport with the current credentials. It is built on another thread, so that a slow plugin cannot delay a shutdown.
-async fn session(config: Config, trusted: watch::Sender<u64>) -> Result<Session, ClusterError> {
-    let url = config.cluster_url.to_string();
-    let session = tokio::task::spawn_blocking(move || session_now(config, trusted)).await;
-    session.unwrap_or_else(|_| Err(ClusterError::Unsendable(url)))
+/// Switches to renewed credentials before the old ones expire, and warns while there are none. Ends with the client.
+async fn follow_files(mut source: Source, reloader: Reloader) {
+    loop {
+        sleep(FILE_PERIOD).await;
+        if !reloader.is_connected() {
+            return;
+        }
+        let now = Timestamp::now();
+        if source.reread().is_some_and(|in_files| source.in_use.refresh(in_files, now)) {
+            reloader.reload();
+        } else {
+            source.in_use.report(now);
+        }
+    }
 }
 
-fn session_now(mut config: Config, trusted: watch::Sender<u64>) -> Result<Session, ClusterError> {
+/// Builds a session from the files as they are now. The credentials that are in use afterwards are reported even if that fails, so
+/// that the log names an expired certificate as soon as the server rejects it.
+async fn reloaded_session(mut source: Source, trusted: watch::Sender<u64>) -> Result<Session, ClusterError> {
+    let reloaded = match source.read() {
+        Ok(config) => session(config, &source, trusted).await,
+        Err(error) => Err(error),
+    };
+    source.in_use.report(Timestamp::now());
+    reloaded
+}
+
+/// A transport with the current credentials. It is built on another thread, so that a slow plugin cannot delay a shutdown.
+async fn session(
+    config: Config,
+    source: &Source,
+    trusted: watch::Sender<u64>,
+) -> Result<Session, ClusterError> {
+    let url = config.cluster_url.to_string();
+    let mut expiring = Expiring::of(&config, &source.origins);
+    let built = tokio::task::spawn_blocking(move || session_now(config, trusted)).await;
+    let (session, plugin_certificate) = built.unwrap_or_else(|_| Err(ClusterError::Unsendable(url)))?;
+    expiring.of_plugin = plugin_certificate;
+    source.in_use.replace(expiring);
+    Ok(session)
+}
+
+/// Builds a session, and returns it with the certificate of its plugin, if it has one.
+fn session_now(
+    mut config: Config,
+    trusted: watch::Sender<u64>,
+) -> Result<(Session, Option<Credential>), ClusterError> {
     let url = config.cluster_url.to_string();
     let unusable = |error| ClusterError::Client { url: url.clone(), source: Box::new(error) };
     let invalid = |error: tls::IdentityError| unusable(kube::Error::Service(error.into()));
@@ -317,15 +386,19 @@ fn session_now(mut config: Config, trusted: watch::Sender<u64>) -> Result<Sessio
     // As in client-go, all other credentials take precedence over a plugin.
     let has_credentials =
         token.is_some() || identity.is_some() || user.token.is_some() || user.username.is_some();
-    let mut plugin = None;
+    let (mut plugin, mut plugin_certificate) = (None, None);
     if let Some(exec) = user.exec.take().filter(|_| !has_credentials) {
+        let command = exec.command.clone().unwrap_or_default();
         let credentials = plugin::run(&exec).map_err(|error| ClusterError::Plugin {
             url: url.clone(),
-            command: exec.command.clone().unwrap_or_default(),
+            command: command.clone(),
             reason: error.to_string(),
         })?;
         if let Some((certificate, key)) = credentials.certificate() {
-            identity = Some(tls::identity(certificate.as_bytes(), key.as_bytes()).map_err(invalid)?);
+            let loaded = tls::identity(certificate.as_bytes(), key.as_bytes()).map_err(invalid)?;
+            plugin_certificate = Validity::of_chain(&loaded.cert)
+                .map(|validity| Credential::new(Usage::Client, command, validity, Renewal::Plugin));
+            identity = Some(loaded);
         }
         plugin = PluginToken::new(exec, credentials);
     }
@@ -334,7 +407,7 @@ fn session_now(mut config: Config, trusted: watch::Sender<u64>) -> Result<Sessio
         config.root_cert.get_or_insert_default();
     }
     let transport = transport::build(&config, identity, plugin, trusted).map_err(unusable)?;
-    Ok(Session { transport, token })
+    Ok((Session { transport, token }, plugin_certificate))
 }
 
 /// Removes the token file from the credentials, because kube would send its line ending too. As in client-go, an inline token

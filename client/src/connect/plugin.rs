@@ -9,13 +9,14 @@ use std::{
 };
 
 use http::HeaderValue;
-use jiff::Timestamp;
+use jiff::{Timestamp, civil::Date};
 use kube::config::{ExecConfig, ExecInteractiveMode};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tower::BoxError;
 
+use super::lenient;
 use crate::error::in_a_line;
 
 /// Why a plugin provided no credentials. Each message follows the name of the command.
@@ -45,12 +46,33 @@ struct ExecCredential {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Credentials {
     token: Option<String>,
+    #[serde(default, deserialize_with = "expiry")]
     expiration_timestamp: Option<Timestamp>,
     client_certificate_data: Option<String>,
     client_key_data: Option<String>,
 }
 
+/// Go accepts times that jiff does not, such as `9999-12-31T23:59:59Z`. Such credentials are used until the server rejects them.
+fn expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, D::Error> {
+    let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
+    let has_date = text.split_once('T').is_some_and(|(date, _)| date.parse::<Date>().is_ok());
+    match text.parse() {
+        Ok(time) => Ok(Some(time)),
+        Err(_) if has_date => Ok(None),
+        Err(error) => Err(D::Error::custom(error)),
+    }
+}
+
 impl Credentials {
+    fn parse(output: &[u8]) -> Option<Self> {
+        let parse_leniently =
+            || serde_json::from_value(lenient::first_document(str::from_utf8(output).ok()?)?).ok();
+        let credential: Option<ExecCredential> =
+            serde_saphyr::from_slice(output).ok().or_else(parse_leniently);
+        let status = credential?.status;
+        (status.authorization().is_some() || status.certificate().is_some()).then_some(status)
+    }
+
     /// The client certificate and its key, in PEM.
     pub(super) fn certificate(&self) -> Option<(&str, &str)> {
         let certificate = self.client_certificate_data.as_deref().filter(|pem| !pem.is_empty());
@@ -73,27 +95,25 @@ pub(super) fn run(exec: &ExecConfig) -> Result<Credentials, PluginError> {
     if let Some(cluster) = &exec.cluster {
         request["spec"]["cluster"] = json!(cluster);
     }
-    let output = Command::new(exec.command.as_deref().unwrap_or_default())
-        .args(exec.args.iter().flatten())
-        .envs(exec.env.iter().flatten().filter_map(|entry| entry.get("name").zip(entry.get("value"))))
-        .env("KUBERNETES_EXEC_INFO", request.to_string())
-        .stdin(if interactive { Stdio::inherit() } else { Stdio::null() })
-        .stderr(if may_prompt { Stdio::inherit() } else { Stdio::piped() })
-        .output()
-        .map_err(|source| PluginError::Start {
-            source,
-            hint: exec.install_hint.clone().unwrap_or_default(),
-        })?;
+    let output =
+        Command::new(exec.command.as_deref().unwrap_or_default())
+            .args(exec.args.iter().flatten())
+            .envs(exec.env.iter().flatten().filter_map(|entry| {
+                Some((entry.get("name")?, entry.get("value").map_or("", String::as_str)))
+            }))
+            .env("KUBERNETES_EXEC_INFO", request.to_string())
+            .stdin(if interactive { Stdio::inherit() } else { Stdio::null() })
+            .stderr(if may_prompt { Stdio::inherit() } else { Stdio::piped() })
+            .output()
+            .map_err(|source| PluginError::Start {
+                source,
+                hint: exec.install_hint.clone().unwrap_or_default(),
+            })?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         return Err(PluginError::Failed { status: output.status, stderr });
     }
-    let ExecCredential { status } =
-        serde_saphyr::from_slice(&output.stdout).map_err(|_| PluginError::Output)?;
-    if status.authorization().is_none() && status.certificate().is_none() {
-        return Err(PluginError::Output);
-    }
-    Ok(status)
+    Credentials::parse(&output.stdout).ok_or(PluginError::Output)
 }
 
 /// A plugin and its latest token. Clones share them.
@@ -124,5 +144,25 @@ impl PluginToken {
         });
         let command = self.exec.command.as_deref().unwrap_or_default();
         renewal.await?.map_err(|error| format!("the command {command:?} of the kubeconfig {error}").into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+
+    use super::*;
+
+    #[rstest]
+    #[case::ordinary(r#""expirationTimestamp": "2099-01-01T00:00:00Z""#, Some(true))]
+    #[case::never(r#""expirationTimestamp": "9999-12-31T23:59:59Z""#, Some(false))]
+    #[case::long_fraction(r#""expirationTimestamp": "2099-01-01T00:00:00.1234567891234Z""#, Some(false))]
+    #[case::null(r#""expirationTimestamp": null"#, Some(false))]
+    #[case::duplicate_key(r#""token": "u""#, Some(false))]
+    #[case::not_a_time(r#""expirationTimestamp": "soon""#, None)]
+    fn parse_accepts_what_kubectl_accepts(#[case] field: &str, #[case] expires: Option<bool>) {
+        let output = format!(r#"{{"status": {{"token": "t", {field}}}}}"#);
+        let credentials = Credentials::parse(output.as_bytes());
+        assert_eq!(credentials.map(|credentials| credentials.expiration_timestamp.is_some()), expires);
     }
 }

@@ -148,7 +148,7 @@ fn in_cluster_errors_name_the_missing_variable_or_file() {
 }
 
 /// Starts a server that accepts any request that carries the token in the file `wanted`.
-async fn guarded(wanted: PathBuf) -> String {
+async fn server_with_token(wanted: PathBuf) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
@@ -190,7 +190,7 @@ fn write_kubeconfig(file: &Path, server: &str, user: &str, current: &str) {
     std::fs::write(file, text).unwrap();
 }
 
-async fn let_in(client: &Client) -> bool {
+async fn is_accepted(client: &Client) -> bool {
     client.apiserver_version().await.is_ok()
 }
 
@@ -216,14 +216,14 @@ async fn credentials_are_reloaded_after_a_rejection(#[case] command: bool) {
     let dir = tempfile::tempdir().unwrap();
     let (wanted, file) = (dir.path().join("wanted"), dir.path().join("kubeconfig"));
     std::fs::write(&wanted, "one").unwrap();
-    let url = guarded(wanted.clone()).await;
+    let url = server_with_token(wanted.clone()).await;
     write_kubeconfig(&file, &url, &user(dir.path(), command, "one"), "c");
     let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
     std::fs::write(&wanted, "two").unwrap();
     // The current context changes too, but the client must keep the one that it was started with.
     write_kubeconfig(&file, &url, &user(dir.path(), command, "two"), "d");
-    assert!(!let_in(&client).await, "a command is not run for each request");
-    let again = async { while !let_in(&client).await {} };
+    assert!(!is_accepted(&client).await, "a command is not run for each request");
+    let again = async { while !is_accepted(&client).await {} };
     tokio::time::timeout(Duration::from_mins(1), again).await.unwrap();
 }
 
@@ -279,7 +279,7 @@ async fn a_plugin_runs_again_only_when_its_token_has_expired(#[case] seconds_lef
     let dir = tempfile::tempdir().unwrap();
     let at = |name| dir.path().join(name);
     std::fs::write(at("wanted"), "one").unwrap();
-    let url = guarded(at("wanted")).await;
+    let url = server_with_token(at("wanted")).await;
     let expiry = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds_left);
     // Later tokens have no expiry.
     let script = format!(
@@ -289,7 +289,7 @@ async fn a_plugin_runs_again_only_when_its_token_has_expired(#[case] seconds_lef
     write_kubeconfig(&at("kubeconfig"), &url, &user.to_string(), "c");
     let client = connect(Some(at("kubeconfig").as_path()), Watched::default()).await.unwrap();
     for _ in 0..5 {
-        assert!(let_in(&client).await);
+        assert!(is_accepted(&client).await);
     }
     assert_eq!(std::fs::read_to_string(at("runs")).unwrap().lines().count(), runs);
 }
@@ -347,4 +347,62 @@ async fn a_token_review_is_not_sent_to_another_host_without_tls() {
     let review = Request::post("/apis/authentication.k8s.io/v1/tokenreviews?").body(Vec::new()).unwrap();
     let error = client.request_text(review).await.unwrap_err().to_string();
     assert!(error.contains("not sent for review"), "{error}");
+}
+
+/// Writes a kubeconfig whose inline client certificate expires at the start of `year`.
+fn write_kubeconfig_with_certificate(file: &Path, server: &str, year: i32) {
+    use base64::prelude::*;
+
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(year, 1, 1);
+    let user = serde_json::json!({
+        "client-certificate-data": BASE64_STANDARD.encode(params.self_signed(&key).unwrap().pem()),
+        "client-key-data": BASE64_STANDARD.encode(key.serialize_pem()),
+    });
+    write_kubeconfig(file, server, &user.to_string(), "c");
+}
+
+#[tokio::test]
+async fn a_rejection_names_the_file_and_the_date_of_an_expired_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let [wanted, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
+    std::fs::write(&wanted, "another").unwrap();
+    write_kubeconfig_with_certificate(&file, &server_with_token(wanted).await, 2020);
+    let error = connect_as_kubectl(Some(file.as_path()), Watched::default()).await.err().unwrap().to_string();
+    let fault = format!("the client certificate from {} expired at 2020-01-01T00:00:00Z", file.display());
+    assert!(error.ends_with(&format!("rejected the credentials: Unauthorized; {fault}")), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_certificate_is_logged_and_its_renewal_is_loaded_without_a_rejection() {
+    let dir = tempfile::tempdir().unwrap();
+    let [log, other, file] = ["log", "other", "kubeconfig"].map(|name| dir.path().join(name));
+    let writer = Arc::new(std::fs::File::create(&log).unwrap());
+    let _log = tracing::subscriber::set_default(
+        tracing_subscriber::fmt().with_ansi(false).with_writer(writer).finish(),
+    );
+    std::fs::write(&other, "current-context: c").unwrap();
+    write_kubeconfig_with_certificate(&file, "http://127.0.0.1:1", 2020);
+    let source = Source {
+        files: vec![other, file.clone()],
+        in_use: Arc::new(InUse::monitored()),
+        ..Source::default()
+    };
+    let _client = build(source, Watched::default()).await.unwrap();
+    let end = || {
+        let credential =
+            service_tls::expiry::monitored().into_iter().find(|found| Path::new(&found.file) == file);
+        credential.unwrap().validity.not_after.to_string()
+    };
+    sleep(3 * FILE_PERIOD).await;
+    assert_eq!(end(), "2020-01-01T00:00:00Z");
+
+    write_kubeconfig_with_certificate(&file, "http://127.0.0.1:1", 2200);
+    sleep(3 * FILE_PERIOD).await;
+    assert_eq!(end(), "2200-01-01T00:00:00Z");
+    let text = std::fs::read_to_string(log).unwrap();
+    let line =
+        format!("the client certificate has expired; renew it file={file:?} not_after=2020-01-01T00:00:00Z");
+    assert_eq!((text.matches(&line).count(), text.matches("reloaded").count()), (1, 1), "{text}");
 }

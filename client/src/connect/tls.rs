@@ -1,8 +1,9 @@
 //! Client certificates, and the cases in which rustls is stricter than kubectl.
 
-use std::{error::Error, io};
+use std::{error::Error, io, path::Path};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use jiff::Timestamp;
 use kube::config::AuthInfo;
 use rustls::{
     AlertDescription, CertificateError, InconsistentKeys,
@@ -24,7 +25,7 @@ pub(super) enum IdentityError {
     #[error("the client certificate needs an unencrypted client key in PEM format")]
     Key,
     #[error(
-        "the type of the client key is not supported; use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384 (not P-521), or Ed25519"
+        "the type of the client key is not supported; use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384 (not P-521), or Ed25519 (not ML-DSA)"
     )]
     KeyType,
     #[error("the client key does not belong to the client certificate")]
@@ -42,6 +43,14 @@ pub(super) fn take_identity(user: &mut AuthInfo) -> Result<Option<CertifiedKey>,
     };
     let key = load("client-key", key_data.as_ref().map(ExposeSecret::expose_secret), key_file)?;
     identity(&certificate, &key.ok_or(IdentityError::Key)?).map(Some)
+}
+
+/// The client certificates of `user`, without reading the key.
+pub(super) fn client_chain(user: &AuthInfo) -> Option<Vec<CertificateDer<'static>>> {
+    // Reading a pipe here would leave nothing for the session.
+    let file = user.client_certificate.clone().filter(|file| Path::new(file).is_file());
+    let pem = load("client-certificate", user.client_certificate_data.as_deref(), file);
+    CertificateDer::pem_slice_iter(&pem.ok()??).collect::<Result<_, _>>().ok()
 }
 
 fn load(
@@ -80,6 +89,16 @@ pub(super) fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::
     causes.find_map(|error| error.downcast_ref())
 }
 
+/// The date on which the server's certificate expired, as the end of a message. rustls gives it only in seconds.
+pub(super) fn server_expiry(error: &kube::Error) -> Option<String> {
+    let rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) = cause(error)?
+    else {
+        return None;
+    };
+    let date = Timestamp::from_second(not_after.as_secs().try_into().ok()?).ok()?;
+    Some(format!("; the server's certificate expired at {date}"))
+}
+
 /// The limit that can cause this error with a kubeconfig that works with kubectl, as the end of a message.
 pub(super) fn limit(error: &kube::Error) -> &'static str {
     match cause(error) {
@@ -96,7 +115,7 @@ pub(super) fn limit(error: &kube::Error) -> &'static str {
                 | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
             ),
         ) => {
-            "; unlike kubectl, this program supports neither P-521 keys, ECDSA with SHA-512, nor CBC cipher suites"
+            "; unlike kubectl, this program does not support P-521 keys, ML-DSA keys, ECDSA with SHA-512, or CBC cipher suites"
         }
         _ => "",
     }

@@ -92,7 +92,7 @@ impl fmt::Debug for TokenFile {
 }
 
 /// Reads the token, without the whitespace around it, such as the line ending of a file that was written by hand.
-fn read(path: &Path) -> Result<HeaderValue, TokenFileError> {
+pub(super) fn read(path: &Path) -> Result<HeaderValue, TokenFileError> {
     let file = || path.to_owned();
     let failed = |source| TokenFileError::Read { file: file(), source };
     // Reading a pipe would block all requests.

@@ -61,8 +61,8 @@ pub(super) async fn run(
     let shown_there = super::run::certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let admin = admin::bind(bind_address, secure_port, shown_there.server_config()?).await?;
-    let listener = admin::listen(bind_address, args.webhook_port, "--webhook-port").await?;
-    let address = listener.local_addr().map_err(CommandError::Output)?;
+    let (listener, address) =
+        admin::listen_with_address(bind_address, args.webhook_port, "--webhook-port").await?;
     let keeper = Keeper::start(certificate_source(&args))?;
     tracing::info!(address = %admin.address(), "metrics and readiness");
     tracing::info!(%address, "the webhook listens");

@@ -1,14 +1,14 @@
-//! The serving certificate of the secure port. By default, it is generated and rotated before it expires. It can also come from files,
-//! which are reloaded when they change.
+//! The serving certificate of the secure port. By default, it is generated and never expires. It can also come from files, which are
+//! reloaded when they change.
 
 use std::{
     fmt,
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
+use jiff::Timestamp;
 use parking_lot::RwLock;
 use rustls::{
     ServerConfig,
@@ -17,10 +17,11 @@ use rustls::{
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
-use service_tls::{Authority, TlsError, reload};
-
-/// The rotation period of a generated certificate, which is valid for at least a year.
-const RENEW: Duration = Duration::from_hours(24 * 180);
+use service_tls::{
+    Authority, TlsError, Validity,
+    expiry::{Credential, Monitor, Renewal, Usage},
+    reload,
+};
 
 /// Why no certificate is available.
 #[derive(Debug, thiserror::Error)]
@@ -43,45 +44,49 @@ pub enum CertificateError {
     Rustls(#[from] rustls::Error),
 }
 
-/// Where the certificate comes from.
-#[derive(Debug, Clone)]
-enum Source {
-    Made(Vec<IpAddr>),
-    Files { certificate: PathBuf, key: PathBuf },
+/// The files of a certificate that the user supplies.
+#[derive(Debug)]
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+    expiry: Monitor,
 }
 
 /// The certificate that the server currently presents.
 pub struct Certificate {
-    source: Source,
-    shown: RwLock<Arc<CertifiedKey>>,
+    /// `None` if the certificate was generated.
+    files: Option<Files>,
+    current: RwLock<Arc<CertifiedKey>>,
 }
 
 impl fmt::Debug for Certificate {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Certificate").field("source", &self.source).finish_non_exhaustive()
+        formatter.debug_struct("Certificate").field("files", &self.files).finish_non_exhaustive()
     }
 }
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.shown.read()))
+        Some(Arc::clone(&self.current.read()))
     }
 }
 
 impl Certificate {
     /// Generates a certificate for `localhost` and `addresses`. Clients cannot verify it, because its CA is discarded.
     pub fn made(addresses: &[IpAddr]) -> Result<Arc<Self>, CertificateError> {
-        Self::of(Source::Made(addresses.to_vec()))
+        let (chain, key) = Authority::generate()?.certificate(addresses)?;
+        let generated = CertifiedKey::from_der(chain, key, &ring::default_provider())?;
+        Ok(Arc::new(Self { files: None, current: RwLock::new(Arc::new(generated)) }))
     }
 
-    /// Loads a certificate chain and its key from two files.
+    /// Loads a certificate chain and its key from two files. An expired certificate is logged and used, because the kubelet's probes
+    /// and most scrapers do not verify it.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Arc<Self>, CertificateError> {
-        Self::of(Source::Files { certificate: certificate.to_owned(), key: key.to_owned() })
-    }
-
-    fn of(source: Source) -> Result<Arc<Self>, CertificateError> {
-        let shown = RwLock::new(Arc::new(source.get()?));
-        Ok(Arc::new(Self { source, shown }))
+        let files =
+            Files { certificate: certificate.to_owned(), key: key.to_owned(), expiry: Monitor::default() };
+        let loaded = files.load()?;
+        files.expiry.log(Timestamp::now());
+        Ok(Arc::new(Self { files: Some(files), current: RwLock::new(Arc::new(loaded)) }))
     }
 
     /// Returns a server configuration that presents this certificate. ALPN offers HTTP/2 first.
@@ -106,47 +111,47 @@ impl Certificate {
         Ok(Arc::new(config))
     }
 
-    /// Reloads or regenerates the certificate forever.
+    /// Reloads the certificate's files, if it has any, and warns before it expires. Never returns.
     pub async fn keep_fresh(self: Arc<Self>) {
-        let period = match self.source {
-            Source::Made(_) => RENEW,
-            Source::Files { .. } => reload::FILE_PERIOD,
-        };
-        reload::every(period, || self.renew()).await;
+        let Some(files) = &self.files else { return std::future::pending().await };
+        reload::every(reload::FILE_PERIOD, || self.reload(files)).await;
     }
 
-    fn renew(&self) -> Result<(), CertificateError> {
-        let new = self.source.get()?;
-        if new.cert != self.shown.read().cert {
-            *self.shown.write() = Arc::new(new);
+    fn reload(&self, files: &Files) -> Result<(), CertificateError> {
+        let loaded = files.load();
+        // If the files are unusable, this warns about the certificate that stays in use.
+        files.expiry.log(Timestamp::now());
+        let loaded = loaded?;
+        if loaded.cert != self.current.read().cert {
+            *self.current.write() = Arc::new(loaded);
             tracing::info!("loaded a new serving certificate");
         }
         Ok(())
     }
 }
 
-impl Source {
-    fn get(&self) -> Result<CertifiedKey, CertificateError> {
-        let (chain, key) = match self {
-            Self::Made(addresses) => Authority::generate()?.certificate(addresses)?,
-            Self::Files { certificate, key } => {
-                let failed = |flag, file: &Path, error: &dyn fmt::Display| CertificateError::File {
-                    flag,
-                    file: file.to_owned(),
-                    reason: error.to_string(),
-                };
-                let chain = CertificateDer::pem_file_iter(certificate)
-                    .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-                    .map_err(|error| failed("--tls-cert-file", certificate, &error))?;
-                if chain.is_empty() {
-                    return Err(failed("--tls-cert-file", certificate, &"the file contains no certificate"));
-                }
-                let key = PrivateKeyDer::from_pem_file(key)
-                    .map_err(|error| failed("--tls-private-key-file", key, &error))?;
-                (chain, key)
-            }
+impl Files {
+    /// Reads the files, and monitors the expiry of their certificate if it is usable.
+    fn load(&self) -> Result<CertifiedKey, CertificateError> {
+        let Self { certificate, key, expiry } = self;
+        let failed = |flag, file: &Path, error: &dyn fmt::Display| CertificateError::File {
+            flag,
+            file: file.to_owned(),
+            reason: error.to_string(),
         };
-        Ok(CertifiedKey::from_der(chain, key, &ring::default_provider())?)
+        let chain = CertificateDer::pem_file_iter(certificate)
+            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+            .map_err(|error| failed("--tls-cert-file", certificate, &error))?;
+        if chain.is_empty() {
+            return Err(failed("--tls-cert-file", certificate, &"the file contains no certificate"));
+        }
+        let key = PrivateKeyDer::from_pem_file(key)
+            .map_err(|error| failed("--tls-private-key-file", key, &error))?;
+        let loaded = CertifiedKey::from_der(chain, key, &ring::default_provider())?;
+        let credential =
+            |validity| Credential::new(Usage::Serving, certificate.display(), validity, Renewal::Unknown);
+        expiry.set(Validity::of_chain(&loaded.cert).map(credential));
+        Ok(loaded)
     }
 }
 
@@ -164,24 +169,18 @@ mod tests {
         Authority::load_or_generate(dir.path()).unwrap();
         std::fs::rename(dir.path().join("ca.crt"), &certificate).unwrap();
         std::fs::rename(dir.path().join("ca.key"), &key).unwrap();
-        let shown = Certificate::from_files(&certificate, &key).unwrap();
-        let first = shown.shown.read().cert.clone();
+        let served = Certificate::from_files(&certificate, &key).unwrap();
+        let (files, first) = (served.files.as_ref().unwrap(), served.current.read().cert.clone());
         std::fs::write(&key, "no key").unwrap();
-        shown.renew().unwrap_err();
-        assert_eq!(shown.shown.read().cert, first, "what cannot be used changes nothing");
+        served.reload(files).unwrap_err();
+        assert_eq!(served.current.read().cert, first, "unusable files change nothing");
+        let mut monitored = service_tls::expiry::monitored().into_iter();
+        assert!(monitored.any(|credential| Path::new(&credential.file) == certificate));
         Authority::load_or_generate(&dir.path().join(".")).unwrap();
         std::fs::rename(dir.path().join("ca.crt"), &certificate).unwrap();
         std::fs::rename(dir.path().join("ca.key"), &key).unwrap();
-        shown.renew().unwrap();
-        assert_ne!(shown.shown.read().cert, first);
-        shown.server_config().unwrap();
-    }
-
-    #[test]
-    fn a_generated_certificate_is_rotated() {
-        let shown = Certificate::made(&["127.0.0.1".parse().unwrap()]).unwrap();
-        let first = shown.shown.read().cert.clone();
-        shown.renew().unwrap();
-        assert_ne!(shown.shown.read().cert, first);
+        served.reload(files).unwrap();
+        assert_ne!(served.current.read().cert, first);
+        served.server_config().unwrap();
     }
 }

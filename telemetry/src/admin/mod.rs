@@ -43,10 +43,7 @@ pub struct BindError {
 /// Binds the port. As for kube-controller-manager, `0.0.0.0` and `::` both mean all addresses of both IP families. On a system without
 /// IPv6, they mean all IPv4 addresses.
 pub async fn bind(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Bound, BindError> {
-    const FLAG: &str = "--secure-port";
-    let listener = listen(ip, port, FLAG).await?;
-    let failed = |source| BindError { flag: FLAG, address: SocketAddr::new(ip, port), source };
-    let address = listener.local_addr().map_err(failed)?;
+    let (listener, address) = listen_with_address(ip, port, "--secure-port").await?;
     Ok(Bound { listener, tls, address })
 }
 
@@ -83,6 +80,18 @@ pub async fn listen(ip: IpAddr, port: u16, flag: &'static str) -> Result<TcpList
         TcpListener::bind(address).await
     };
     listener.map_err(|source| BindError { flag, address, source })
+}
+
+/// Like [`listen`], and also returns the bound address, which has the actual port if `port` is 0.
+pub async fn listen_with_address(
+    ip: IpAddr,
+    port: u16,
+    flag: &'static str,
+) -> Result<(TcpListener, SocketAddr), BindError> {
+    let listener = listen(ip, port, flag).await?;
+    let failed = |source| BindError { flag, address: SocketAddr::new(ip, port), source };
+    let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address))
 }
 
 impl Bound {

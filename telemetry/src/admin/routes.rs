@@ -48,7 +48,7 @@ pub(super) fn router(mut shown: Shown) -> Router {
         .route("/metrics", get(metrics))
         .route("/debug/flags/v", put(verbosity))
         .route("/debug/levels", get(levels))
-        .route("/debug/levels/{controller}", put(own_level).delete(no_own_level))
+        .route("/debug/levels/{controller}", put(own_level).delete(remove_own_level))
         .layer(middleware::from_fn_with_state(Arc::clone(&shown.access), guard))
         .with_state(shown);
     let Some(page) = page else { return guarded };
@@ -72,16 +72,16 @@ async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) 
 /// Reports readiness as Kubernetes components do: briefly, or with a line for each check if the query has `?verbose`.
 async fn readyz(State(shown): State<Shown>, RawQuery(query): RawQuery) -> (StatusCode, String) {
     let pending = shown.readiness.pending();
-    let mut asked = query.iter().flat_map(|query| query.split('&'));
-    let verbose = asked.any(|part| part.split('=').next() == Some("verbose"));
-    let (code, said) = if pending.is_empty() {
+    let mut parameters = query.iter().flat_map(|query| query.split('&'));
+    let verbose = parameters.any(|part| part.split('=').next() == Some("verbose"));
+    let (code, summary) = if pending.is_empty() {
         (StatusCode::OK, if verbose { "readyz check passed\n" } else { "ok" }.to_owned())
     } else if verbose {
         (StatusCode::SERVICE_UNAVAILABLE, "readyz check failed\n".to_owned())
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, format!("waiting for {}\n", pending.join(", ")))
     };
-    (code, if verbose { shown.readiness.verbose() + &said } else { said })
+    (code, if verbose { shown.readiness.verbose() + &summary } else { summary })
 }
 
 async fn metrics(State(shown): State<Shown>) -> Response {
@@ -91,10 +91,10 @@ async fn metrics(State(shown): State<Shown>) -> Response {
     }
 }
 
-type Said = (StatusCode, String);
+type ErrorResponse = (StatusCode, String);
 
 /// Parses the log level in a request body, or returns the error response.
-fn level(body: &str) -> Result<u8, Said> {
+fn level(body: &str) -> Result<u8, ErrorResponse> {
     let wrong = |_| {
         (StatusCode::BAD_REQUEST, format!("{:?} is not a valid log level: expected a number\n", body.trim()))
     };
@@ -102,12 +102,12 @@ fn level(body: &str) -> Result<u8, Said> {
 }
 
 #[allow(clippy::needless_pass_by_value)] // `map_err` passes the error by value
-fn failed(error: VerbosityError) -> Said {
+fn failed(error: VerbosityError) -> ErrorResponse {
     (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
 }
 
 /// Changes the log level, through the same endpoint as in Kubernetes components.
-async fn verbosity(State(shown): State<Shown>, body: String) -> Result<String, Said> {
+async fn verbosity(State(shown): State<Shown>, body: String) -> Result<String, ErrorResponse> {
     let level = level(&body)?;
     shown.verbosity.set(level).map_err(failed)?;
     tracing::info!(level, "verbosity changed");
@@ -127,19 +127,22 @@ async fn own_level(
     State(shown): State<Shown>,
     Path(name): Path<String>,
     body: String,
-) -> Result<String, Said> {
+) -> Result<String, ErrorResponse> {
     let level = level(&body)?;
     set_own(&shown, &name, Some(level))?;
     Ok(format!("{name} logs at {level}\n"))
 }
 
 /// Removes a controller's own log level, so that it uses the global level again.
-async fn no_own_level(State(shown): State<Shown>, Path(name): Path<String>) -> Result<String, Said> {
+async fn remove_own_level(
+    State(shown): State<Shown>,
+    Path(name): Path<String>,
+) -> Result<String, ErrorResponse> {
     set_own(&shown, &name, None)?;
     Ok(format!("{name} logs at the global level\n"))
 }
 
-fn set_own(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), Said> {
+fn set_own(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), ErrorResponse> {
     let controller = find(service_controllers_runtime::controller::ControllerId::all(), name)
         .map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
     shown.verbosity.set_level(controller, level).map_err(failed)?;

@@ -1,8 +1,8 @@
-//! Reloads the webhook's certificate from files, or generates one and rotates it twice a day.
+//! Reloads the webhook's certificate from files, or generates one and keeps its CA in the webhook configurations.
 //!
-//! A generated certificate is served only after its CA is in the webhook configurations.
+//! The secure port loads the same files, and warns before they expire.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use service_client::status::request_error_of;
 use service_controllers_runtime::readiness::Pending;
 use service_tls::reload;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::tls::{self, Certificate, REPLACED_AFTER, TlsError};
+use super::tls::{self, Certificate, TlsError};
 
 /// How often the bundles are checked, in addition to their watch.
 const CHECK: Duration = Duration::from_mins(1);
@@ -80,7 +80,7 @@ pub struct Keeper {
 }
 
 impl Source {
-    fn make(&self) -> Result<Certificate, WebhookCertificateError> {
+    fn load(&self) -> Result<Certificate, WebhookCertificateError> {
         match self {
             Self::Own { names, .. } => Ok(tls::generate(names, Timestamp::now())?),
             Self::Files { certificate, key, name } => {
@@ -103,9 +103,9 @@ impl Source {
 impl Keeper {
     /// Loads or generates the first certificate.
     pub fn start(source: Source) -> Result<Self, WebhookCertificateError> {
-        let first = Arc::new(source.make()?);
-        if let Some(fault) = &first.fault {
-            tracing::warn!("{fault}: {CONSEQUENCE}");
+        let first = Arc::new(source.load()?);
+        if let Source::Files { certificate, .. } = &source {
+            log_fault(&first, certificate);
         }
         Ok(Self { source, serving: watch::Sender::new(first) })
     }
@@ -119,11 +119,11 @@ impl Keeper {
     pub async fn keep(self, client: Client, trusted: Pending, shutdown: CancellationToken) {
         let work = async {
             match self.source.clone() {
-                Source::Files { .. } => {
+                Source::Files { certificate, .. } => {
                     drop(trusted);
-                    self.follow_files().await;
+                    self.follow_files(&certificate).await;
                 }
-                Source::Own { configuration, .. } => self.rotate(&client, &configuration, trusted).await,
+                Source::Own { configuration, .. } => self.publish_ca(&client, &configuration, trusted).await,
             }
         };
         tokio::select! {
@@ -133,13 +133,11 @@ impl Keeper {
     }
 
     /// Reloads the files. While they cannot be read, the previous certificate stays in use.
-    async fn follow_files(&self) {
+    async fn follow_files(&self, file: &Path) {
         reload::every(reload::FILE_PERIOD, || {
-            self.source.make().map(|new| {
-                if new.fault != self.serving.borrow().fault
-                    && let Some(fault) = &new.fault
-                {
-                    tracing::warn!("{fault}: {CONSEQUENCE}");
+            self.source.load().map(|new| {
+                if new.fault != self.serving.borrow().fault {
+                    log_fault(&new, file);
                 }
                 self.serving.send_replace(Arc::new(new));
             })
@@ -147,23 +145,13 @@ impl Keeper {
         .await;
     }
 
-    async fn rotate(&self, client: &Client, configuration: &str, trusted: Pending) {
+    /// Adds the generated CA to the webhook configurations, and again whenever they lose it.
+    async fn publish_ca(&self, client: &Client, configuration: &str, trusted: Pending) {
         let bounded = bounded_by(client, REQUEST);
+        let authority = self.serving.borrow().authority.clone().unwrap_or_default();
         let mut trusted = Some(trusted);
-        let mut next: Option<Arc<Certificate>> = None;
-        let mut made = Instant::now();
         let mut has_warned = false;
         loop {
-            if next.is_none() && made.elapsed() >= REPLACED_AFTER {
-                match self.source.make() {
-                    Ok(certificate) => next = Some(Arc::new(certificate)),
-                    Err(error) => {
-                        tracing::error!(%error, "failed to rotate the certificate; keeping the current one");
-                    }
-                }
-            }
-            let certificate = next.clone().unwrap_or_else(|| Arc::clone(&self.serving.borrow()));
-            let authority = certificate.authority.clone().unwrap_or_default();
             let wait = match tls::publish(&bounded, configuration, &authority).await {
                 Ok(0) => {
                     drop(trusted.take());
@@ -177,14 +165,9 @@ impl Keeper {
                 }
                 Ok(_) => {
                     has_warned = false;
-                    if trusted.is_some() || next.is_some() {
+                    if let Some(pending) = trusted.take() {
                         sleep(PROPAGATION).await;
-                    }
-                    drop(trusted.take());
-                    if let Some(new) = next.take() {
-                        self.serving.send_replace(new);
-                        made = Instant::now();
-                        tracing::info!("rotated the webhook certificate");
+                        drop(pending);
                     }
                     CHECK
                 }
@@ -202,6 +185,12 @@ impl Keeper {
             sleep(PAUSE).await;
             let _ = timeout(wait, tls::until_untrusted(client, configuration, &authority)).await;
         }
+    }
+}
+
+fn log_fault(certificate: &Certificate, file: &Path) {
+    if let Some(fault) = &certificate.fault {
+        tracing::warn!(file = %file.display(), "{fault}: {CONSEQUENCE}");
     }
 }
 
@@ -277,30 +266,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_generated_certificate_is_rotated_twice_a_day_and_served_once_its_ca_is_published() {
+    async fn keep_is_ready_once_the_ca_is_published_and_restores_a_lost_ca() {
         let (server, readiness) = (Server::new(), Readiness::default());
         let source = Source::Own { names: vec!["localhost".into()], configuration: NAME.into() };
-        let first = Arc::new(source.make().unwrap());
-        let keeper = Keeper { source, serving: watch::Sender::new(Arc::clone(&first)) };
-        let mut serving = keeper.current();
+        let keeper = Keeper::start(source).unwrap();
+        let serving = keeper.current();
         let (trusted, shutdown) = (readiness.wait_for("webhook"), CancellationToken::new());
+        server.is_read_only.store(true, Ordering::Relaxed);
         let work = tokio::spawn(keeper.keep(server.client(), trusted, shutdown.clone()));
         sleep(CHECK).await;
-        assert!(readiness.pending().is_empty() && server.trusted() == 1);
-        sleep(REPLACED_AFTER.saturating_sub(3 * CHECK)).await;
-        assert!(!serving.has_changed().unwrap() && server.trusted() == 1, "it is not old yet");
-        server.is_read_only.store(true, Ordering::Relaxed);
-        sleep(10 * CHECK).await;
-        assert!(!serving.has_changed().unwrap(), "the API server would reject the new one");
+        assert!(!readiness.pending().is_empty(), "the API server would reject the certificate");
         server.is_read_only.store(false, Ordering::Relaxed);
         sleep(CHECK).await;
-        assert_eq!(server.trusted(), 2, "both are known while the new one comes into use");
-        let second = Arc::clone(&serving.borrow_and_update());
-        assert_ne!(second.authority, first.authority);
-        sleep(REPLACED_AFTER.saturating_sub(3 * CHECK)).await;
-        assert!(!serving.has_changed().unwrap(), "its age counts from when it is first served");
-        sleep(5 * CHECK).await;
-        assert!(serving.has_changed().unwrap() && server.trusted() == 3);
+        assert!(readiness.pending().is_empty() && server.trusted() == 1);
+        server.stored.lock()["webhooks"][0]["clientConfig"]["caBundle"] = Value::Null;
+        sleep(2 * CHECK).await;
+        assert!(!serving.has_changed().unwrap() && server.trusted() == 1);
         shutdown.cancel();
         work.await.unwrap();
     }

@@ -1,13 +1,13 @@
 //! The certificate that the webhook presents, and the CAs that the API server trusts for it.
 //!
 //! This module generates and loads certificates, and maintains the `caBundle` of the webhook configurations. Each replica has its
-//! own CA, whose private key never leaves its memory. The bundle has the CAs of all replicas.
+//! own CA, whose private key never leaves its memory. The bundle has the CAs of all replicas. Generated certificates
+//! never expire; see `docs/decisions/0052-expiry.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
@@ -16,24 +16,24 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose,
 };
-use rustls::client::danger::ServerCertVerifier as _;
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::ServerConfig;
+use rustls::client::verify_server_name;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, RootCertStore, ServerConfig};
 use service_client::watch::object::until;
+use service_tls::{Validity, set_unlimited_validity};
 
-/// A generated certificate expires this many days after the start of the day on which it was generated.
-const VALID_DAYS: i64 = 2;
-/// The age at which a generated certificate is rotated. The rest of its validity allows for clock skew, and for API servers that
-/// are slow to load a new bundle.
+/// The age at which earlier releases rotated a generated certificate. It is unused, and kept for compatibility.
 pub const REPLACED_AFTER: Duration = Duration::from_hours(12);
 /// The most CAs in a bundle. New ones displace the oldest, such as those of replicas that no longer exist.
 const MAX_CAS: usize = 16;
+/// A replica moves its CA to the end of a bundle once this many follow it, so that restarts of other replicas do not displace it.
+/// With more replicas than this, they would keep rewriting the bundle.
+const MAX_NEWER_CAS: usize = 12;
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
@@ -67,21 +67,16 @@ pub struct Certificate {
     pub fault: Option<String>,
 }
 
-/// Generates a CA and a certificate that it signs for `names`, valid from the day before `now` until two days after it.
+/// Generates a CA and a certificate that it signs for `names`. Both are valid at any time, and `now` only names the CA.
 ///
 /// # Errors
 /// If the cryptography library fails.
 pub fn generate(names: &[String], now: Timestamp) -> Result<Certificate, TlsError> {
-    let day = |days: i64| {
-        let date = (now + SignedDuration::from_hours(24 * days)).to_zoned(TimeZone::UTC).date();
-        date_time_ymd(date.year().into(), date.month().unsigned_abs(), date.day().unsigned_abs())
-    };
-    let (from, until) = (day(-1), day(VALID_DAYS));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.distinguished_name.push(DnType::CommonName, format!("service-webhook-ca {now}"));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-    (params.not_before, params.not_after) = (from, until);
+    set_unlimited_validity(&mut params);
     let key = KeyPair::generate()?;
     let authority = params.self_signed(&key)?.pem();
     let issuer = Issuer::new(params, key);
@@ -90,7 +85,7 @@ pub fn generate(names: &[String], now: Timestamp) -> Result<Certificate, TlsErro
     params.distinguished_name.push(DnType::CommonName, "service-webhook");
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    (params.not_before, params.not_after) = (from, until);
+    set_unlimited_validity(&mut params);
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, &issuer)?.der().clone();
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
@@ -115,7 +110,7 @@ pub fn from_pem(
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificates).collect();
     let chain = chain.map_err(pem("the certificate"))?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(pem("the private key"))?;
-    let fault = chain.first().and_then(|leaf| validity_fault(leaf, now).or_else(|| name_fault(leaf, name)));
+    let fault = validity_fault(&chain, now).or_else(|| name_fault(chain.first()?, name));
     Ok(Certificate { config: server(chain, key)?, authority: None, fault })
 }
 
@@ -128,25 +123,15 @@ fn name_fault(leaf: &CertificateDer<'_>, name: &str) -> Option<String> {
         .then(|| format!("the certificate is not valid for {name} (--webhook-service)"))
 }
 
-/// The fault of a certificate that has expired or is not valid yet.
-fn validity_fault(leaf: &CertificateDer<'_>, now: Timestamp) -> Option<String> {
-    let mut roots = RootCertStore::empty();
-    roots.add(leaf.clone().into_owned()).ok()?;
-    let provider = Arc::new(ring::default_provider());
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
-    let name = ServerName::try_from("localhost").ok()?;
-    let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now.as_second()).ok()?));
-    match verifier.verify_server_cert(leaf, &[], &name, &[], now) {
-        Err(rustls::Error::InvalidCertificate(error)) => match error {
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                Some("the certificate has expired".to_owned())
-            }
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                Some("the certificate is not valid yet".to_owned())
-            }
-            _ => None,
-        },
-        _ => None,
+/// The fault of a chain that has expired or is not valid yet.
+fn validity_fault(chain: &[CertificateDer<'_>], now: Timestamp) -> Option<String> {
+    let Validity { not_before, not_after, .. } = Validity::of_chain(chain)?;
+    if now > not_after {
+        Some(format!("the certificate has expired (at {not_after})"))
+    } else if now < not_before {
+        Some(format!("the certificate is not valid yet (before {not_before})"))
+    } else {
+        None
     }
 }
 
@@ -162,7 +147,7 @@ fn server(
     Ok(Arc::new(config))
 }
 
-/// The bundle with the CA `authority` added, or `None` if it already has it. A full bundle drops its oldest CAs.
+/// The bundle with the CA `authority` at its end, or `None` if it has that CA among its newest. A full bundle drops its oldest CAs.
 fn with_authority(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
     let text = String::from_utf8_lossy(bundle);
     let mut all: Vec<&str> = Vec::new();
@@ -173,9 +158,10 @@ fn with_authority(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
         rest = &rest[start + length + END.len()..];
     }
     let own = authority.trim();
-    if all.contains(&own) {
+    if all.iter().rev().take(MAX_NEWER_CAS).any(|other| *other == own) {
         return None;
     }
+    all.retain(|other| *other != own);
     let surplus = (all.len() + 1).saturating_sub(MAX_CAS);
     all.drain(..surplus);
     all.push(own);
@@ -207,8 +193,8 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
     Ok(found)
 }
 
-/// Returns when a webhook configuration called `name` does not trust `authority`. Never returns if they cannot be watched, so
-/// callers also [`publish`] periodically.
+/// Returns when a webhook configuration called `name` does not trust `authority`, or is about to drop it. Never returns if
+/// they cannot be watched, so callers also [`publish`] periodically.
 pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
     let mutating = until(client, name, |mut seen: MutatingWebhookConfiguration| {
         add(seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle), authority)
@@ -237,7 +223,38 @@ fn add<'a>(bundles: impl Iterator<Item = &'a mut Option<ByteString>>, authority:
 
 #[cfg(test)]
 mod tests {
+    use rcgen::date_time_ymd;
+
     use super::*;
+
+    #[test]
+    fn with_authority_keeps_the_cas_of_live_replicas_while_another_replica_restarts() {
+        let pem = |i: usize| format!("{BEGIN}\n{i}\n{END}\n");
+        let live: Vec<String> = (0..MAX_NEWER_CAS - 1).map(pem).collect();
+        let mut bundle = live.concat().into_bytes();
+        for restart in 100..200 {
+            bundle = with_authority(&bundle, &pem(restart)).unwrap();
+            let text = String::from_utf8(bundle.clone()).unwrap();
+            assert!(live.iter().all(|authority| text.contains(authority)), "{text}");
+            assert!(text.matches(BEGIN).count() <= MAX_CAS);
+            let replicas = [live.as_slice(), &[pem(restart)]].concat();
+            let mut writes = 0;
+            while let Some(moved) = replicas.iter().find_map(|authority| with_authority(&bundle, authority)) {
+                bundle = moved;
+                writes += 1;
+                assert!(writes <= replicas.len(), "the replicas keep rewriting the bundle");
+            }
+        }
+    }
+
+    #[test]
+    fn generate_returns_a_ca_that_is_valid_at_any_time() {
+        let authority = generate(&["a".to_owned()], Timestamp::now()).unwrap().authority.unwrap();
+        let chain = [CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()];
+        for now in ["1970-01-01T00:00:00Z", "2200-01-01T00:00:00Z"] {
+            assert_eq!(validity_fault(&chain, now.parse().unwrap()), None);
+        }
+    }
 
     #[test]
     fn a_bundle_keeps_the_newest_cas() {
@@ -254,9 +271,9 @@ mod tests {
     }
 
     #[test]
-    fn generate_returns_a_certificate_that_a_client_accepts() {
+    fn generate_returns_a_certificate_that_a_client_accepts_years_later() {
         let names = ["service-webhook.kube-system.svc".to_owned()];
-        let generated = generate(&names, Timestamp::now()).unwrap();
+        let generated = generate(&names, "2001-01-01T00:00:00Z".parse().unwrap()).unwrap();
         let mut roots = rustls::RootCertStore::empty();
         let authority = generated.authority.unwrap();
         roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
@@ -399,8 +416,14 @@ mod tests {
             from_pem(certificate.as_bytes(), key.serialize_pem().as_bytes(), name, now).unwrap().fault
         };
         assert_eq!(fault("a", "2026-01-15T00:00:00Z"), None);
-        assert_eq!(fault("a", "2026-02-02T00:00:00Z").as_deref(), Some("the certificate has expired"));
-        assert_eq!(fault("a", "2025-12-31T00:00:00Z").as_deref(), Some("the certificate is not valid yet"));
+        assert_eq!(
+            fault("a", "2026-02-02T00:00:00Z").as_deref(),
+            Some("the certificate has expired (at 2026-02-01T00:00:00Z)")
+        );
+        assert_eq!(
+            fault("a", "2025-12-31T00:00:00Z").as_deref(),
+            Some("the certificate is not valid yet (before 2026-01-01T00:00:00Z)")
+        );
         let name_fault = fault("service-webhook.kube-system.svc", "2026-01-15T00:00:00Z").unwrap();
         assert!(name_fault.starts_with("the certificate is not valid for service-webhook.kube-system.svc"));
     }

@@ -1,0 +1,66 @@
+//! Decides when the end of a credential is logged. Pure.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::credential::{Credential, NOTICE_PERIOD, Renewal};
+
+/// How often a notice is repeated.
+const REPEAT: SignedDuration = SignedDuration::from_hours(24);
+/// A credential with at most this lifetime is too short-lived to be renewed by hand.
+const AUTOMATIC_LIFETIME: SignedDuration = SignedDuration::from_hours(48);
+
+/// What is logged about a credential.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Notice {
+    ExpiresSoon,
+    Expired,
+}
+
+/// A credential, and what has been logged about it.
+#[derive(Debug, Clone)]
+pub(super) struct Reminder {
+    pub(super) credential: Credential,
+    /// Whether something is known to renew it. The warnings then wait until a renewal is overdue.
+    is_renewed: bool,
+    last_notice: Option<(Notice, Timestamp)>,
+}
+
+impl Reminder {
+    /// Creates the reminder for a credential that was loaded in place of those in `previous`.
+    pub(super) fn new(credential: Credential, previous: &[Self]) -> Self {
+        let is_renewed = match previous.iter().find(|old| old.credential.has_same_source(&credential)) {
+            Some(old) if old.credential == credential => return old.clone(),
+            Some(old) if old.credential.validity.not_after < credential.validity.not_after => true,
+            _ => match credential.renewal {
+                Renewal::Manual => false,
+                Renewal::Unknown => credential.lifetime() <= AUTOMATIC_LIFETIME,
+                Renewal::Plugin => true,
+            },
+        };
+        Self { credential, is_renewed, last_notice: None }
+    }
+
+    /// Returns the notice to log at `now`, unless the same one was returned within a day.
+    pub(super) fn take_notice(&mut self, now: Timestamp) -> Option<Notice> {
+        let notice = self.notice(now)?;
+        // The clock may have been set back since the last notice.
+        let is_repetition = self
+            .last_notice
+            .is_some_and(|(last, at)| last == notice && now.duration_since(at).abs() < REPEAT);
+        if is_repetition {
+            return None;
+        }
+        self.last_notice = Some((notice, now));
+        Some(notice)
+    }
+
+    fn notice(&self, now: Timestamp) -> Option<Notice> {
+        let credential = &self.credential;
+        if now > credential.validity.not_after {
+            return Some(Notice::Expired);
+        }
+        let first_warning =
+            if self.is_renewed { credential.renewal_due() } else { credential.before_end(NOTICE_PERIOD) };
+        (now > first_warning).then_some(Notice::ExpiresSoon)
+    }
+}
