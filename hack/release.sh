@@ -33,7 +33,7 @@ cp -RL "$root"/{manifests,charts,docs,README.md,CHANGELOG.md,CONTRIBUTING.md,SEC
 if [ -n "${SCM_IMAGE:-}" ]; then
     find "$tree"/{manifests,charts} \( -name kustomization.yaml -o -name values.yaml \) -type f \
         -exec sed -i.original -E "s#^( *(newName|repository): )$program\$#\\1$SCM_IMAGE#" {} +
-    sed -i.original "s#image: $program:#image: $SCM_IMAGE:#" "$tree/manifests/control-plane/static-pod.yaml"
+    sed -i.original "s#image: $program:#image: $SCM_IMAGE:#" "$tree"/manifests/control-plane/static-pod*.yaml
     find "$tree" -name '*.original' -delete
 fi
 (cd "$tree" && find . -type f -exec "${sha256[@]}" {} + | sort -k 2) >"$staging/SHA256SUMS"

@@ -1,5 +1,6 @@
-# The Deployment's permissions, for the user of the static pod and the systemd unit; ../rbac.yaml explains the rules.
+# The Deployment's permissions, for the users of the static pods and the systemd unit; ../rbac.yaml explains the rules.
 # The names differ, so that installing or removing the Deployment does not affect them.
+# kube-controller-manager's user gains no power from them, because it can already get a token for any service account.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -39,6 +40,9 @@ subjects:
   - apiGroup: rbac.authorization.k8s.io
     kind: User
     name: service-controller-manager
+  - apiGroup: rbac.authorization.k8s.io
+    kind: User
+    name: system:kube-controller-manager
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -67,3 +71,6 @@ subjects:
   - apiGroup: rbac.authorization.k8s.io
     kind: User
     name: service-controller-manager
+  - apiGroup: rbac.authorization.k8s.io
+    kind: User
+    name: system:kube-controller-manager

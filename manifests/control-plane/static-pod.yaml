@@ -1,4 +1,4 @@
-# The endpoint controllers as a static pod. Create its kubeconfig first; see docs/on-a-cluster.md.
+# The endpoint controllers as a static pod with a separate user. Create its kubeconfig first; see docs/on-a-cluster.md.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -95,6 +95,19 @@ spec:
           annotations:
             summary: "Some {{ $labels.kind }} cannot be decoded and are skipped"
             description: "The log names them at level ERROR. Their last known state stays in use."
+    - name: service-certificates
+      rules:
+        # The renewal is due 30 days before the end, or later for a short-lived certificate.
+        - alert: ServiceCertificateExpires
+          expr: >-
+            min by (job, usage, file) (service_certificate_expiration_timestamp_seconds
+            and service_certificate_renewal_timestamp_seconds < time())
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.file }} ({{ $labels.usage }}) in {{ $labels.job }} is valid only until {{ $value | humanizeTimestamp }}"
+            description: "Renew it. The component loads the new file within a minute."
     - name: service-ranges
       rules:
         - alert: ServiceAddressesRunOut

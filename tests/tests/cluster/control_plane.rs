@@ -3,6 +3,7 @@
 use crate::harness::{Cluster, commands};
 
 const MANIFEST: &str = include_str!("../../../manifests/control-plane/static-pod.yaml");
+const KUBEADM_MANIFEST: &str = include_str!("../../../manifests/control-plane/static-pod-kubeadm.yaml");
 const CREATE_SERVICE: &str = "kubectl create -f - <<END
 apiVersion: v1
 kind: Service
@@ -11,16 +12,21 @@ spec: {clusterIP: None, selector: {tier: control-plane}}
 END";
 const READY_PODS: &str = "kubectl -n kube-system get endpointslices -l kubernetes.io/service-name=static-pods \
     -o jsonpath='{.items[*].endpoints[?(@.conditions.ready==true)].targetRef.name}'";
+const USER_AND_READINESS: &str = "kubectl -n kube-system get pods -l component=service-controller-manager \
+    -o jsonpath='{.items[*].spec.securityContext.runAsUser} {.items[*].status.containerStatuses[0].ready}'";
+
+/// Follows a section of the guide on the node. A node of kind cannot see the checkout, so the manifest is uploaded first.
+fn install(cluster: &Cluster, heading: &str, file: &str, manifest: &str) {
+    let upload = format!(
+        "cd /run; mkdir -p manifests/control-plane\ncat > manifests/control-plane/{file} <<'END'\n{manifest}END\n"
+    );
+    cluster.on_node("n1", &(upload + &commands("on-a-cluster.md", heading)));
+}
 
 /// Needs a cluster in which no other endpoint controllers run.
 pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
     cluster.follow("Run on a control plane node");
-    cluster.on_node("n1", &commands("on-a-cluster.md", "The kubeconfig"));
-    // A node of kind cannot see the checkout.
-    let upload = format!(
-        "cd /run; mkdir -p manifests/control-plane\ncat > manifests/control-plane/static-pod.yaml <<'END'\n{MANIFEST}END\n"
-    );
-    cluster.on_node("n1", &(upload + &commands("on-a-cluster.md", "The static pod")));
+    install(cluster, "The static pod", "static-pod-kubeadm.yaml", KUBEADM_MANIFEST);
 
     cluster.sh(CREATE_SERVICE);
     for pod in ["service-controller-manager-", "kube-controller-manager-"] {
@@ -30,6 +36,9 @@ pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
         "kubectl -n kube-system logs -l component=service-controller-manager --tail=-1",
         "static-pods",
     );
+
+    install(cluster, "A separate user", "static-pod.yaml", MANIFEST);
+    cluster.until(USER_AND_READINESS, "65532 true");
     let access = cluster.on_node(
         "n1",
         "export KUBECONFIG=/etc/kubernetes/service-controller-manager/kubeconfig

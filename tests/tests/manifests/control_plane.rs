@@ -22,6 +22,19 @@ fn the_static_pod_is_as_confined_as_the_deployment() {
 }
 
 #[test]
+fn the_static_pod_for_kubeadm_differs_only_in_its_kubeconfig_and_its_user() {
+    const KUBECONFIG: &str = "/etc/kubernetes/controller-manager.conf";
+    let mut expected = objects(&read("manifests/control-plane/static-pod.yaml"))[0].clone();
+    let spec = &mut expected["spec"];
+    spec["securityContext"] =
+        json!({"runAsUser": 0, "runAsGroup": 0, "seccompProfile": {"type": "RuntimeDefault"}});
+    spec["containers"][0]["args"][1] = format!("--kubeconfig={KUBECONFIG}").into();
+    spec["containers"][0]["volumeMounts"][0]["mountPath"] = KUBECONFIG.into();
+    spec["volumes"][0]["hostPath"] = json!({"path": KUBECONFIG, "type": "File"});
+    assert_eq!(objects(&read("manifests/control-plane/static-pod-kubeadm.yaml"))[0], expected);
+}
+
+#[test]
 fn the_unit_has_the_command_and_the_kubeconfig_of_the_static_pod() {
     let unit = read(UNIT).replace("\\\n", " ");
     let setting = |prefix: &str| unit.lines().find_map(|line| line.strip_prefix(prefix)).unwrap();

@@ -1,0 +1,60 @@
+# The endpoint controllers as a static pod with kube-controller-manager's kubeconfig, which kubeadm renews; see docs/on-a-cluster.md.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: service-controller-manager
+  namespace: kube-system
+  # kubeadm's labels. With the Deployment's, its disruption budget and its metrics Service would select this pod.
+  labels:
+    component: service-controller-manager
+    tier: control-plane
+spec:
+  hostNetwork: true
+  enableServiceLinks: false
+  # The kubelet does not resolve the class of a static pod.
+  priority: 2000001000
+  priorityClassName: system-node-critical
+  securityContext:
+    # Only root may read the kubeconfig.
+    runAsUser: 0
+    runAsGroup: 0
+    seccompProfile:
+      type: RuntimeDefault
+  containers:
+    - name: service-controller-manager
+      # Set your registry, or import the image on the node.
+      image: service-controller-manager:0.6.0
+      imagePullPolicy: IfNotPresent
+      args:
+        - run
+        - --kubeconfig=/etc/kubernetes/controller-manager.conf
+        - --controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller
+        # kube-controller-manager needs the default port.
+        - --secure-port=10270
+      terminationMessagePolicy: FallbackToLogsOnError
+      livenessProbe:
+        httpGet: {host: 127.0.0.1, port: 10270, path: /livez, scheme: HTTPS}
+        periodSeconds: 10
+        timeoutSeconds: 5
+        failureThreshold: 6
+      readinessProbe:
+        httpGet: {host: 127.0.0.1, port: 10270, path: /readyz, scheme: HTTPS}
+        periodSeconds: 5
+        timeoutSeconds: 5
+      resources:
+        requests:
+          cpu: 50m
+          memory: 70Mi
+        limits:
+          memory: 280Mi
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities:
+          drop: [ALL]
+      volumeMounts:
+        - {name: kubeconfig, mountPath: /etc/kubernetes/controller-manager.conf, readOnly: true}
+  volumes:
+    # kubeadm rewrites the file in place, so the pod sees a renewed certificate.
+    - name: kubeconfig
+      hostPath: {path: /etc/kubernetes/controller-manager.conf, type: File}
