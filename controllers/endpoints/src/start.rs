@@ -71,8 +71,7 @@ impl EndpointControllers {
             });
             runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
             this.watch(runtime, |state, watched: WatchedPod| {
-                state.apply_pod(&watched.pod);
-                state.index.apply_pod_details(&watched);
+                state.apply_watched_pod(&watched);
                 false
             });
         }

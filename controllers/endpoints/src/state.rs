@@ -17,6 +17,7 @@ use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
 use crate::endpointslice::events::ServiceEvents;
+use crate::logged::Logged;
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
@@ -62,6 +63,7 @@ pub(crate) struct KeyState {
     pub(crate) last_written: u64,
     pub(crate) repairs: Repairs,
     pub(crate) slice_events: ServiceEvents,
+    pub(crate) logged: Logged,
     /// The numbers of excess and invalid addresses in the last Events of the mirroring controller.
     pub(crate) not_mirrored: (usize, usize),
 }
@@ -241,6 +243,7 @@ impl State {
         state.is_synced = true;
         state.trigger_time = None;
         state.repairs.synced();
+        state.logged.failed_write = None;
         self.forget_if_unused(key);
     }
 
@@ -283,7 +286,7 @@ impl KeyState {
 
     /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
-        (self.trigger_times, self.slice_events) = Default::default();
+        (self.trigger_times, self.slice_events, self.logged) = Default::default();
         self.is_orphaned = true;
     }
 

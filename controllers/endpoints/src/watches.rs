@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use service_client::objects::{
-    EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodWire, ServiceWire, SliceWire,
+    EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodWire, ServiceWire, SliceWire, WatchedPod,
 };
 use service_client::text::{Labels, Text};
 use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager, TargetPort};
@@ -13,6 +13,7 @@ use service_controllers_runtime::index::{Home, NodeChange, PodFact, ServiceChang
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::report::format::SERVICE_DELETED;
 use service_controllers_runtime::report::trigger::Event;
 
 use crate::overlay::Observed;
@@ -23,6 +24,16 @@ use crate::target_ports;
 const OF_PODS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
 
 impl State {
+    pub(crate) fn apply_watched_pod(&mut self, watched: &WatchedPod) {
+        let PodWire { metadata, status, .. } = &watched.pod;
+        self.apply_pod(&watched.pod);
+        self.index.apply_pod_details(watched);
+        // A watched pod has only its Ready condition.
+        if status.conditions.iter().all(|ready| ready.status != "True") {
+            self.log_waiting_pod(&metadata.namespace, &metadata.name);
+        }
+    }
+
     pub(crate) fn apply_pod(&mut self, pod: &PodWire) {
         if let Some(change) = self.index.apply_pod(pod) {
             self.pod_changed(&change);
@@ -110,7 +121,7 @@ impl State {
                 controller = controller.name(),
                 namespace,
                 service,
-                "the Service was deleted"
+                "{SERVICE_DELETED}"
             );
         }
         if let Some(new) =

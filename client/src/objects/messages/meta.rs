@@ -25,6 +25,10 @@ impl Time {
         Ok(Self { seconds: text.and_then(|text| text.parse().ok()).map(Timestamp::as_second) })
     }
 
+    pub(super) const fn second(&self) -> Option<i64> {
+        self.seconds
+    }
+
     fn timestamp(self) -> Option<Timestamp> {
         Timestamp::from_second(self.seconds?).ok()
     }

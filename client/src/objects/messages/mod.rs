@@ -4,6 +4,7 @@
 //! declared once, in [`crate::objects`].
 #![allow(missing_docs, reason = "messages and fields are named after those of the Kubernetes API")]
 
+mod containers;
 mod endpoints;
 mod meta;
 mod pod;

@@ -3,6 +3,7 @@
 use prost::Message;
 use serde::Deserialize;
 
+use super::containers::ContainerStatus;
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
 use crate::objects::{
     AllocatableWire, ConditionWire, ContainerWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire,
@@ -72,6 +73,12 @@ struct PodStatus {
     #[serde(rename = "podIPs", deserialize_with = "list")]
     #[prost(message, repeated, tag = 12)]
     pod_ips: Vec<IpWire>,
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 8)]
+    container_statuses: Vec<ContainerStatus>,
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 10)]
+    init_container_statuses: Vec<ContainerStatus>,
 }
 
 /// The place for new fields of a pod, which the released [`PodWire`] and its cached form cannot gain.
@@ -84,17 +91,67 @@ pub struct PodDetails {
     pub has_failed: bool,
     /// `status.reason`, such as `Evicted`, or else the reason of the condition `DisruptionTarget`, if that is one word.
     pub reason: Option<String>,
+    /// Why the pod is not ready, in the reason words of its containers or its conditions, such as `OOMKilled` or `Unschedulable`.
+    pub unready_reason: Option<String>,
 }
 
 impl PodStatus {
-    fn reason(&self) -> Option<String> {
-        let disruption =
-            self.conditions.iter().find(|one| one.r#type == "DisruptionTarget" && one.status == "True");
-        let reason = if self.reason.is_empty() { &disruption?.reason } else { &self.reason };
-        let is_word = (1..=LONGEST_REASON).contains(&reason.len())
-            && reason.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        is_word.then(|| reason.clone())
+    fn details(&self) -> PodDetails {
+        PodDetails {
+            has_failed: self.phase == "Failed",
+            reason: self.reason(),
+            unready_reason: self.unready_reason(),
+        }
     }
+
+    fn condition(&self, kind: &str, status: &str) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.r#type == kind && condition.status == status)
+    }
+
+    fn reason(&self) -> Option<String> {
+        let reason = if self.reason.is_empty() {
+            &self.condition("DisruptionTarget", "True")?.reason
+        } else {
+            &self.reason
+        };
+        is_word(reason).then(|| reason.clone())
+    }
+
+    fn unready_reason(&self) -> Option<String> {
+        if self.condition("Ready", "True").is_some() || self.phase == "Succeeded" {
+            return None;
+        }
+        self.container_reason().or_else(|| {
+            // The kubelet's other reasons for the condition Ready only repeat that a container is not ready.
+            let gated =
+                self.condition("Ready", "False").filter(|ready| ready.reason == "ReadinessGatesNotReady");
+            let reason = &self.condition("PodScheduled", "False").or(gated)?.reason;
+            is_word(reason).then(|| reason.clone())
+        })
+    }
+
+    /// The reason of the first container that has failed, or else of the first that has not started or has completed.
+    fn container_reason(&self) -> Option<String> {
+        let unready_since =
+            self.condition("Ready", "False").and_then(|ready| ready.last_transition_time.second());
+        let is_initializing = self.condition("Initialized", "False").is_some();
+        let init = self.init_container_statuses.iter().map(|container| (container, is_initializing));
+        let containers = init.chain(self.container_statuses.iter().map(|container| (container, false)));
+        let reasons = containers.filter_map(|(container, is_init)| {
+            Some((container.reason(unready_since).filter(|reason| is_word(reason))?, container, is_init))
+        });
+        let is_starting = |reason: &str| matches!(reason, "ContainerCreating" | "PodInitializing");
+        let (reason, container, is_init) =
+            reasons.min_by_key(|(reason, ..)| (is_starting(reason), *reason == "Completed"))?;
+        let ran_out_of_memory = reason == "CrashLoopBackOff" && container.last_exit() == Some("OOMKilled");
+        let after = if ran_out_of_memory { " after OOMKilled" } else { "" };
+        let place = if is_init && !is_starting(reason) { " in an init container" } else { "" };
+        Some(format!("{reason}{after}{place}"))
+    }
+}
+
+fn is_word(reason: &str) -> bool {
+    (1..=LONGEST_REASON).contains(&reason.len()) && reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// A pod that was decoded from either encoding.
@@ -110,7 +167,7 @@ impl PodParts {
     /// Converts the pod to the public types, with all its conditions or with those of one type.
     pub(crate) fn split(self, condition_type: Option<&str>) -> (PodWire, PodDetails) {
         let Self { metadata, spec, mut status } = self;
-        let details = PodDetails { has_failed: status.phase == "Failed", reason: status.reason() };
+        let details = status.details();
         let spec = PodSpecWire {
             node_name: spec.node_name,
             hostname: spec.hostname,

@@ -9,6 +9,7 @@ use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::index::{Index, Namespace};
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
+use service_controllers_runtime::report::format::{FOUND_CHANGES, STARTED};
 use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
@@ -18,8 +19,9 @@ use crate::endpointslice::explain::explain;
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::endpointslice::plan::{self, SlicePlan};
 use crate::mirroring;
+use crate::readiness::newest_version;
 use crate::requests::slices::SliceWrite;
-use crate::slices::changes_traffic;
+use crate::slices::{changes_traffic, unlogged_changes};
 use crate::stale_nodes::assume_all_exist;
 use crate::state::State;
 
@@ -46,6 +48,9 @@ struct LostSelector {
 
 impl Reconciler for SliceController {
     fn enqueue_all(&self) {
+        if !self.0.api.is_shadow() {
+            log_start(&self.0.state.lock().index);
+        }
         self.0
             .update(|state| state.start(Controller::Slices, |namespace| namespace.services.keys().collect()));
     }
@@ -85,6 +90,9 @@ impl SliceController {
         let key = attempt.key();
         let state = &mut *self.0.state.lock();
         let slices = state.slices(key);
+        if let Some(changes) = unlogged_changes(attempt, state, &slices) {
+            changes.log(key, Some(attempt.id()), FOUND_CHANGES);
+        }
         let State { index, keys, nodes_are_stale, .. } = state;
         let (Some(namespace), Some(service)) =
             (index.namespace(&key.namespace), index.service(&key.namespace, &key.name))
@@ -139,6 +147,9 @@ impl SliceController {
             Some(lost) if !context.api.is_shadow() => Some(self.require_mirror(attempt, lost).await?),
             _ => None,
         };
+        if plan.writes.is_empty() && attempt.is_reported() && !context.api.is_shadow() {
+            context.state.lock().log_waiting_pods(attempt.key(), attempt.id());
+        }
         context.write_slices(attempt, plan.writes, &plan.counts, context.max_per_slice).await?;
         if let Some(event) = selector_removed {
             attempt.emit(event);
@@ -211,6 +222,16 @@ fn full_plan(inputs: &Inputs<'_>, namespace: &Namespace) -> SlicePlan {
     let pods = namespace.pods.pods_of(&inputs.service.name).map(Arc::as_ref).collect();
     // Only an incremental plan can be `None`.
     plan::plan(inputs, &Scope::All(pods)).unwrap_or_default()
+}
+
+/// Logs the newest version of all slices, from which a reader can tell whether the earlier lines have every write.
+fn log_start(index: &Index) {
+    let sets = index
+        .namespaces
+        .values()
+        .flat_map(|namespace| namespace.slices.values().chain(namespace.mirrors.values()));
+    let newest = sets.map(|set| newest_version(set.slices())).max().unwrap_or(0);
+    tracing::info!(target: TARGET, controller = Controller::Slices.name(), newest, "{STARTED}");
 }
 
 fn log_pods_left_out(index: &Index, service: &Service) {

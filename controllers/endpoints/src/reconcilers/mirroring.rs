@@ -7,12 +7,13 @@ use service_client::objects::ObjectKind;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
+use service_controllers_runtime::report::format::FOUND_CHANGES;
 use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::note::Note;
 
 use crate::context::Context;
 use crate::mirroring::plan::{self, MirrorPlan};
-use crate::slices::changes_traffic;
+use crate::slices::{changes_traffic, unlogged_changes};
 use crate::state::KeyState;
 
 pub(crate) struct MirrorController(pub(crate) Arc<Context>);
@@ -102,6 +103,9 @@ impl MirrorController {
         let (key, max) = (attempt.key(), self.0.max_per_subset);
         let state = &mut *self.0.state.lock();
         let slices = state.slices(key);
+        if let Some(changes) = unlogged_changes(attempt, state, &slices) {
+            changes.log(key, Some(attempt.id()), FOUND_CHANGES);
+        }
         match source {
             Source::Unknown => MirrorPlan::default(),
             Source::None | Source::Pods => {

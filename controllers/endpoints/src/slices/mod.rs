@@ -1,9 +1,11 @@
 //! Reads and writes slices, for the EndpointSlice and the mirroring controller.
 
+mod changes;
 mod order;
 mod summary;
 
 pub(crate) use order::changes_traffic;
+pub(crate) use summary::unlogged_changes;
 
 use std::sync::Arc;
 
@@ -78,7 +80,11 @@ impl Context {
         let key = attempt.key();
         attempt.metrics().planned(key.controller, planned, writes.len());
         attempt.metrics().wrote_for(planned.changes(), writes.len());
-        self.state.lock().of(key).slices.begin();
+        let before = {
+            let state = &mut *self.state.lock();
+            state.of(key).slices.begin();
+            state.slices(key)
+        };
         let lone_update = matches!(writes[..], [SliceWrite::Update { .. }]);
         let mut stored = Vec::new();
         let mut result = Ok(());
@@ -97,8 +103,11 @@ impl Context {
             }
         }
         self.update(|state| state.end_requests(key));
+        if result.is_err() && !self.api.is_shadow() {
+            summary::record_failure(attempt, &mut self.state.lock(), &before, &stored);
+        }
         if attempt.is_reported() {
-            summary::report(attempt, &self.state.lock(), &stored, capacity);
+            summary::report(attempt, &mut self.state.lock(), &before, &stored, capacity);
         }
         if let Err(error) = &result
             && let Some(service) = self.state.lock().index.service(&key.namespace, &key.name)

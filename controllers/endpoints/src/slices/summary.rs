@@ -4,80 +4,117 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use service_client::keys;
-use service_client::text::{Address, Text};
-use service_controllers_runtime::cache::{AddressType, Endpoint, Ports, Slice};
+use service_client::text::Address;
+use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::Index;
+use service_controllers_runtime::index::{Index, NOT_READY};
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::Attempt;
+use service_controllers_runtime::report::format::{EndpointState, print_newest, print_transition};
 use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::reconcile::EndpointChanges;
+use service_controllers_runtime::report::trigger::Event;
 
+use super::changes::{self, Change, Changed, Endpoints, endpoints_of};
+use crate::logged::FailedWrite;
+use crate::readiness::newest_version;
 use crate::requests::slices::SliceWrite;
 use crate::state::State;
 use crate::target_ports;
 
-/// The endpoints of some slices with their ports, by pod and address.
-type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Change {
-    Added,
-    Removed,
-    Ready,
-    NotReady,
-    Serving,
-    NotServing,
-    Modified,
-    Hinted,
-    NotHinted,
-    HintsMoved,
-}
-
-impl Change {
-    fn between(old: &Endpoint, new: &Endpoint) -> Option<Self> {
-        Some(match (old.is_ready(), new.is_ready()) {
-            (true, false) => Self::NotReady,
-            (false, true) => Self::Ready,
-            (false, false) if is_serving(old) && !is_serving(new) => Self::NotServing,
-            (false, false) if !is_serving(old) && is_serving(new) => Self::Serving,
-            _ if !old.equals_ignoring_hints(new) => Self::Modified,
-            _ if old.hints == new.hints => return None,
-            _ if old.hints.is_none() => Self::Hinted,
-            _ if new.hints.is_none() => Self::NotHinted,
-            _ => Self::HintsMoved,
-        })
-    }
-
-    const fn words(self) -> &'static str {
-        match self {
-            Self::Added => "added",
-            Self::Removed => "removed",
-            Self::Ready => "now ready",
-            Self::NotReady => "no longer ready",
-            Self::Serving => "serving while terminating",
-            Self::NotServing => "no longer serving",
-            Self::Modified => "modified",
-            Self::Hinted => "gained hints",
-            Self::NotHinted => "lost hints",
-            Self::HintsMoved => "got other hints",
-        }
-    }
-}
-
-fn is_serving(endpoint: &Endpoint) -> bool {
-    endpoint.serving == Some(true)
-}
-
-/// Adds the effect of `writes` to the report of a reconcile. An endpoint that only moved between slices has not changed.
-pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], capacity: usize) {
+/// Adds the effect of the `stored` writes on the slices `before` to the report of a reconcile.
+pub(super) fn report(
+    attempt: &Attempt,
+    state: &mut State,
+    before: &[Arc<Slice>],
+    stored: &[SliceWrite],
+    capacity: usize,
+) {
     let key = attempt.key();
-    let (old, new) = before_and_after(writes);
+    // A failed write or another client can leave an endpoint in two slices. Otherwise it is enough to compare the written ones.
+    let may_have_copies =
+        state.of(key).logged.failed_write.is_some() || !attempt.first_event().is_some_and(Event::is_of_pod);
+    let after;
+    let (old, new) = if may_have_copies && !stored.is_empty() {
+        after = with_writes(before, stored);
+        (endpoints_of(before.iter().map(Arc::as_ref)), endpoints_of(after.iter().map(Arc::as_ref)))
+    } else {
+        let written = stored.iter().map(SliceWrite::before_and_after);
+        (
+            endpoints_of(written.clone().filter_map(|(old, _)| old)),
+            endpoints_of(written.filter_map(|(_, new)| new)),
+        )
+    };
+    let changes = changes::between(&old, &new);
+    if !stored.is_empty() {
+        let mut named = describe(attempt, state, before, &changes);
+        named.is_only_metadata = key.controller == Controller::Mirrors && stored.iter().all(is_only_metadata);
+        attempt.changed_endpoints(named);
+        warn_of_missing_ports(&state.index, key, &changes);
+    }
+
     let mut counts = BTreeMap::new();
+    for changed in &changes {
+        *counts.entry(changed.change).or_default() += 1;
+    }
+    let counts = counts.into_iter().map(|(change, count)| describe_count(change, count));
+    let causes = describe_headless_label(stored).into_iter().chain(describe_ports(&old, &new));
+    let parts: Vec<String> = causes.chain(counts).collect();
+    attempt.wrote_slices(Planned::default(), capacity, (!parts.is_empty()).then(|| parts.join(", ")), None);
+}
+
+/// Remembers the slices as the log shows them after a reconcile in which only the `stored` writes succeeded.
+pub(super) fn record_failure(
+    attempt: &Attempt,
+    state: &mut State,
+    before: &[Arc<Slice>],
+    stored: &[SliceWrite],
+) {
+    let failed_write = &mut state.of(attempt.key()).logged.failed_write;
+    let since = failed_write.as_ref().map_or(attempt.started(), |earlier| earlier.since);
+    *failed_write = Some(Box::new(FailedWrite { since, slices: with_writes(before, stored) }));
+}
+
+/// The changes of endpoints since a failed write, which no line has reported. If its response was lost, they are that write's own.
+pub(crate) fn unlogged_changes(
+    attempt: &Attempt,
+    state: &mut State,
+    slices: &[Arc<Slice>],
+) -> Option<EndpointChanges> {
+    let failed_write = state.keys.get_mut(attempt.key())?.logged.failed_write.as_mut()?;
+    if failed_write.slices.iter().map(Arc::as_ptr).eq(slices.iter().map(Arc::as_ptr)) {
+        return None;
+    }
+    let (since, logged) = (failed_write.since, std::mem::replace(&mut failed_write.slices, slices.to_vec()));
+    let (old, new) =
+        (endpoints_of(logged.iter().map(Arc::as_ref)), endpoints_of(slices.iter().map(Arc::as_ref)));
+    let changes = changes::between(&old, &new);
+    (!changes.is_empty()).then(|| {
+        let mut named = describe(attempt, state, &logged, &changes);
+        named.unconfirmed = Some(since.elapsed());
+        named
+    })
+}
+
+/// The slices after some writes. The written ones lack their new metadata.
+fn with_writes(slices: &[Arc<Slice>], writes: &[SliceWrite]) -> Vec<Arc<Slice>> {
+    let written = writes.iter().map(SliceWrite::before_and_after);
+    let replaced: Vec<_> = written.clone().filter_map(|(old, _)| Some(&old?.name)).collect();
+    let kept = slices.iter().filter(|slice| !replaced.contains(&&slice.name)).cloned();
+    kept.chain(written.filter_map(|(_, new)| new.cloned().map(Arc::new))).collect()
+}
+
+/// Names the changed endpoints with their reasons, and logs each at DEBUG.
+fn describe(
+    attempt: &Attempt,
+    state: &mut State,
+    before: &[Arc<Slice>],
+    changes: &[Changed<'_>],
+) -> EndpointChanges {
+    let key = attempt.key();
     let mut named = EndpointChanges::default();
-    let changes = changes(&old, &new);
-    for &(endpoint, change) in &changes {
-        *counts.entry(change).or_default() += 1;
+    let mut reasons = Vec::new();
+    for &Changed { endpoint, change, from, to } in changes {
         let list = match change {
             Change::Added if !endpoint.is_ready() => Some(&mut named.unready),
             Change::Added | Change::Ready | Change::Serving => Some(&mut named.joined),
@@ -88,6 +125,9 @@ pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], ca
         if let Some(list) = list {
             list.extend(EndpointChanges::entry(endpoint, why.as_deref()));
         }
+        if from != to {
+            named.transitions.extend(EndpointChanges::transition(endpoint, &print_transition(from, to)));
+        }
         line_of!(
             key.controller,
             debug,
@@ -96,36 +136,42 @@ pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], ca
             service = &*key.name,
             pod = endpoint.pod().map(|pod| &**pod),
             address = endpoint.addresses.first().map(Address::to_string),
-            why,
+            why = why.as_deref(),
             id = %attempt.id(),
             "endpoint {}",
             change.words()
         );
+        reasons.extend(why);
     }
-    // After a selector was added or removed, the other controller has the Service's endpoints.
-    let service = state.index.service(&key.namespace, &key.name);
-    if let Some(service) =
-        service.filter(|service| service.selects_pods() == (key.controller == Controller::Slices))
+    let slices = state.slices(key);
+    named.readiness = state.describe_readiness(key, &slices);
+    named.waiting = state.waiting_pods(key, &slices, &reasons);
+    // The versions of mirrored slices have gaps in the log, because some of their writes are only logged at DEBUG.
+    if key.controller == Controller::Slices {
+        named.newest = Some(print_newest(newest_version(before), newest_version(&slices)));
+    }
+    named
+}
+
+/// Warns if pods that became ready endpoints lack a named `targetPort`.
+fn warn_of_missing_ports(index: &Index, key: &Key, changes: &[Changed<'_>]) {
+    if key.controller == Controller::Slices
+        && let Some(service) = index.service(&key.namespace, &key.name)
+        && !target_ports::all_by_number(service)
+        && let Some(namespace) = index.namespace(&key.namespace)
     {
-        let has_named_ports = service.selects_pods() && !target_ports::all_by_number(service);
-        let expected_ports = if has_named_ports { service.ports.len() } else { 0 };
-        named.readiness = Some(describe_readiness(&state.slices(key), expected_ports));
-        if has_named_ports && let Some(namespace) = state.index.namespace(&key.namespace) {
-            let joined = changes.iter().filter(|(endpoint, change)| {
-                matches!(change, Change::Added | Change::Ready) && endpoint.is_ready()
-            });
-            let mut pods: Vec<_> = joined
-                .filter_map(|(endpoint, _)| namespace.pods.pod_of(&key.name, endpoint.pod()?))
-                .collect();
-            pods.dedup();
-            target_ports::warn_of_missing(service, &pods);
-        }
+        let joined = changes.iter().filter(|one| one.to == EndpointState::Ready && one.from != one.to);
+        let mut pods: Vec<_> =
+            joined.filter_map(|one| namespace.pods.pod_of(&key.name, one.endpoint.pod()?)).collect();
+        pods.dedup();
+        target_ports::warn_of_missing(service, &pods);
     }
-    attempt.changed_endpoints(named);
-    let counts = counts.into_iter().map(|(change, count)| describe_count(change, count));
-    let causes = describe_headless_label(writes).into_iter().chain(describe_ports(&old, &new));
-    let parts: Vec<String> = causes.chain(counts).collect();
-    attempt.wrote_slices(Planned::default(), capacity, (!parts.is_empty()).then(|| parts.join(", ")), None);
+}
+
+/// Whether a write changes nothing for proxies. Some clients renew an annotation of their Endpoints as a heartbeat.
+fn is_only_metadata(write: &SliceWrite) -> bool {
+    let SliceWrite::Update { old, new } = write else { return false };
+    (&old.endpoints, &old.ports, &old.labels) == (&new.endpoints, &new.ports, &new.labels)
 }
 
 /// Describes a change of the label that makes proxies ignore a slice.
@@ -150,69 +196,18 @@ fn describe_count(change: Change, count: usize) -> String {
     }
 }
 
-/// Counts the ready endpoints of each IP family, as in `9 of 12 ready`, and those among them with too few ports.
-fn describe_readiness(slices: &[Arc<Slice>], expected_ports: usize) -> String {
-    let mut families: BTreeMap<AddressType, [usize; 3]> = BTreeMap::new();
-    for slice in slices.iter().filter(|slice| !slice.deleting) {
-        let [ready, all, lacking] = families.entry(slice.family).or_default();
-        let count = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count();
-        *ready += count;
-        *all += slice.endpoints.len();
-        *lacking += if slice.ports.iter().count() < expected_ports { count } else { 0 };
-    }
-    let describe = |[ready, all, lacking]: [usize; 3]| match lacking {
-        0 => format!("{ready} of {all} ready"),
-        _ => format!("{ready} of {all} ready ({lacking} without a targetPort)"),
-    };
-    if families.len() <= 1 {
-        return describe(families.into_values().next().unwrap_or_default());
-    }
-    let parts =
-        families.into_iter().map(|(family, counts)| format!("{} in {}", describe(counts), family.name()));
-    parts.collect::<Vec<_>>().join(", ")
-}
-
 /// The reason for a change, unless it is the usual one for joining.
 fn why_changed(index: &Index, key: &Key, endpoint: &Endpoint, change: Change) -> Option<String> {
     match change {
         Change::Added | Change::Ready if endpoint.is_ready() && endpoint.serving == Some(false) => {
             Some("publishNotReadyAddresses".to_owned())
         }
+        Change::Added if !endpoint.is_ready() => index.why_left(key, endpoint).filter(|why| why != NOT_READY),
         Change::Serving | Change::NotServing => Some(change.words().to_owned()),
-        Change::NotReady => index.why_left(key, endpoint).or_else(|| Some("not ready".to_owned())),
+        Change::NotReady => index.why_left(key, endpoint).or_else(|| Some(NOT_READY.to_owned())),
         Change::Removed => index.why_left(key, endpoint),
         _ => None,
     }
-}
-
-fn before_and_after<'a>(writes: &'a [SliceWrite]) -> (Endpoints<'a>, Endpoints<'a>) {
-    let endpoints = |slice: &'a Slice| {
-        slice
-            .endpoints
-            .iter()
-            .map(move |endpoint| ((endpoint.pod(), endpoint.addresses.first()), (endpoint, &slice.ports)))
-    };
-    let (mut before, mut after) = (Endpoints::new(), Endpoints::new());
-    for (old, new) in writes.iter().map(SliceWrite::before_and_after) {
-        before.extend(old.into_iter().flat_map(endpoints));
-        after.extend(new.into_iter().flat_map(endpoints));
-    }
-    (before, after)
-}
-
-fn changes<'a>(old: &Endpoints<'a>, new: &Endpoints<'a>) -> Vec<(&'a Endpoint, Change)> {
-    let removed = old
-        .iter()
-        .filter(|(id, _)| !new.contains_key(id))
-        .map(|(_, (endpoint, _))| (*endpoint, Change::Removed));
-    let others = new.iter().filter_map(|(id, (endpoint, _))| {
-        let change = match old.get(id) {
-            None => Change::Added,
-            Some((old, _)) => Change::between(old, endpoint)?,
-        };
-        Some((*endpoint, change))
-    });
-    removed.chain(others).collect()
 }
 
 /// Reports that the ports of an endpoint changed, or that a new endpoint has none.
@@ -232,28 +227,4 @@ fn describe_ports(old: &Endpoints<'_>, new: &Endpoints<'_>) -> Option<String> {
         Some((_, old)) => Some(format!("ports {} -> {}", list(old), list(ports))),
         None => ports.is_empty().then(|| "the slice has no port".to_owned()),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use service_client::objects::EndpointWire;
-    use service_controllers_runtime::cache::Hints;
-
-    use super::*;
-
-    #[test]
-    fn a_change_of_hints_is_named() {
-        let hinted = |node: Option<&str>| Endpoint {
-            hints: node.map(|node| Arc::new(Hints::for_node(&node.into()))),
-            ..Endpoint::read(EndpointWire::default(), "default", &mut Index::default().shared)
-        };
-        for (old, new, expected) in [
-            (None, Some("a"), Some("gained hints")),
-            (Some("a"), Some("b"), Some("got other hints")),
-            (Some("a"), None, Some("lost hints")),
-            (Some("a"), Some("a"), None),
-        ] {
-            assert_eq!(Change::between(&hinted(old), &hinted(new)).map(Change::words), expected);
-        }
-    }
 }

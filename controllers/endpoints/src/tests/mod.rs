@@ -9,6 +9,7 @@ mod headless;
 mod histories;
 mod indexes;
 mod left_out;
+mod log;
 mod mirrors;
 mod objects;
 mod order;

@@ -24,6 +24,7 @@ use self::addresses::Parent;
 use self::endpoints::EndpointsObject;
 use self::listing::Listings;
 use self::pods::{PodChange, PodIndex};
+pub use self::reasons::NOT_READY;
 use self::slice_set::SliceSet;
 use self::topology::Topology;
 use crate::cache::{Interners, Node, Pod, Service, SliceManager};

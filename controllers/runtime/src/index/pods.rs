@@ -158,6 +158,12 @@ impl PodIndex {
         set.services.iter().any(|s| &**s == service).then(|| set.pods.get(pod)).flatten()
     }
 
+    /// The Services that select the pod of this name.
+    #[must_use]
+    pub fn services_of(&self, pod: &str) -> &[Text] {
+        self.home.get(pod).and_then(|labels| self.sets.get(labels)).map_or(&[], |set| &set.services)
+    }
+
     /// The pod of this name, and its labels.
     #[must_use]
     pub fn get(&self, pod: &str) -> Option<(&Arc<Pod>, &Labels)> {

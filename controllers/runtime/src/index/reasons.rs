@@ -3,9 +3,12 @@
 use service_client::objects::{NodeWire, PodDetails};
 
 use super::Index;
-use crate::cache::{Endpoint, Pod, Target};
+use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
 use crate::text::Text;
+
+/// The reason of a pod that runs, but fails its readiness probe or has not passed it yet.
+pub const NOT_READY: &str = "not ready";
 
 impl Index {
     /// Records whether a Node has failed. A Node without a `Ready` condition, as in the lab, does not count as failed.
@@ -40,26 +43,45 @@ impl Index {
         reason.or_else(|| self.why_unavailable(&key.namespace, pod))
     }
 
+    /// Why a pod that the Service selects has not become a ready endpoint, as in `no address: Unschedulable`.
+    ///
+    /// Returns `None` for a pod that is ready, has completed, is being deleted, or only waits for its readiness probe.
+    #[must_use]
+    pub fn why_waiting(&self, service: &Service, pod: &Pod) -> Option<String> {
+        if pod.terminating {
+            return None;
+        }
+        let has_family =
+            service.slice_families().iter().any(|family| pod.ips.iter().any(|ip| family.holds(ip)));
+        match self.why_unavailable(&service.namespace, pod) {
+            _ if pod.can_be_endpoint() && !has_family => {
+                Some("no address in the Service's IP family".to_owned())
+            }
+            why => why.filter(|why| why != NOT_READY && why != "completed"),
+        }
+    }
+
     /// Why a pod should get no traffic from any Service, as in `failed: Evicted`, or `None` if it is healthy.
     fn why_unavailable(&self, namespace: &str, pod: &Pod) -> Option<String> {
-        let PodDetails { has_failed, reason, .. } =
-            self.namespace(namespace)?.pod_details.get(&pod.name).cloned().unwrap_or_default();
+        let none = PodDetails::default();
+        let details = self.namespace(namespace)?.pod_details.get(&pod.name).unwrap_or(&none);
+        // The containers explain neither a deletion nor the loss of a Node.
+        let (of_pod, of_containers) = (details.reason.as_deref(), details.unready_reason.as_deref());
         let node = pod.node.as_ref();
+        let is_node_unready = node.is_some_and(|node| self.unready_nodes.contains(node));
         let states = [
             // A deleted pod also gets a final phase, which only shows how its containers handled the signal.
-            (pod.finished && pod.terminating, "terminated"),
-            (has_failed, "failed"),
-            (pod.finished, "completed"),
-            (node.is_some_and(|node| !self.nodes.contains_key(node)), "its Node is gone"),
-            (pod.terminating, "terminating"),
-            (
-                !pod.ready && node.is_some_and(|node| self.unready_nodes.contains(node)),
-                "its Node is not ready",
-            ),
-            (!pod.ready, "not ready"),
+            (pod.finished && pod.terminating, "terminated", None),
+            (details.has_failed, "failed", of_containers),
+            (pod.finished, "completed", None),
+            (node.is_some_and(|node| !self.nodes.contains_key(node)), "its Node is gone", None),
+            (pod.terminating, "terminating", None),
+            (!pod.ready && is_node_unready, "its Node is not ready", None),
+            (pod.ips.is_empty(), "no address", of_containers),
+            (!pod.ready, NOT_READY, of_containers),
         ];
-        let state = states.into_iter().find_map(|(applies, state)| applies.then_some(state))?;
-        Some(reason.map_or_else(|| state.to_owned(), |reason| format!("{state}: {reason}")))
+        let (_, state, reason) = states.into_iter().find(|(applies, ..)| *applies)?;
+        Some(of_pod.or(reason).map_or_else(|| state.to_owned(), |reason| format!("{state}: {reason}")))
     }
 }
 
@@ -72,6 +94,8 @@ mod tests {
 
     fn apply(index: &mut Index, is_deleted: bool, status: &Value) -> Option<String> {
         let metadata = json!({"namespace": "shop", "name": "web", "deletionTimestamp": is_deleted.then_some("2026-01-01T00:00:00Z")});
+        let mut status = status.clone();
+        status["podIP"] = status.get("podIP").cloned().unwrap_or_else(|| json!("10.1.0.5"));
         let wire: WatchedPod =
             from_value(json!({"metadata": metadata, "spec": {"nodeName": "n"}, "status": status})).unwrap();
         index.apply_pod(&wire.pod);
@@ -104,6 +128,69 @@ mod tests {
             assert_eq!(apply(&mut index, is_deleted, &status).as_deref(), Some(expected), "{status}");
         }
         index.delete_pod("shop", "web");
+        assert!(index.namespace("shop").unwrap().pod_details.is_empty());
+    }
+
+    #[test]
+    fn why_unavailable_names_the_reason_of_a_container_or_a_condition() {
+        let state = |kind: &str, reason: &str| json!({kind: {"reason": reason, "message": "a secret"}});
+        let is = |kind: &str, reason: &str| json!({"state": state(kind, reason)});
+        let killed = |now: Value| json!({"state": now, "lastState": state("terminated", "OOMKilled")});
+        let restarted = |time: &str| killed(json!({"running": {"startedAt": format!("2026-01-01T{time}Z")}}));
+        let is_false = |kind: &str, reason: &str| json!({"type": kind, "status": "False", "reason": reason, "lastTransitionTime": "2026-01-01T10:00:00Z"});
+        let unready = is_false("Ready", "ContainersNotReady");
+        let running = |containers: Value| json!({"conditions": [unready], "containerStatuses": containers});
+        let with_init = |condition: &Value, init: Value| {
+            let done = json!({"ready": true, "state": state("terminated", "Completed")});
+            let waiting = is("waiting", "PodInitializing");
+            json!({"conditions": [condition], "initContainerStatuses": [done, init], "containerStatuses": [waiting]})
+        };
+        let mut index = Index::default();
+        set_node(&mut index, &json!({}));
+        for (status, expected) in [
+            (
+                running(json!([is("waiting", "ContainerCreating"), is("terminated", "Error")])),
+                "not ready: Error",
+            ),
+            (running(json!([is("waiting", "ImagePullBackOff")])), "not ready: ImagePullBackOff"),
+            (running(json!([is("waiting", "x), other-pod (deleted")])), "not ready"),
+            (
+                running(json!([killed(state("waiting", "CrashLoopBackOff"))])),
+                "not ready: CrashLoopBackOff after OOMKilled",
+            ),
+            (running(json!([restarted("10:00:01")])), "not ready: OOMKilled"),
+            (running(json!([restarted("09:59:59")])), "not ready: OOMKilled"),
+            // It was ready after the restart, so this is a failed probe.
+            (running(json!([restarted("09:59:50")])), "not ready"),
+            (with_init(&unready, is("terminated", "OOMKilled")), "not ready: OOMKilled"),
+            (
+                with_init(&is_false("Initialized", ""), is("terminated", "Error")),
+                "not ready: Error in an init container",
+            ),
+            (
+                json!({"conditions": [is_false("Ready", "ReadinessGatesNotReady")]}),
+                "not ready: ReadinessGatesNotReady",
+            ),
+            (
+                json!({"podIP": "", "conditions": [is_false("PodScheduled", "Unschedulable")]}),
+                "no address: Unschedulable",
+            ),
+            (
+                json!({"phase": "Failed", "containerStatuses": [is("terminated", "OOMKilled")]}),
+                "failed: OOMKilled",
+            ),
+            (
+                json!({"phase": "Failed", "reason": "Evicted", "containerStatuses": [is("terminated", "Error")]}),
+                "failed: Evicted",
+            ),
+        ] {
+            assert_eq!(apply(&mut index, false, &status).as_deref(), Some(expected), "{status}");
+        }
+        let stopped = running(json!([is("terminated", "Error")]));
+        assert_eq!(apply(&mut index, true, &stopped).as_deref(), Some("terminating"));
+
+        let ready = json!({"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [restarted("10:00:01")]});
+        assert_eq!(apply(&mut index, false, &ready), None);
         assert!(index.namespace("shop").unwrap().pod_details.is_empty());
     }
 

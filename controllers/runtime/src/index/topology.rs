@@ -59,7 +59,10 @@ impl Topology {
         match cpu.len() {
             0 => Self::default(),
             1 => Self::Unknown {
-                why: format!("all ready nodes are in zone {}", cpu.keys().next().map_or("", |zone| zone)),
+                why: format!(
+                    "all ready nodes are in zone {}; control plane nodes do not count",
+                    cpu.keys().next().map_or("", |zone| zone)
+                ),
             },
             _ => {
                 #[allow(clippy::cast_precision_loss)] // far below 2^52 thousandths of a CPU

@@ -3,8 +3,10 @@
 pub use service_client::cause;
 
 pub(crate) mod delay;
+mod endpoints;
 pub mod events;
 pub mod failures;
+pub mod format;
 pub mod lines;
 pub mod log;
 pub mod look;

@@ -2,7 +2,6 @@
 //!
 //! The description is built only if it is logged or a listener wants it. Failed writes are logged by `log`.
 
-use std::collections::{BTreeSet, btree_set};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,61 +9,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::delay::Delay;
+pub use super::endpoints::EndpointChanges;
+use super::endpoints::log_more;
 use super::lines::{self, Named, enabled_of, line_of};
 use super::look::{ReconcileClock, ReconcileId, ReconcileIds, Times};
 use super::metrics::Planned;
 use super::trigger::Trigger;
 use super::words;
 pub use super::written::Written;
-use crate::cache::Endpoint;
 use crate::controller::{Controller, ControllerId, Key, ObjectName};
-
-/// How many endpoints one log field names.
-const NAMES_PER_LINE: usize = 20;
-
-/// The endpoints that a reconcile changed, each as an [`entry`](Self::entry).
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct EndpointChanges {
-    /// A description of how many endpoints of the Service are ready now.
-    pub readiness: Option<String>,
-    /// Those that began to get traffic.
-    pub joined: BTreeSet<String>,
-    /// Those that ceased to get traffic or were removed, each with the reason.
-    pub left: BTreeSet<String>,
-    /// Those that were added, but are not ready.
-    pub unready: BTreeSet<String>,
-}
-
-impl EndpointChanges {
-    /// Describes an endpoint, as in `web-1 (not ready) at 10.1.0.5 on node-a`. One without a pod is named by its address.
-    #[must_use]
-    pub fn entry(endpoint: &Endpoint, why: Option<&str>) -> Option<String> {
-        let pod = endpoint.pod().map(|pod| &**pod);
-        let address = endpoint.addresses.first().map(ToString::to_string);
-        let mut text = pod.or(address.as_deref())?.to_owned();
-        text.extend(why.into_iter().flat_map(|why| [" (", why, ")"]));
-        text.extend(pod.and(address.as_deref()).into_iter().flat_map(|address| [" at ", address]));
-        text.extend(endpoint.node.iter().flat_map(|node| [" on ", &**node]));
-        Some(text)
-    }
-
-    /// The fields `joined`, `left` and `unready` of as many lines as it takes to name every endpoint.
-    fn lines(&self) -> impl Iterator<Item = [Option<String>; 3]> {
-        let mut lists = [&self.joined, &self.left, &self.unready].map(BTreeSet::iter);
-        std::iter::repeat_with(move || lists.each_mut().map(take_field))
-            .take_while(|fields| fields.iter().any(Option::is_some))
-    }
-}
-
-/// Takes the names for one field, and counts those that remain.
-fn take_field(remaining: &mut btree_set::Iter<'_, String>) -> Option<String> {
-    let named = remaining.take(NAMES_PER_LINE).map(String::as_str).collect::<Vec<_>>().join(", ");
-    match remaining.len() {
-        0 => (!named.is_empty()).then_some(named),
-        more => Some(format!("{named} and {more} more")),
-    }
-}
 
 /// What a reconcile decided.
 #[derive(Clone, Copy, Debug)]
@@ -189,7 +142,7 @@ impl Report<'_> {
         let Times { gathering, queued, planning, writing } = self.times;
         let (what, objects_are) = subject_of(controller);
         let mut endpoint_lines = self.endpoints.lines();
-        let [joined, left, unready] = endpoint_lines.next().unwrap_or_default();
+        let [joined, left, unready, transitions] = endpoint_lines.next().unwrap_or_default();
         line_of!(
             controller,
             info,
@@ -206,6 +159,9 @@ impl Report<'_> {
             joined,
             left,
             unready,
+            waiting = self.endpoints.waiting.as_deref(),
+            transitions,
+            newest = self.endpoints.newest.as_deref(),
             delayed = self.delay.map(|delay| tracing::field::debug(words::short(delay.since.elapsed()))),
             tries = self.delay.map(|delay| delay.tries),
             why = self.delay.map(|delay| delay.cause.to_string()),
@@ -221,21 +177,23 @@ impl Report<'_> {
             id = %self.id,
             "wrote {what}"
         );
-        for [joined, left, unready] in endpoint_lines {
-            line_of!(
-                controller,
-                info,
-                controller = controller.name(),
-                namespace = named.namespace,
-                service = named.service,
-                trigger = self.trigger.to_string(),
-                joined,
-                left,
-                unready,
-                id = %self.id,
-                "more endpoints changed"
-            );
-        }
+        log_more(controller, named, Some(self.trigger), Some(self.id), endpoint_lines);
+    }
+
+    fn log_only_metadata(&self) {
+        line_of!(
+            self.controller,
+            debug,
+            controller = self.controller.name(),
+            namespace = &*self.object.namespace,
+            service = &*self.object.name,
+            trigger = self.trigger.to_string(),
+            writes = self.written.len(),
+            slices = objects(self.controller, self.written),
+            versions = words::few(self.written.iter().map(words::versions)),
+            id = %self.id,
+            "wrote only the metadata of slices"
+        );
     }
 }
 
@@ -343,28 +301,13 @@ impl Listeners {
 
     /// Logs a reconcile and passes it to the listeners.
     pub(crate) fn report(&self, report: &Report<'_>) {
-        if !report.written.is_empty() && enabled_of!(report.controller, INFO) {
+        if report.endpoints.is_only_metadata {
+            report.log_only_metadata();
+        } else if !report.written.is_empty() && enabled_of!(report.controller, INFO) {
             report.log();
         }
         for listener in self.listeners.iter().filter(|listener| listener.wants(report.id)) {
             listener.reported(report);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_endpoint_of_a_large_change_is_on_exactly_one_line() {
-        let left = (0..5001).map(|number| format!("web-{number}")).collect();
-        let changes =
-            EndpointChanges { left, joined: ["new".to_owned()].into(), ..EndpointChanges::default() };
-        let fields: Vec<String> = changes.lines().flatten().flatten().collect();
-        assert!(fields[1].ends_with(" and 4981 more"), "{}", fields[1]);
-        let named =
-            fields.iter().flat_map(|field| field.split(", ")).filter_map(|entry| entry.split(' ').next());
-        assert!(named.eq(changes.joined.iter().chain(&changes.left)));
     }
 }

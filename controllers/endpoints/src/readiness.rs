@@ -1,0 +1,142 @@
+//! Describes for the log how many of a Service's endpoints are ready and, if none is, which pods it is waiting for.
+//!
+//! A waiting pod's reason changes without a change of any endpoint, so the pod's event logs it, and no reconcile is needed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use service_controllers_runtime::cache::{AddressType, Endpoint, Pod, Service, Slice};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::Index;
+use service_controllers_runtime::report::format::{
+    Entry, NO_READY_ENDPOINT, Readiness, print_entries, print_newest, print_readiness,
+};
+use service_controllers_runtime::report::look::ReconcileId;
+use service_controllers_runtime::report::reconcile::EndpointChanges;
+
+use crate::logged::Outage;
+use crate::state::State;
+use crate::target_ports;
+
+impl State {
+    /// The field `endpoints`, if the key's controller publishes the Service's endpoints in these slices.
+    pub(crate) fn describe_readiness(&self, key: &Key, slices: &[Arc<Slice>]) -> Option<String> {
+        let service = self.index.service(&key.namespace, &key.name)?;
+        // After a selector was added or removed, the other controller has the endpoints. Without a mirror, any client may have them.
+        let publishes = match key.controller {
+            Controller::Slices => service.selects_pods(),
+            _ => !service.selects_pods() && !slices.is_empty(),
+        };
+        publishes.then(|| print_readiness(&count(service, slices)))
+    }
+
+    /// Begins or ends an outage, and returns the field `waiting` for the reasons that it has not logged yet.
+    ///
+    /// `logged` has the reasons that the same line gives for its endpoints.
+    pub(crate) fn waiting_pods(
+        &mut self,
+        key: &Key,
+        slices: &[Arc<Slice>],
+        logged: &[String],
+    ) -> Option<String> {
+        let outage = &mut self.keys.get_mut(key)?.logged.outage;
+        let service = self.index.service(&key.namespace, &key.name);
+        let Some(service) = service.filter(|service| {
+            key.controller == Controller::Slices && service.selects_pods() && !has_ready_endpoint(slices)
+        }) else {
+            *outage = None;
+            return None;
+        };
+        let outage = outage.get_or_insert_default();
+        for reason in logged {
+            outage.add_reason(reason);
+        }
+        if outage.selector == service.selector {
+            return None;
+        }
+        outage.selector.clone_from(&service.selector);
+        // Pods that finished earlier stay until they are collected, and are not the cause.
+        let pods = self.index.namespace(&key.namespace)?.pods.pods_of(&key.name).filter(|pod| !pod.finished);
+        let entries: Vec<String> =
+            pods.filter_map(|pod| describe_waiting(&self.index, service, pod, outage)).collect();
+        (!entries.is_empty())
+            .then(|| print_entries(&entries.iter().map(String::as_str).collect::<Vec<_>>(), 0))
+    }
+
+    /// Logs the waiting pods after a reconcile that wrote nothing.
+    pub(crate) fn log_waiting_pods(&mut self, key: &Key, id: ReconcileId) {
+        let slices = self.slices(key);
+        if let Some(waiting) = self.waiting_pods(key, &slices, &[]) {
+            self.log_outage(key, Some(id), waiting);
+        }
+    }
+
+    /// Logs a pod's reason for each of its Services that has no ready endpoint, unless that outage has had the reason already.
+    pub(crate) fn log_waiting_pod(&mut self, namespace: &str, name: &str) {
+        let Some(objects) = self.index.namespace(namespace) else { return };
+        let Some((pod, _)) = objects.pods.get(name) else { return };
+        for service in objects.pods.services_of(name).iter().filter_map(|name| objects.services.get(name)) {
+            let key = Key::new(Controller::Slices, &service.namespace, &service.name);
+            if let Some(outage) = self.keys.get_mut(&key).and_then(|state| state.logged.outage.as_mut())
+                && let Some(waiting) = describe_waiting(&self.index, service, pod, outage)
+            {
+                self.log_outage(&key, None, waiting);
+            }
+        }
+    }
+
+    fn log_outage(&self, key: &Key, id: Option<ReconcileId>, waiting: String) {
+        let slices = self.slices(key);
+        if !has_ready_endpoint(&slices) {
+            let mut line = EndpointChanges::default();
+            line.readiness = self.describe_readiness(key, &slices);
+            line.newest = Some(print_newest(newest_version(&slices), newest_version(&slices)));
+            line.waiting = Some(waiting);
+            line.log(key, id, NO_READY_ENDPOINT);
+        }
+    }
+}
+
+/// The highest resource version of these slices, or 0 if there are none.
+pub(crate) fn newest_version(slices: &[Arc<Slice>]) -> u64 {
+    slices.iter().map(|slice| slice.version).max().unwrap_or(0)
+}
+
+fn has_ready_endpoint(slices: &[Arc<Slice>]) -> bool {
+    slices.iter().any(|slice| !slice.deleting && slice.endpoints.iter().any(Endpoint::is_ready))
+}
+
+fn describe_waiting(index: &Index, service: &Service, pod: &Pod, outage: &mut Outage) -> Option<String> {
+    let why = index.why_waiting(service, pod).filter(|why| outage.add_reason(why))?;
+    let address = pod.ips.first().map(ToString::to_string);
+    Some(Entry::new(&pod.name, Some(&why), address.as_deref(), pod.node.as_deref()).to_string())
+}
+
+/// Counts the endpoints of each IP family.
+fn count(service: &Service, slices: &[Arc<Slice>]) -> Vec<Readiness> {
+    let has_named_ports = service.selects_pods() && !target_ports::all_by_number(service);
+    let mut families: BTreeMap<AddressType, Readiness> = BTreeMap::new();
+    // A family is named even if a failed write has left it without a slice.
+    if service.selects_pods() && service.families.len() > 1 {
+        families.extend(service.families.iter().map(|family| (*family, Readiness::default())));
+    }
+    for slice in slices.iter().filter(|slice| !slice.deleting) {
+        let counts = families.entry(slice.family).or_default();
+        let ready = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count();
+        counts.ready += ready;
+        counts.total += slice.endpoints.len();
+        if has_named_ports && slice.ports.iter().count() < service.ports.len() {
+            counts.lacking += ready;
+        }
+    }
+    if families.is_empty() {
+        return vec![Readiness::default()];
+    }
+    let has_several = families.len() > 1;
+    let named = families.into_iter().map(|(family, mut counts)| {
+        counts.family = has_several.then(|| family.name().to_owned());
+        counts.is_mirrored = !service.selects_pods();
+        counts
+    });
+    named.collect()
+}

@@ -1,0 +1,138 @@
+//! Compares the endpoints of slices for the log. Pure.
+
+use std::collections::BTreeMap;
+
+use service_client::text::{Address, Text};
+use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
+use service_controllers_runtime::report::format::EndpointState;
+
+/// The endpoints of some slices with their ports, by pod and address.
+pub(super) type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
+
+/// An endpoint that changed. One that only moved between slices has not.
+pub(super) struct Changed<'a> {
+    /// The new endpoint, or the old one if it was removed.
+    pub(super) endpoint: &'a Endpoint,
+    pub(super) change: Change,
+    pub(super) from: EndpointState,
+    pub(super) to: EndpointState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Change {
+    Added,
+    Removed,
+    Ready,
+    NotReady,
+    Serving,
+    NotServing,
+    Terminating,
+    Modified,
+    Hinted,
+    NotHinted,
+    HintsMoved,
+}
+
+impl Change {
+    fn between(old: &Endpoint, new: &Endpoint) -> Option<Self> {
+        Some(match (old.is_ready(), new.is_ready()) {
+            (true, false) => Self::NotReady,
+            (false, true) => Self::Ready,
+            (false, false) if is_serving(old) && !is_serving(new) => Self::NotServing,
+            (false, false) if !is_serving(old) && is_serving(new) => Self::Serving,
+            _ if old.terminating != Some(true) && new.terminating == Some(true) => Self::Terminating,
+            _ if !old.equals_ignoring_hints(new) => Self::Modified,
+            _ if old.hints == new.hints => return None,
+            _ if old.hints.is_none() => Self::Hinted,
+            _ if new.hints.is_none() => Self::NotHinted,
+            _ => Self::HintsMoved,
+        })
+    }
+
+    pub(super) const fn words(self) -> &'static str {
+        match self {
+            Self::Added => "added",
+            Self::Removed => "removed",
+            Self::Ready => "now ready",
+            Self::NotReady => "no longer ready",
+            Self::Serving => "serving while terminating",
+            Self::NotServing => "no longer serving",
+            Self::Terminating => "now terminating",
+            Self::Modified => "modified",
+            Self::Hinted => "gained hints",
+            Self::NotHinted => "lost hints",
+            Self::HintsMoved => "got other hints",
+        }
+    }
+}
+
+fn is_serving(endpoint: &Endpoint) -> bool {
+    endpoint.serving == Some(true)
+}
+
+fn state(endpoint: &Endpoint) -> EndpointState {
+    match (endpoint.is_ready(), endpoint.terminating) {
+        (true, _) => EndpointState::Ready,
+        (false, Some(true)) => EndpointState::Terminating,
+        (false, _) => EndpointState::NotReady,
+    }
+}
+
+/// Collects the endpoints of slices. One that is in several slices gets traffic if any copy is ready.
+pub(super) fn endpoints_of<'a>(slices: impl IntoIterator<Item = &'a Slice>) -> Endpoints<'a> {
+    let mut endpoints = Endpoints::new();
+    for slice in slices {
+        for endpoint in slice.endpoints.iter() {
+            let copy = (endpoint, &slice.ports);
+            let kept = endpoints.entry((endpoint.pod(), endpoint.addresses.first())).or_insert(copy);
+            if endpoint.is_ready() {
+                *kept = copy;
+            }
+        }
+    }
+    endpoints
+}
+
+pub(super) fn between<'a>(old: &Endpoints<'a>, new: &Endpoints<'a>) -> Vec<Changed<'a>> {
+    let removed = old.iter().filter(|(id, _)| !new.contains_key(id)).map(|(_, &(endpoint, _))| Changed {
+        endpoint,
+        change: Change::Removed,
+        from: state(endpoint),
+        to: EndpointState::Absent,
+    });
+    let others = new.iter().filter_map(|(id, &(endpoint, _))| {
+        let (change, from) = match old.get(id) {
+            None => (Change::Added, EndpointState::Absent),
+            Some((old, _)) => (Change::between(old, endpoint)?, state(old)),
+        };
+        Some(Changed { endpoint, change, from, to: state(endpoint) })
+    });
+    removed.chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use service_client::objects::EndpointWire;
+    use service_controllers_runtime::cache::Hints;
+    use service_controllers_runtime::index::Index;
+
+    use super::*;
+
+    #[test]
+    fn a_change_of_hints_is_named() {
+        let hinted = |node: Option<&str>| Endpoint {
+            hints: node.map(|node| Arc::new(Hints::for_node(&node.into()))),
+            ..Endpoint::read(EndpointWire::default(), "default", &mut Index::default().shared)
+        };
+        for (old, new, expected) in [
+            (None, Some("a"), Some("gained hints")),
+            (Some("a"), Some("b"), Some("got other hints")),
+            (Some("a"), None, Some("lost hints")),
+            (Some("a"), Some("a"), None),
+        ] {
+            assert_eq!(Change::between(&hinted(old), &hinted(new)).map(Change::words), expected);
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! What the log reports after failed writes, and while a Service has no ready endpoint.
+
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::reconcile::Attempt;
+use service_controllers_runtime::report::metrics::Metrics;
+use service_controllers_runtime::report::reconcile::Listeners;
+use service_controllers_runtime::report::trigger::Trigger;
+
+use super::objects::served;
+use super::server::{Fate, pod};
+use crate::slices::unlogged_changes;
+
+fn key() -> Key {
+    Key::new(Controller::Slices, &"default".into(), &"web".into())
+}
+
+#[test]
+fn unlogged_changes_names_a_failed_write_once_if_it_was_stored() {
+    for (fate, expected) in [(Fate::Lost, Some("p1 (ready -> not ready) at 10.1.0.1")), (Fate::Timeout, None)]
+    {
+        let mut sim = served();
+        sim.set_ready("p1", false);
+        sim.fates.push(fate);
+        sim.reconcile(&key());
+        let attempt = Attempt::new(key(), Trigger::default(), &Metrics::default(), &Listeners::default());
+        let state = &mut *sim.context.state.lock();
+        let slices = state.slices(&key());
+        let found = unlogged_changes(&attempt, state, &slices);
+        assert_eq!(found.and_then(|found| found.transitions.into_iter().next()).as_deref(), expected);
+        assert!(unlogged_changes(&attempt, state, &slices).is_none());
+    }
+}
+
+#[test]
+fn waiting_pods_names_each_reason_once_in_an_outage() {
+    let mut sim = served();
+    for name in ["p3", "p4"] {
+        let mut pending = pod(name, "web", "");
+        pending.status.conditions.clear();
+        sim.pod(pending);
+    }
+    for (is_ready, expected) in [(true, None), (false, Some("p3 (no address) on n1")), (true, None)].repeat(2)
+    {
+        sim.set_ready("p1", is_ready);
+        sim.set_ready("p2", is_ready);
+        sim.settle();
+        let state = &mut *sim.context.state.lock();
+        let slices = state.slices(&key());
+        assert_eq!(state.waiting_pods(&key(), &slices, &[]).as_deref(), expected);
+        assert_eq!(state.waiting_pods(&key(), &slices, &[]), None);
+    }
+}

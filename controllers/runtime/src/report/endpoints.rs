@@ -1,0 +1,142 @@
+//! The endpoints that a log line names. The module `format` has the format of each field.
+
+use std::collections::{BTreeSet, btree_set};
+use std::time::Duration;
+
+use super::format::{Entry, MORE_ENDPOINTS, print_entries};
+
+use super::lines::{Named, line_of};
+use super::look::ReconcileId;
+use super::trigger::Trigger;
+use crate::cache::Endpoint;
+use crate::controller::{ControllerId, Key};
+
+/// How many endpoints one log field names.
+const NAMES_PER_LINE: usize = 20;
+
+/// The endpoints that a reconcile changed, each as an [`entry`](Self::entry).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct EndpointChanges {
+    /// A description of how many endpoints of the Service are ready now.
+    pub readiness: Option<String>,
+    /// Those that began to get traffic.
+    pub joined: BTreeSet<String>,
+    /// Those that ceased to get traffic or were removed, each with the reason.
+    pub left: BTreeSet<String>,
+    /// Those that were added, but are not ready.
+    pub unready: BTreeSet<String>,
+    /// Those whose state changed, each with its old and new state.
+    pub transitions: BTreeSet<String>,
+    /// The pods that keep the Service without a ready endpoint, each with the reason.
+    pub waiting: Option<String>,
+    /// The highest resource version of the Service's slices before and after.
+    pub newest: Option<String>,
+    /// For how long the changes may have been stored already, if they were found after a failed write.
+    pub unconfirmed: Option<Duration>,
+    /// Whether the writes only copied metadata, so that they are logged at DEBUG.
+    pub is_only_metadata: bool,
+}
+
+/// The fields `joined`, `left`, `unready` and `transitions` of one line.
+pub(super) type Lists = [Option<String>; 4];
+
+impl EndpointChanges {
+    /// Describes an endpoint, as in `web-1 (not ready) at 10.1.0.5 on node-a`. One without a pod is named by its address.
+    #[must_use]
+    pub fn entry(endpoint: &Endpoint, why: Option<&str>) -> Option<String> {
+        describe(endpoint, why, endpoint.node.as_deref())
+    }
+
+    /// Describes an endpoint for [`transitions`](Self::transitions), without its Node.
+    #[must_use]
+    pub fn transition(endpoint: &Endpoint, states: &str) -> Option<String> {
+        describe(endpoint, Some(states), None)
+    }
+
+    /// The lists of as many lines as it takes to name every endpoint.
+    pub(super) fn lines(&self) -> impl Iterator<Item = Lists> {
+        let mut lists = [&self.joined, &self.left, &self.unready, &self.transitions].map(BTreeSet::iter);
+        std::iter::repeat_with(move || lists.each_mut().map(take_field))
+            .take_while(|fields| fields.iter().any(Option::is_some))
+    }
+
+    /// Logs these endpoints on a line of their own, because no write reports them.
+    pub fn log(&self, key: &Key, id: Option<ReconcileId>, message: &str) {
+        let mut lines = self.lines();
+        let [joined, left, unready, transitions] = lines.next().unwrap_or_default();
+        line_of!(
+            key.controller,
+            info,
+            controller = key.controller.name(),
+            namespace = &*key.namespace,
+            service = &*key.name,
+            endpoints = self.readiness.as_deref(),
+            joined,
+            left,
+            unready,
+            waiting = self.waiting.as_deref(),
+            transitions,
+            newest = self.newest.as_deref(),
+            unconfirmed_ms = self.unconfirmed.and_then(|time| u64::try_from(time.as_millis()).ok()),
+            id = id.map(tracing::field::display),
+            "{message}"
+        );
+        log_more(key.controller.into(), Named::of(key), None, id, lines);
+    }
+}
+
+/// Logs the endpoints that did not fit on the first line.
+pub(super) fn log_more(
+    controller: ControllerId,
+    named: Named<'_>,
+    trigger: Option<&Trigger>,
+    id: Option<ReconcileId>,
+    lines: impl Iterator<Item = Lists>,
+) {
+    for [joined, left, unready, transitions] in lines {
+        line_of!(
+            controller,
+            info,
+            controller = controller.name(),
+            namespace = named.namespace,
+            service = named.service,
+            trigger = trigger.map(Trigger::to_string),
+            joined,
+            left,
+            unready,
+            transitions,
+            id = id.map(tracing::field::display),
+            "{MORE_ENDPOINTS}"
+        );
+    }
+}
+
+fn describe(endpoint: &Endpoint, why: Option<&str>, node: Option<&str>) -> Option<String> {
+    let pod = endpoint.pod().map(|pod| &**pod).filter(|pod| !pod.is_empty());
+    let address = endpoint.addresses.first().map(ToString::to_string);
+    Some(Entry::new(pod.or(address.as_deref())?, why, pod.and(address.as_deref()), node).to_string())
+}
+
+/// Takes the names for one field, and counts those that remain.
+fn take_field(remaining: &mut btree_set::Iter<'_, String>) -> Option<String> {
+    let named: Vec<&str> = remaining.take(NAMES_PER_LINE).map(String::as_str).collect();
+    (!named.is_empty()).then(|| print_entries(&named, remaining.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_endpoint_of_a_large_change_is_on_exactly_one_line() {
+        let left = (0..5001).map(|number| format!("web-{number}")).collect();
+        let changes =
+            EndpointChanges { left, joined: ["new".to_owned()].into(), ..EndpointChanges::default() };
+        let fields: Vec<String> = changes.lines().flatten().flatten().collect();
+        assert!(fields[1].ends_with(" and 4981 more"), "{}", fields[1]);
+        let named =
+            fields.iter().flat_map(|field| field.split(", ")).filter_map(|entry| entry.split(' ').next());
+        assert!(named.eq(changes.joined.iter().chain(&changes.left)));
+    }
+}

@@ -1,0 +1,287 @@
+//! The parts of the log that are a format: the controllers print them here, and the timeline parses them here.
+//!
+//! | Field | Example |
+//! | --- | --- |
+//! | `joined`, `unready`, `left`, `waiting` | `web-1 (not ready: OOMKilled) at 10.1.0.5 on node-a, 192.0.2.7 and 3 more` |
+//! | `transitions` | `web-1 (ready -> not ready) at 10.1.0.5` |
+//! | `endpoints` | `1 of 2 ready in IPv4, 1 of 2 ready (1 without a targetPort) in IPv6` |
+//! | `versions`, `newest` | `812->830, new->831` |
+//!
+//! Old logs must stay readable, so a format can only be extended.
+
+use std::fmt;
+
+/// The message with which the EndpointSlice controller starts.
+pub const STARTED: &str = "started to publish pods";
+/// The message of a reconcile that wrote slices.
+pub const WROTE_SLICES: &str = "wrote slices";
+/// The message of a line that continues the lists of the line with the same `id`.
+pub const MORE_ENDPOINTS: &str = "more endpoints changed";
+/// The message of a line that names waiting pods without a write.
+pub const NO_READY_ENDPOINT: &str = "no ready endpoint";
+/// The message for changes that the controller finds after a failed write, which the API server may have stored.
+pub const FOUND_CHANGES: &str = "the slices changed during a failed write";
+/// The message for a deleted Service.
+pub const SERVICE_DELETED: &str = "the Service was deleted";
+
+const SEPARATOR: &str = ", ";
+const LACKING: &str = " without a targetPort)";
+const MIRRORED: &str = " (mirrored)";
+
+/// An endpoint or a pod in a list: `NAME[ (WHY)][ at ADDRESS][ on NODE]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The name of the pod, or the address of an endpoint without one.
+    pub name: String,
+    /// The reason for the change. It has no commas or parentheses.
+    pub why: Option<String>,
+    /// The address of the pod.
+    pub address: Option<String>,
+    /// The name of the Node.
+    pub node: Option<String>,
+}
+
+impl Entry {
+    /// Creates an entry. The API does not validate the name in a `targetRef`, so characters that could end it are replaced.
+    #[must_use]
+    pub fn new(name: &str, why: Option<&str>, address: Option<&str>, node: Option<&str>) -> Self {
+        let word = |text: &str| match text {
+            "" => "?".to_owned(),
+            text => text.replace(|character| !is_of_word(character), "?"),
+        };
+        Self {
+            name: word(name),
+            why: why.map(str::to_owned),
+            address: address.map(word),
+            node: node.map(word),
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (name, rest) = text.split_at(text.find(' ').unwrap_or(text.len()));
+        let (why, rest) = match rest.strip_prefix(" (") {
+            Some(rest) => rest.split_once(')').map(|(why, rest)| (Some(why), rest))?,
+            None => (None, rest),
+        };
+        let (rest, node) = split_suffix(rest, " on ");
+        let (rest, address) = split_suffix(rest, " at ");
+        let mut words = [Some(name), address, node].into_iter().flatten();
+        let is_valid = rest.is_empty() && words.all(|word| !word.is_empty() && word.chars().all(is_of_word));
+        is_valid.then(|| Self::new(name, why, address, node))
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        self.why.iter().try_for_each(|why| write!(f, " ({why})"))?;
+        self.address.iter().try_for_each(|address| write!(f, " at {address}"))?;
+        self.node.iter().try_for_each(|node| write!(f, " on {node}"))
+    }
+}
+
+const fn is_of_word(character: char) -> bool {
+    character.is_ascii_graphic() && !matches!(character, ',' | '(' | ')')
+}
+
+fn split_suffix<'a>(text: &'a str, separator: &str) -> (&'a str, Option<&'a str>) {
+    text.rsplit_once(separator).map_or((text, None), |(start, suffix)| (start, Some(suffix)))
+}
+
+/// Joins printed entries. `more` is the number of entries that later lines name.
+#[must_use]
+pub fn print_entries(entries: &[&str], more: usize) -> String {
+    let named = entries.join(SEPARATOR);
+    if more == 0 { named } else { format!("{named} and {more} more") }
+}
+
+/// Returns the entries of a list, and the number of entries that later lines name. Returns `None` if the list is malformed.
+#[must_use]
+pub fn parse_entries(text: &str) -> Option<(Vec<Entry>, usize)> {
+    let (named, more) = split_more(text);
+    Some((named.split(SEPARATOR).map(Entry::parse).collect::<Option<_>>()?, more))
+}
+
+fn split_more(text: &str) -> (&str, usize) {
+    let split = text.strip_suffix(" more").and_then(|text| text.rsplit_once(" and "));
+    split.and_then(|(named, more)| Some((named, more.parse().ok()?))).unwrap_or((text, 0))
+}
+
+/// The state of an endpoint in its Service's slices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EndpointState {
+    /// It is in no slice.
+    Absent,
+    /// Its condition `ready` is true. With `publishNotReadyAddresses`, that includes a terminating pod.
+    Ready,
+    /// It is neither ready nor terminating.
+    NotReady,
+    /// It is terminating, and may still be serving.
+    Terminating,
+}
+
+impl EndpointState {
+    const ALL: [Self; 4] = [Self::Absent, Self::Ready, Self::NotReady, Self::Terminating];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Absent => "absent",
+            Self::Ready => "ready",
+            Self::NotReady => "not ready",
+            Self::Terminating => "terminating",
+        }
+    }
+}
+
+/// Prints the reason of an entry in `transitions`.
+#[must_use]
+pub fn print_transition(from: EndpointState, to: EndpointState) -> String {
+    format!("{} -> {}", from.name(), to.name())
+}
+
+/// Parses the reason of an entry in `transitions`.
+#[must_use]
+pub fn parse_transition(text: &str) -> Option<(EndpointState, EndpointState)> {
+    let state = |name| EndpointState::ALL.into_iter().find(|state| state.name() == name);
+    let (from, to) = text.split_once(" -> ")?;
+    state(from).zip(state(to))
+}
+
+/// The numbers of a Service's endpoints in one IP family.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Readiness {
+    /// The IP family. It is only logged if there are several.
+    pub family: Option<String>,
+    /// The ready endpoints.
+    pub ready: usize,
+    /// All endpoints.
+    pub total: usize,
+    /// The ready endpoints that lack a named `targetPort`.
+    pub lacking: usize,
+    /// Whether only the mirrored slices were counted. The Service may have others.
+    pub is_mirrored: bool,
+}
+
+impl Readiness {
+    fn parse(text: &str) -> Option<Self> {
+        let (text, family) = split_suffix(text, " in ");
+        let (text, is_mirrored) = text.strip_suffix(MIRRORED).map_or((text, false), |text| (text, true));
+        let (text, lacking) =
+            text.strip_suffix(LACKING).map_or((text, None), |text| split_suffix(text, " ("));
+        let (ready, total) = text.strip_suffix(" ready")?.split_once(" of ")?;
+        Some(Self {
+            family: family.map(str::to_owned),
+            ready: ready.parse().ok()?,
+            total: total.parse().ok()?,
+            lacking: lacking.map_or(Some(0), |lacking| lacking.parse().ok())?,
+            is_mirrored,
+        })
+    }
+}
+
+impl fmt::Display for Readiness {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} ready", self.ready, self.total)?;
+        if self.lacking > 0 {
+            write!(f, " ({}{LACKING}", self.lacking)?;
+        }
+        if self.is_mirrored {
+            f.write_str(MIRRORED)?;
+        }
+        self.family.iter().try_for_each(|family| write!(f, " in {family}"))
+    }
+}
+
+/// Prints the field `endpoints`.
+#[must_use]
+pub fn print_readiness(families: &[Readiness]) -> String {
+    families.iter().map(Readiness::to_string).collect::<Vec<_>>().join(SEPARATOR)
+}
+
+/// Parses the field `endpoints`.
+#[must_use]
+pub fn parse_readiness(text: &str) -> Option<Vec<Readiness>> {
+    text.split(SEPARATOR).map(Readiness::parse).collect()
+}
+
+/// Prints the field `newest`: the highest resource version of a Service's slices before and after a reconcile.
+#[must_use]
+pub fn print_newest(before: u64, after: u64) -> String {
+    format!("{before}->{after}")
+}
+
+/// Returns the highest resource versions before and after the writes in `versions` or `newest`. A missing object counts as 0.
+#[must_use]
+pub fn parse_versions(text: &str) -> (u64, u64) {
+    let number = |text: &str| text.parse::<u64>().unwrap_or(0);
+    let writes = split_more(text).0.split(SEPARATOR).filter_map(|write| write.split_once("->"));
+    writes.fold((0, 0), |(before, after), (old, new)| (before.max(number(old)), after.max(number(new))))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::option;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn entry() -> impl Strategy<Value = Entry> {
+        let word = || "(at|on|and|more|[0-9]|[a-z.:]|[ ,()é\n]){0,6}";
+        let why = option::of("( at | on | and 2 more|[a-zA-Z: ]){1,8}");
+        (word(), why, option::of(word()), option::of(word())).prop_map(|(name, why, address, node)| {
+            Entry::new(&name, why.as_deref(), address.as_deref(), node.as_deref())
+        })
+    }
+
+    fn readiness() -> impl Strategy<Value = Readiness> {
+        (option::of("IPv[46]"), 0..20_usize, 0..20_usize, 0..3_usize, any::<bool>()).prop_map(
+            |(family, ready, total, lacking, is_mirrored)| Readiness {
+                family,
+                ready,
+                total,
+                lacking,
+                is_mirrored,
+            },
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn parse_entries_returns_what_was_printed(entries in vec(entry(), 1..4), more in 0..3_usize) {
+            let printed: Vec<String> = entries.iter().map(Entry::to_string).collect();
+            let text = print_entries(&printed.iter().map(String::as_str).collect::<Vec<_>>(), more);
+            prop_assert_eq!(parse_entries(&text), Some((entries, more)), "{}", text);
+        }
+
+        #[test]
+        fn parse_readiness_returns_what_was_printed(families in vec(readiness(), 1..3)) {
+            prop_assert_eq!(parse_readiness(&print_readiness(&families)), Some(families));
+        }
+    }
+
+    #[test]
+    fn parse_transition_returns_what_was_printed() {
+        for from in EndpointState::ALL {
+            for to in EndpointState::ALL {
+                assert_eq!(parse_transition(&print_transition(from, to)), Some((from, to)));
+            }
+        }
+    }
+
+    #[test]
+    fn parse_entries_rejects_a_list_that_was_cut() {
+        for text in ["", "web-1 (not re", "web-1 at ", "web-1 at 10.1.0.5, ", "web-1 at 10.1…"] {
+            assert_eq!(parse_entries(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn parse_versions_returns_the_highest() {
+        assert_eq!(parse_versions(&print_newest(7, 9)), (7, 9));
+        assert_eq!(parse_versions("new->31, 12->gone, 8->32 and 2 more"), (12, 32));
+    }
+}
