@@ -1,0 +1,90 @@
+//! The history of one Service, computed from log lines. Pure.
+//!
+//! ```text
+//! LogLine --> terms (which time the log covers) --+
+//!         \-> record (what a line reports) -------+-> replay -> Timeline -> between, grouped
+//!                                                      \-> outages
+//! ```
+//!
+//! The command `logs` and the web UI both draw the result. Its strings come from the log, and are not escaped.
+
+mod model;
+mod older;
+mod outages;
+mod record;
+mod replay;
+mod report;
+mod spans;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod views;
+
+use service_controllers_runtime::report::format::MORE_ENDPOINTS;
+
+pub use self::model::{
+    Change, ChangeKind, Count, Ending, LogLine, Millis, Outage, Period, ReadyCount, Row, Span, State,
+    Timeline,
+};
+pub use self::outages::describe_length;
+use self::{record::Record, terms::Terms};
+
+/// Collects the changes of one Service. Its memory grows with those changes, and with the starts of the controller.
+#[derive(Clone, Debug)]
+pub struct Builder {
+    namespace: String,
+    service: String,
+    terms: Terms,
+    records: Vec<Record>,
+}
+
+impl Builder {
+    /// Creates a builder for a Service.
+    #[must_use]
+    pub fn new(namespace: &str, service: &str) -> Self {
+        let (namespace, service) = (namespace.to_owned(), service.to_owned());
+        Self { namespace, service, terms: Terms::default(), records: Vec::new() }
+    }
+
+    /// Creates a builder for a Service that the lines so far have not named. It knows which time those lines cover.
+    #[must_use]
+    pub fn for_service(&self, namespace: &str, service: &str) -> Self {
+        Self { terms: self.terms.clone(), ..Self::new(namespace, service) }
+    }
+
+    /// Reads the next line of a source. It needs the lines about other objects too, because they show that the controller was running.
+    pub fn push(&mut self, line: &LogLine<'_>) {
+        let time = self.terms.observe(line);
+        let is_about_service = line.field("service") == Some(self.service.as_str())
+            && line.field("namespace") == Some(self.namespace.as_str());
+        if !is_about_service {
+            return;
+        }
+        if line.message != MORE_ENDPOINTS {
+            self.records.extend(Record::read(line, time));
+        } else if let Some(record) =
+            self.records.iter_mut().rev().take(8).find(|record| record.continues_in(line))
+        {
+            // Other controllers can log a few lines about the Service in between.
+            record.extend(line);
+        }
+    }
+
+    /// Whether no line has reported a change of the Service.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Computes the timeline. It ends at the log's last line, or at `now` if the caller knows that the last process is still running.
+    #[must_use]
+    pub fn build(&self, now: Option<Millis>) -> Timeline {
+        let mut records: Vec<(Millis, &Record)> =
+            self.records.iter().map(|record| (self.terms.resolve(record.time), record)).collect();
+        records.sort_by_key(|(at, _)| *at);
+        let terms = self.terms.in_order(now);
+        let ends = terms.iter().map(|term| term.end).chain(records.last().map(|(at, _)| *at));
+        let end = ends.chain(self.terms.last_line()).chain(now).max().unwrap_or_default();
+        replay::replay(&records, &terms, end)
+    }
+}

@@ -1,0 +1,228 @@
+//! The input and the result of a timeline.
+
+use serde::Serialize;
+
+/// Milliseconds since 1970, or a length of time in milliseconds.
+pub type Millis = i64;
+
+/// A parsed log line.
+#[derive(Clone, Copy, Debug)]
+pub struct LogLine<'a> {
+    /// When it was written.
+    pub at: Millis,
+    /// Its severity.
+    pub level: tracing::Level,
+    /// Its message.
+    pub message: &'a str,
+    /// Its fields, with unquoted values.
+    pub fields: &'a [(String, String)],
+    /// Identifies the file or stream that it came from.
+    pub source: usize,
+    /// Identifies the line in [`Change::lines`].
+    pub number: u64,
+}
+
+impl<'a> LogLine<'a> {
+    pub(super) fn field(&self, name: &str) -> Option<&'a str> {
+        self.fields.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+}
+
+/// What happened to a Service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Timeline {
+    /// The time of the Service's first line.
+    pub start: Millis,
+    /// The end of the log.
+    pub end: Millis,
+    /// The counts of each IP family.
+    pub ready: Vec<ReadyCount>,
+    /// The endpoints that the log names, in the order of their first lines.
+    pub rows: Vec<Row>,
+    /// The changes, in order.
+    pub changes: Vec<Change>,
+    /// The time that the log does not cover. The spans of `ready` and `rows` already show it.
+    pub unknown: Vec<Period>,
+    /// The periods without a ready endpoint, in order.
+    pub outages: Vec<Outage>,
+}
+
+/// A period of time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Period {
+    /// Its start.
+    pub start: Millis,
+    /// Its end.
+    pub end: Millis,
+}
+
+impl Period {
+    /// Its length.
+    #[must_use]
+    pub const fn length(&self) -> Millis {
+        self.end - self.start
+    }
+}
+
+/// A value during a period, whose length can be 0. The spans of a list are in order and do not overlap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Span<T> {
+    /// The start of the period.
+    pub start: Millis,
+    /// The end of the period.
+    pub end: Millis,
+    /// The value.
+    pub value: T,
+}
+
+/// The numbers of endpoints in one IP family over time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ReadyCount {
+    /// `IPv4` or `IPv6`, if the Service had both at some time.
+    pub family: Option<String>,
+    /// A value of `None` is unknown. There is no span while the Service does not exist or has no slices of ours.
+    pub spans: Vec<Span<Option<Count>>>,
+}
+
+/// The numbers of endpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Count {
+    /// The ready endpoints.
+    pub ready: u32,
+    /// All endpoints.
+    pub total: u32,
+}
+
+/// The states of one pod's endpoints, or of a group of pods.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Row {
+    /// The name of the pod, the address of an endpoint without a pod, or the size of a group, as in `37 pods`.
+    pub name: String,
+    /// The pod's last Node.
+    pub node: Option<String>,
+    /// 1, or the size of a group.
+    pub endpoints: usize,
+    /// Whether it failed, never became ready, or was the last to leave.
+    pub unusual: bool,
+    /// The reason why it failed, as in `not ready: OOMKilled`.
+    pub reason: Option<String>,
+    /// There is no span while it is not an endpoint. A group has the best state of its members.
+    pub spans: Vec<Span<State>>,
+}
+
+/// The state of an endpoint, with the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum State {
+    /// It gets traffic.
+    Ready,
+    /// It is neither ready nor terminating.
+    NotReady,
+    /// It is not ready, because its pod is being deleted.
+    Terminating,
+    /// The log does not show its state.
+    Unknown,
+}
+
+impl State {
+    /// Its name in a legend.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::NotReady => "not ready",
+            Self::Terminating => "terminating",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// One reconcile, or one other line about the Service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Change {
+    /// When it was logged.
+    pub at: Millis,
+    /// Its kind.
+    pub kind: ChangeKind,
+    /// A description.
+    pub summary: String,
+    /// The [numbers](LogLine::number) of its lines.
+    pub lines: Vec<u64>,
+}
+
+/// The kind of a [`Change`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum ChangeKind {
+    /// An ordinary write of slices, or another routine line.
+    Endpoints,
+    /// The Service was added, changed or deleted.
+    Service,
+    /// An address or a port was allocated or released.
+    Allocation,
+    /// The Service was rejected, or got no address or port.
+    Refusal,
+    /// Any other warning or error.
+    Warning,
+}
+
+impl ChangeKind {
+    /// Its name in a legend.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Endpoints => "endpoints",
+            Self::Service => "Service",
+            Self::Allocation => "allocation",
+            Self::Refusal => "refusal",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+/// A period without a ready endpoint, or in which every ready endpoint lacked a named `targetPort`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Outage {
+    /// Its start.
+    pub start: Millis,
+    /// Its end.
+    pub end: Millis,
+    /// The IP family, if the outage did not affect all.
+    pub family: Option<String>,
+    /// False if it may have begun earlier.
+    pub start_is_known: bool,
+    /// How it ended.
+    pub ending: Ending,
+    /// What began it, as in `the last one left: web-1 (not ready: OOMKilled)`.
+    pub cause: String,
+    /// What prolonged it, as in `web-2 (no address: Unschedulable)`.
+    pub waiting: Vec<String>,
+    /// Its length, `cause` and `waiting` in one sentence.
+    pub description: String,
+}
+
+/// How an [`Outage`] ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Ending {
+    /// An endpoint became ready.
+    Recovered,
+    /// It lasted until the end of the timeline.
+    Ongoing,
+    /// The log does not show its end.
+    Unknown,
+    /// The Service was deleted.
+    Deleted,
+}

@@ -1,0 +1,232 @@
+//! Finds the periods without a ready endpoint, and describes their causes.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use service_controllers_runtime::report::format::{Entry, Readiness};
+
+use super::model::{Ending, Millis, Outage, State};
+use super::report::{SliceReport, Transition, family_of, is_routine};
+
+/// How many waiting pods an outage names.
+const NAMED: usize = 3;
+/// A replacement is expected to appear within this time.
+const REPLACEMENT_DELAY: Millis = 2000;
+
+/// An IP family, or `None` for a Service that only ever had one.
+pub(super) type Family<'a> = Option<&'a str>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    NoneReady,
+    MissingPort,
+}
+
+struct OpenOutage<'a> {
+    shortage: Shortage,
+    start: Millis,
+    start_is_known: bool,
+    cause: String,
+    /// Whether the Service has another IP family.
+    is_dual_stack: bool,
+    /// Since when the Service has had no endpoint at all, if no pod was waiting by then.
+    empty_since: Option<Millis>,
+    waiting: Vec<(Millis, &'a Entry)>,
+}
+
+#[derive(Default)]
+pub(super) struct Outages<'a> {
+    open: BTreeMap<Family<'a>, OpenOutage<'a>>,
+    ended: Vec<(Family<'a>, OpenOutage<'a>, Millis, Ending)>,
+    last_to_leave: BTreeSet<&'a str>,
+}
+
+impl<'a> Outages<'a> {
+    /// Applies the count of one family. `was_known` is whether its previous count was known.
+    pub(super) fn update(
+        &mut self,
+        family: Family<'a>,
+        at: Millis,
+        readiness: &Readiness,
+        was_known: bool,
+        report: &'a SliceReport,
+        transitions: &[Transition<'a>],
+    ) {
+        let shortage = match readiness.ready {
+            0 => Some(Shortage::NoneReady),
+            ready => (readiness.lacking == ready).then_some(Shortage::MissingPort),
+        };
+        if self.open.get(&family).map(|open| open.shortage) != shortage {
+            self.end(family, at, Ending::Recovered);
+        }
+        let Some(shortage) = shortage else { return };
+        let open = self.open.entry(family).or_insert_with(|| {
+            let left = last_to_leave(family, report, transitions);
+            self.last_to_leave.extend(left.first().copied().map(|entry| entry.name.as_str()));
+            let was_ready = transitions.iter().any(|transition| transition.from == Some(State::Ready));
+            OpenOutage {
+                shortage,
+                start: at,
+                start_is_known: was_known || was_ready || report.is_creation(),
+                cause: cause(shortage, report, &left),
+                is_dual_stack: readiness.family.is_some(),
+                empty_since: None,
+                waiting: Vec::new(),
+            }
+        });
+        // Only the EndpointSlice controller logs waiting pods, and not in 0.5.0.
+        if readiness.total == 0 && report.covers_all_slices && open.waiting.is_empty() {
+            open.empty_since.get_or_insert(at);
+        }
+    }
+
+    pub(super) fn note_waiting(&mut self, at: Millis, report: &'a SliceReport) {
+        let starting = report.unready.iter().filter(|entry| !why(entry).starts_with("terminating"));
+        for open in self.open.values_mut().filter(|open| open.shortage == Shortage::NoneReady) {
+            open.waiting.extend(starting.clone().chain(&report.waiting).map(|entry| (at, entry)));
+        }
+    }
+
+    pub(super) fn end(&mut self, family: Family<'a>, at: Millis, ending: Ending) {
+        self.ended.extend(self.open.remove(&family).map(|open| (family, open, at, ending)));
+    }
+
+    pub(super) fn end_all(&mut self, at: Millis, ending: Ending) {
+        let open = std::mem::take(&mut self.open);
+        self.ended.extend(open.into_iter().map(|(family, open)| (family, open, at, ending)));
+    }
+
+    pub(super) fn was_last_to_leave(&self, pod: &str) -> bool {
+        self.last_to_leave.contains(pod)
+    }
+
+    /// Returns the outages in order. Those of two families are one if they have the same period.
+    pub(super) fn finish(mut self) -> Vec<Outage> {
+        self.ended.sort_by_key(|(_, open, end, _)| (open.start, *end));
+        let outages =
+            self.ended.chunk_by(|a, b| a.0 != b.0 && (a.1.start, a.2) == (b.1.start, b.2)).map(|families| {
+                let (family, open, end, ending) = &families[0];
+                open.close(family.filter(|_| open.is_dual_stack && families.len() == 1), *end, *ending)
+            });
+        outages.collect()
+    }
+}
+
+impl OpenOutage<'_> {
+    fn close(&self, family: Family<'_>, end: Millis, ending: Ending) -> Outage {
+        let end = end.max(self.start);
+        let endpoint = family.map_or_else(|| "endpoint".to_owned(), |family| format!("{family} endpoint"));
+        let ports = if self.shortage == Shortage::MissingPort { " with every targetPort" } else { "" };
+        let length = describe_length(end - self.start);
+        let is_whole = self.start_is_known && matches!(ending, Ending::Recovered | Ending::Deleted);
+        let period = match ending {
+            Ending::Ongoing if end == self.start => "at the end of the log".to_owned(),
+            Ending::Ongoing if self.start_is_known => format!("for {length} so far"),
+            _ if is_whole => format!("for {length}"),
+            _ if end == self.start => "for an unknown time".to_owned(),
+            _ => format!("for at least {length}"),
+        };
+        let waiting = self.describe_waiting(end, ending);
+        let then = if waiting.is_empty() { String::new() } else { format!("; then {}", waiting.join(", ")) };
+        Outage {
+            start: self.start,
+            end,
+            family: family.map(str::to_owned),
+            start_is_known: self.start_is_known,
+            ending,
+            description: format!("no ready {endpoint}{ports} {period}; {}{then}", self.cause),
+            cause: self.cause.clone(),
+            waiting,
+        }
+    }
+
+    /// Names the unusual reasons of the waiting pods. If there are none, it names the reason that lasted longest.
+    fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
+        let mut next_change = BTreeMap::new();
+        let mut ranked: Vec<(Millis, &Entry)> = Vec::new();
+        for &(at, entry) in self.waiting.iter().rev() {
+            ranked.push((next_change.insert(entry.name.as_str(), at).unwrap_or(end) - at, entry));
+        }
+        // A pod's current reason is the one that counts in an outage that has not ended, however new it is.
+        if ending == Ending::Recovered {
+            ranked.sort_by_key(|(length, _)| Reverse(*length));
+        }
+        let mut reasons = BTreeSet::new();
+        let entries = ranked.iter().map(|(_, entry)| *entry);
+        let unusual = entries.clone().filter(|&entry| !is_routine(why(entry)) && reasons.insert(why(entry)));
+        let mut named: Vec<&Entry> = unusual.take(NAMED).collect();
+        if named.is_empty() {
+            named.extend(entries.take(1));
+        }
+        let first_pod = self.waiting.first().map(|(at, _)| *at);
+        let empty = self.empty_since.and_then(|since| match (first_pod.unwrap_or(end) - since, first_pod) {
+            (length, _) if length >= REPLACEMENT_DELAY => {
+                Some(format!("it had no pods for {}", describe_length(length)))
+            }
+            (_, None) if ending == Ending::Ongoing => Some("it had no pods".to_owned()),
+            _ => None,
+        });
+        empty.into_iter().chain(named.into_iter().map(|entry| describe_pod(entry, "not ready"))).collect()
+    }
+}
+
+/// The endpoints of a family that were ready until this write, with the unusual ones first.
+fn last_to_leave<'a>(
+    family: Family<'_>,
+    report: &'a SliceReport,
+    transitions: &[Transition<'a>],
+) -> Vec<&'a Entry> {
+    let could_be_ready =
+        |transition: &&Transition<'a>| matches!(transition.from, Some(State::Ready | State::Unknown));
+    let ready: BTreeSet<&str> =
+        transitions.iter().filter(could_be_ready).map(|one| one.entry.name.as_str()).collect();
+    let left = report.left.iter().filter(|entry| ready.contains(entry.name.as_str()));
+    let mut left: Vec<&Entry> =
+        left.filter(|entry| family.is_none_or(|family| family == family_of(entry))).collect();
+    left.sort_by_key(|entry| is_routine(why(entry)));
+    left
+}
+
+fn cause(shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
+    let mut clauses = Vec::new();
+    if report.is_creation() {
+        clauses.push("the Service was created".to_owned());
+    }
+    clauses.extend(report.service_change());
+    clauses.extend(match (shortage, left) {
+        (Shortage::MissingPort, _) => Some("the ready pods lack a named port".to_owned()),
+        (_, []) => None,
+        (_, [only]) => Some(format!("the last one left: {}", describe_pod(only, "removed"))),
+        (_, [first, ..]) => {
+            Some(format!("the last {} left, such as {}", left.len(), describe_pod(first, "removed")))
+        }
+    });
+    if !left.is_empty() && report.trigger.starts_with("start of the controller") {
+        clauses.push("the controller found that when it started".to_owned());
+    }
+    if clauses.is_empty() { "its start is not in the log".to_owned() } else { clauses.join("; ") }
+}
+
+fn why(entry: &Entry) -> &str {
+    entry.why.as_deref().unwrap_or_default()
+}
+
+/// For example, `web-1 (not ready: OOMKilled)`. It names the Node if the reason does.
+fn describe_pod(entry: &Entry, default_reason: &str) -> String {
+    let why = entry.why.as_deref().unwrap_or(default_reason);
+    Entry::new(&entry.name, Some(why), None, entry.node.as_deref().filter(|_| why.contains("Node")))
+        .to_string()
+}
+
+/// Describes a length of time, as in `340 ms`, `2.5 s`, `21 s`, `4 min 5 s` or `2 h 3 min`.
+#[must_use]
+pub fn describe_length(length: Millis) -> String {
+    let (tenths, seconds) = ((length + 50) / 100, (length + 500) / 1000);
+    match seconds {
+        _ if length < 1000 => format!("{length} ms"),
+        _ if tenths < 100 && tenths % 10 != 0 => format!("{}.{} s", tenths / 10, tenths % 10),
+        ..120 => format!("{seconds} s"),
+        120..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        _ => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+    }
+}

@@ -1,0 +1,319 @@
+//! Applies the records of a Service in order, and decides which states are known.
+//!
+//! A line reports changes, so a state is known only while no write can be missing from the log. Resource versions show that:
+//!
+//! * Each write has the version that it replaced. If the previous line did not leave that version, a write is missing.
+//! * A controller logs the newest version of all slices when it starts. If an earlier line has that version, nothing was written
+//!   in between. Otherwise the states are in doubt until the Service's next write.
+//!
+//! After a missing write, a count is unknown until the next line, and an endpoint until a line names it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use service_controllers_runtime::report::format::{EndpointState, Entry, Readiness, parse_transition};
+
+use super::model::{Change, Count, Ending, Millis, Period, ReadyCount, Row, State, Timeline};
+use super::older;
+use super::outages::{Family, Outages};
+use super::record::{Effect, Record};
+use super::report::{SliceReport, SliceSource, Transition, family_of, is_routine};
+use super::spans::{self, Track};
+use super::terms::Term;
+
+/// The endpoints of one pod. It has several if it has two IP families, changes its address or is mirrored.
+#[derive(Default)]
+struct Pod<'a> {
+    /// The position of its row.
+    position: usize,
+    node: Option<&'a str>,
+    reason: Option<&'a str>,
+    endpoints: BTreeMap<(SliceSource, Option<&'a str>), Track<State>>,
+}
+
+#[derive(Default)]
+struct Replay<'a> {
+    pods: BTreeMap<&'a str, Pod<'a>>,
+    /// The pods that may have an endpoint whose state is known.
+    known_pods: BTreeSet<&'a str>,
+    counts: BTreeMap<Family<'a>, Track<Option<Count>>>,
+    /// The controller whose slices are counted.
+    counted: Option<SliceSource>,
+    /// The family of a count that names none, if others do.
+    primary_family: Family<'a>,
+    /// The resource version that each controller's last write left.
+    versions: BTreeMap<SliceSource, u64>,
+    /// The start of the timeline, or the last deletion of the Service.
+    origin: Millis,
+    last_write: Option<Millis>,
+    /// No write is missing since this time. It is `None` until the next write if one is.
+    complete_since: Option<Millis>,
+    /// A write may be missing since this time.
+    doubt: Option<Millis>,
+    /// The end of the terms so far, and the highest resource version in them.
+    covered: (Millis, u64),
+    unknown: Vec<Period>,
+    outages: Outages<'a>,
+}
+
+pub(super) fn replay(records: &[(Millis, &Record)], terms: &[Term], end: Millis) -> Timeline {
+    let start = records.first().map_or(end, |(at, _)| *at);
+    let primary_family = primary_family(records);
+    let mut replay = Replay { origin: start, covered: (start, 0), primary_family, ..Replay::default() };
+    let mut terms = terms.iter().peekable();
+    for &(at, record) in records {
+        while let Some(term) = terms.next_if(|term| term.start <= at) {
+            replay.begin(term);
+        }
+        match &record.effect {
+            Effect::Slices(report) => replay.apply(at, report),
+            Effect::Deleted => replay.delete(at),
+            Effect::None => {}
+        }
+    }
+    terms.for_each(|term| replay.begin(term));
+
+    let change = |&(at, record): &(Millis, &Record)| Change {
+        at,
+        kind: record.kind,
+        summary: record.summary.clone(),
+        lines: record.lines.clone(),
+    };
+    replay.finish(start, end, records.iter().map(change).collect())
+}
+
+/// The family that a Service had alone, if it had two at another time.
+fn primary_family(records: &[(Millis, &Record)]) -> Family<'static> {
+    let reports = records.iter().filter_map(|(_, record)| match &record.effect {
+        Effect::Slices(report) => Some((report, report.readiness.as_ref()?.len() > 1)),
+        _ => None,
+    });
+    let single = reports.clone().filter(|(_, is_dual)| !is_dual);
+    let entry = single.flat_map(|(report, _)| report.joined.iter().chain(&report.unready)).next();
+    reports.clone().any(|(_, is_dual)| is_dual).then(|| entry.map_or("IPv4", family_of))
+}
+
+fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
+    if report.lacks_transitions() {
+        return older::transitions(report);
+    }
+    let state = |state| match state {
+        EndpointState::Absent => None,
+        EndpointState::Ready => Some(State::Ready),
+        EndpointState::NotReady => Some(State::NotReady),
+        EndpointState::Terminating => Some(State::Terminating),
+        _ => Some(State::Unknown),
+    };
+    let transitions = report.transitions.iter().map(|entry| {
+        let states = entry.why.as_deref().and_then(parse_transition);
+        let (from, to) = states
+            .map_or((Some(State::Unknown), Some(State::Unknown)), |(from, to)| (state(from), state(to)));
+        Transition { entry, from, to }
+    });
+    transitions.collect()
+}
+
+impl<'a> Replay<'a> {
+    fn begin(&mut self, term: &Term) {
+        let (covered_until, newest) = self.covered;
+        self.unknown.push(Period { start: covered_until, end: term.start });
+        let own = self.counted.and_then(|source| self.versions.get(&source)).copied().unwrap_or(0);
+        let is_unchanged = term.found.is_some_and(|found| (own..=newest).contains(&found));
+        if !is_unchanged && self.last_write.is_some() {
+            self.doubt.get_or_insert(covered_until.min(term.start));
+        }
+        self.covered = (covered_until.max(term.end), newest.max(term.newest));
+    }
+
+    fn apply(&mut self, at: Millis, report: &'a SliceReport) {
+        // A line without changes can overtake the line of a concurrent write, so it is used only in place of an unknown count.
+        if report.has_changes || self.doubt.is_some() || self.complete_since.is_none() {
+            let transitions = if report.is_complete() { transitions(report) } else { Vec::new() };
+            if let Some(since) = self.missing_since(at, report, &transitions) {
+                self.forget(since, at);
+            }
+            if !report.is_complete() {
+                self.forget_endpoints(at, |_| true);
+                self.complete_since = None;
+            } else if report.lacks_transitions() && older::hides_termination(report) {
+                self.forget_endpoints(at, |state| state == State::NotReady);
+            }
+            let complete_since = *self.complete_since.get_or_insert(at);
+            for transition in &transitions {
+                self.change(at, complete_since, report.source, transition);
+            }
+            self.count(at, report, &transitions);
+            self.versions.insert(report.source, report.versions.1);
+            (self.last_write, self.doubt) = (Some(at), None);
+        }
+        self.outages.note_waiting(at, report);
+        self.note_reasons(report);
+    }
+
+    /// The time since which the states are unknown, if `report` shows that they have changed without a line.
+    fn missing_since(
+        &mut self,
+        at: Millis,
+        report: &SliceReport,
+        transitions: &[Transition<'_>],
+    ) -> Option<Millis> {
+        let last_write = self.last_write?;
+        if let Some(unconfirmed) = report.unconfirmed {
+            // The line names all changes, but not when they were stored.
+            self.unknown.push(Period { start: last_write.max(at - unconfirmed), end: at });
+            return self.doubt;
+        }
+        let follows = self.versions.get(&report.source).map(|version| *version == report.versions.0);
+        let contradicts = !report.lacks_transitions()
+            && transitions.iter().any(|transition| {
+                let track = self.track(report.source, transition.entry);
+                track
+                    .map(Track::current)
+                    .is_some_and(|state| state != Some(State::Unknown) && state != transition.from)
+            });
+        match self.doubt {
+            Some(doubt) => (follows != Some(true) || contradicts).then_some(doubt),
+            None => {
+                ((report.covers_all_slices && follows == Some(false)) || contradicts).then_some(last_write)
+            }
+        }
+    }
+
+    fn track(&self, source: SliceSource, entry: &Entry) -> Option<&Track<State>> {
+        let mut endpoints = self.pods.get(entry.name.as_str())?.endpoints.iter();
+        endpoints.find(|(key, _)| **key == (source, entry.address.as_deref())).map(|(_, track)| track)
+    }
+
+    fn forget(&mut self, since: Millis, until: Millis) {
+        self.unknown.push(Period { start: since, end: until });
+        self.forget_endpoints(since, |_| true);
+        for count in self.counts.values_mut().filter(|count| count.current().is_some()) {
+            count.set(since, Some(None));
+        }
+        self.outages.end_all(since, Ending::Unknown);
+        self.complete_since = None;
+    }
+
+    fn forget_endpoints(&mut self, at: Millis, is_affected: impl Fn(State) -> bool) {
+        self.known_pods.retain(|name| {
+            let mut is_known = false;
+            for track in self.pods.get_mut(name).into_iter().flat_map(|pod| pod.endpoints.values_mut()) {
+                if track.current().is_some_and(&is_affected) {
+                    track.set(at, Some(State::Unknown));
+                }
+                is_known |= track.current().is_some_and(|state| state != State::Unknown);
+            }
+            is_known
+        });
+    }
+
+    fn change(
+        &mut self,
+        at: Millis,
+        complete_since: Millis,
+        source: SliceSource,
+        transition: &Transition<'a>,
+    ) {
+        let Transition { entry, from, to } = *transition;
+        let position = self.pods.len();
+        let pod = self.pods.entry(entry.name.as_str()).or_insert_with(|| Pod { position, ..Pod::default() });
+        let track = pod.endpoints.entry((source, entry.address.as_deref())).or_default();
+        if track.is_new() && from.is_some() {
+            track.set(self.origin, Some(State::Unknown));
+        }
+        // An earlier line would have named the endpoint if it had changed.
+        if track.current() == Some(State::Unknown) {
+            track.set(complete_since, from);
+        }
+        track.set(at, to);
+        self.known_pods.insert(entry.name.as_str());
+    }
+
+    fn count(&mut self, at: Millis, report: &'a SliceReport, transitions: &[Transition<'a>]) {
+        if report.readiness.is_none() && self.counted != Some(report.source) {
+            return;
+        }
+        self.counted = Some(report.source);
+        let primary = self.primary_family;
+        let family = |readiness: &'a Readiness| readiness.family.as_deref().or(primary);
+        let families: BTreeMap<Family<'a>, &Readiness> =
+            report.readiness.iter().flatten().map(|readiness| (family(readiness), readiness)).collect();
+        for (family, track) in self.counts.iter_mut().filter(|(family, _)| !families.contains_key(*family)) {
+            let is_lost = report.readiness.is_none() && !report.is_complete() && track.current().is_some();
+            track.set(at, is_lost.then_some(None));
+            self.outages.end(*family, at, Ending::Unknown);
+        }
+        for (family, readiness) in families {
+            let track = self.counts.entry(family).or_default();
+            let was_known = track.current().flatten().is_some();
+            if self.last_write.is_none() && !report.is_creation() {
+                track.set(self.origin, Some(None));
+            }
+            let number = |number| u32::try_from(number).unwrap_or(u32::MAX);
+            track.set(
+                at,
+                Some(Some(Count { ready: number(readiness.ready), total: number(readiness.total) })),
+            );
+            self.outages.update(family, at, readiness, was_known, report, transitions);
+        }
+    }
+
+    /// Records the Nodes of pods, and the reason why a pod failed.
+    fn note_reasons(&mut self, report: &'a SliceReport) {
+        let failed = report.left.iter().map(|entry| (entry, entry.why.as_deref() == Some("not ready")));
+        let others = [&report.joined, &report.unready, &report.waiting].into_iter().flatten();
+        for (entry, failed_probe) in failed.chain(others.map(|entry| (entry, false))) {
+            let Some(pod) = self.pods.get_mut(entry.name.as_str()) else { continue };
+            pod.node = entry.node.as_deref().or(pod.node);
+            if pod.reason.is_none_or(is_routine) {
+                pod.reason =
+                    entry.why.as_deref().filter(|why| failed_probe || !is_routine(why)).or(pod.reason);
+            }
+        }
+    }
+
+    fn delete(&mut self, at: Millis) {
+        if let Some(doubt) = self.doubt.take() {
+            self.forget(doubt, at);
+        }
+        self.pods
+            .values_mut()
+            .flat_map(|pod| pod.endpoints.values_mut())
+            .for_each(|track| track.set(at, None));
+        self.counts.values_mut().for_each(|count| count.set(at, None));
+        self.outages.end_all(at, Ending::Deleted);
+        self.versions.clear();
+        (self.origin, self.last_write, self.complete_since, self.counted) = (at, None, None, None);
+    }
+
+    fn finish(mut self, start: Millis, end: Millis, changes: Vec<Change>) -> Timeline {
+        if let Some(doubt) = self.doubt {
+            self.forget(doubt, end);
+        }
+        let covered_until = self.covered.0.min(end);
+        self.outages.end_all(covered_until, Ending::Ongoing);
+        self.unknown.push(Period { start: covered_until, end });
+        let unknown = spans::union(self.unknown);
+        let ready = self.counts.iter().map(|(family, track)| ReadyCount {
+            family: family.map(str::to_owned),
+            spans: track.spans(end, &unknown, None),
+        });
+        let mut pods: Vec<_> = self.pods.iter().collect();
+        pods.sort_by_key(|(_, pod)| pod.position);
+        let rows = pods.into_iter().map(|(name, pod)| {
+            let tracks = pod.endpoints.values().map(|track| track.spans(end, &unknown, State::Unknown));
+            let spans = spans::best_of(tracks.collect());
+            let was = |state| spans.iter().any(|span| span.value == state);
+            let never_ready = was(State::NotReady) && !was(State::Ready);
+            Row {
+                name: (*name).to_owned(),
+                node: pod.node.map(str::to_owned),
+                endpoints: 1,
+                unusual: pod.reason.is_some() || never_ready || self.outages.was_last_to_leave(name),
+                reason: pod.reason.map(str::to_owned),
+                spans,
+            }
+        });
+        let (ready, rows) = (ready.collect(), rows.collect());
+        Timeline { start, end, ready, rows, changes, unknown, outages: self.outages.finish() }
+    }
+}

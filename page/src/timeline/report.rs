@@ -1,0 +1,140 @@
+//! Reads what a reconcile reports about the Service's slices.
+
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::report::format::{
+    Entry, NO_READY_ENDPOINT, Readiness, parse_entries, parse_readiness, parse_versions,
+};
+
+use super::model::{LogLine, Millis, State};
+
+/// The fields of a line about slices, and of the lines that continue it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SliceReport {
+    pub(super) id: Option<String>,
+    pub(super) source: SliceSource,
+    /// False if the line only names waiting pods.
+    pub(super) has_changes: bool,
+    pub(super) trigger: String,
+    pub(super) decision: String,
+    pub(super) readiness: Option<Vec<Readiness>>,
+    /// The highest resource versions before and after the writes.
+    pub(super) versions: (u64, u64),
+    /// Whether `versions` covers all of the Service's slices, and not only the written ones.
+    pub(super) covers_all_slices: bool,
+    /// For how long the changes may have been stored already.
+    pub(super) unconfirmed: Option<Millis>,
+    pub(super) joined: Vec<Entry>,
+    pub(super) unready: Vec<Entry>,
+    pub(super) left: Vec<Entry>,
+    pub(super) waiting: Vec<Entry>,
+    pub(super) transitions: Vec<Entry>,
+    lists: Lists,
+}
+
+/// Which controller writes a slice. A Service has slices from both while its selector is added or removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SliceSource {
+    #[default]
+    Pods,
+    Mirror,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Lists {
+    #[default]
+    Complete,
+    /// Another line has to follow.
+    Continued,
+    Damaged,
+}
+
+/// A change of one endpoint. A state of `None` means that it is in no slice.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Transition<'a> {
+    pub(super) entry: &'a Entry,
+    pub(super) from: Option<State>,
+    pub(super) to: Option<State>,
+}
+
+impl SliceReport {
+    pub(super) fn read(line: &LogLine<'_>) -> Self {
+        let text = |name| line.field(name).unwrap_or_default().to_owned();
+        let is_mirror = line.field("controller") == Some(Controller::Mirrors.name());
+        let mut report = Self {
+            id: line.field("id").map(str::to_owned),
+            source: if is_mirror { SliceSource::Mirror } else { SliceSource::Pods },
+            has_changes: line.message != NO_READY_ENDPOINT,
+            trigger: text("trigger"),
+            decision: text("decision"),
+            readiness: line.field("endpoints").and_then(parse_readiness),
+            versions: line.field("newest").or_else(|| line.field("versions")).map_or((0, 0), parse_versions),
+            covers_all_slices: line.field("newest").is_some(),
+            unconfirmed: line
+                .field("unconfirmed_ms")
+                .and_then(|text| text.parse::<u32>().ok())
+                .map(Millis::from),
+            ..Self::default()
+        };
+        report.read_lists(line);
+        report
+    }
+
+    pub(super) fn read_lists(&mut self, line: &LogLine<'_>) {
+        // `id` is the last field of a write, so a line without it was truncated.
+        let mut state = if self.has_changes && self.id.is_none() { Lists::Damaged } else { Lists::Complete };
+        for (name, list) in [
+            ("joined", &mut self.joined),
+            ("unready", &mut self.unready),
+            ("left", &mut self.left),
+            ("waiting", &mut self.waiting),
+            ("transitions", &mut self.transitions),
+        ] {
+            match line.field(name).map(parse_entries) {
+                Some(Some((entries, more))) => {
+                    list.extend(entries);
+                    state = state.max(if more > 0 { Lists::Continued } else { Lists::Complete });
+                }
+                Some(None) => state = Lists::Damaged,
+                None => {}
+            }
+        }
+        if self.lists != Lists::Damaged {
+            self.lists = state;
+        }
+    }
+
+    /// Whether the lists name every endpoint that changed.
+    pub(super) fn is_complete(&self) -> bool {
+        self.lists == Lists::Complete
+    }
+
+    /// Whether the line is from 0.5.0, or reports no change of a state.
+    pub(super) const fn lacks_transitions(&self) -> bool {
+        !self.covers_all_slices && self.transitions.is_empty()
+    }
+
+    pub(super) fn is_creation(&self) -> bool {
+        self.trigger.starts_with("service added")
+    }
+
+    /// Describes the change of the Service that triggered the reconcile, as in `the Service changed (selector app=a -> app=b)`.
+    pub(super) fn service_change(&self) -> Option<String> {
+        let detail = self.trigger.split_once(" (").and_then(|(_, rest)| rest.rsplit_once(')'));
+        match detail {
+            Some((detail, _)) => Some(format!("the Service changed ({detail})")),
+            None => self.trigger.starts_with("service changed").then(|| "the Service changed".to_owned()),
+        }
+    }
+}
+
+/// The IP family of an entry's address.
+pub(super) fn family_of(entry: &Entry) -> &'static str {
+    if entry.address.as_ref().unwrap_or(&entry.name).contains(':') { "IPv6" } else { "IPv4" }
+}
+
+/// Whether a pod has this reason in every rollout.
+pub(super) fn is_routine(why: &str) -> bool {
+    let (state, cause) = why.split_once(": ").unwrap_or((why, ""));
+    let has_failed = matches!(state, "failed" | "completed") || state.starts_with("its Node");
+    !has_failed && matches!(cause, "" | "ContainerCreating" | "PodInitializing")
+}

@@ -1,0 +1,102 @@
+//! Operations on values over time.
+
+use std::collections::BTreeMap;
+
+use super::model::{Millis, Period, Span, State};
+
+/// The values of an endpoint or a count, each with the time from which it holds. `None` means that it does not exist.
+#[derive(Clone, Debug)]
+pub(super) struct Track<T>(Vec<(Millis, Option<T>)>);
+
+impl<T> Default for Track<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: Copy + PartialEq> Track<T> {
+    pub(super) const fn is_new(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn current(&self) -> Option<T> {
+        self.0.last()?.1
+    }
+
+    /// Sets the value from `at` on, but not before the previous change.
+    pub(super) fn set(&mut self, at: Millis, value: Option<T>) {
+        if self.is_new() || self.current() != value {
+            let at = self.0.last().map_or(at, |(previous, _)| at.max(*previous));
+            self.0.push((at, value));
+        }
+    }
+
+    /// The spans until `end`. The value is `unknown` during `gaps`, which are in order and do not overlap.
+    pub(super) fn spans(&self, end: Millis, gaps: &[Period], unknown: T) -> Vec<Span<T>> {
+        let mut spans = Vec::new();
+        let mut add = |start, end, value| {
+            if start < end || value != unknown {
+                append(&mut spans, Span { start, end, value });
+            }
+        };
+        let ends = self.0.iter().skip(1).map(|(at, _)| *at).chain([end]);
+        for (&(mut start, value), end) in self.0.iter().zip(ends) {
+            let Some(value) = value else { continue };
+            let first = gaps.partition_point(|gap| gap.end <= start);
+            let mut is_covered = false;
+            for gap in gaps[first..].iter().take_while(|gap| gap.start < end) {
+                // A value that a process logged in its last line is kept as a span without length.
+                if start <= gap.start {
+                    add(start, gap.start, value);
+                }
+                add(start.max(gap.start), gap.end.min(end), unknown);
+                (start, is_covered) = (gap.end, gap.end >= end);
+            }
+            if !is_covered {
+                add(start, end, value);
+            }
+        }
+        spans
+    }
+}
+
+fn append<T: PartialEq>(spans: &mut Vec<Span<T>>, span: Span<T>) {
+    match spans.last_mut() {
+        Some(last) if last.end == span.start && last.value == span.value => last.end = span.end,
+        _ => spans.push(span),
+    }
+}
+
+/// The best state of several endpoints at each time.
+pub(super) fn best_of(mut lists: Vec<Vec<Span<State>>>) -> Vec<Span<State>> {
+    lists.dedup();
+    if lists.len() <= 1 {
+        return lists.pop().unwrap_or_default();
+    }
+    let edges = |span: &Span<State>| [(span.start, span.value, 1), (span.end, span.value, -1)];
+    let mut edges: Vec<(Millis, State, i32)> = lists.iter().flatten().flat_map(edges).collect();
+    edges.sort_by_key(|(at, ..)| *at);
+    let mut counts: BTreeMap<State, i32> = BTreeMap::new();
+    let mut spans = Vec::new();
+    for (&(start, state, step), &(end, ..)) in edges.iter().zip(edges.iter().skip(1)) {
+        *counts.entry(state).or_default() += step;
+        if let Some((&value, _)) = counts.iter().find(|(_, count)| start < end && **count > 0) {
+            append(&mut spans, Span { start, end, value });
+        }
+    }
+    spans
+}
+
+/// Sorts periods, joins those that touch, and drops the empty ones.
+pub(super) fn union(mut periods: Vec<Period>) -> Vec<Period> {
+    periods.retain(|period| period.length() > 0);
+    periods.sort_by_key(|period| period.start);
+    let mut joined: Vec<Period> = Vec::new();
+    for period in periods {
+        match joined.last_mut() {
+            Some(last) if period.start <= last.end => last.end = last.end.max(period.end),
+            _ => joined.push(period),
+        }
+    }
+    joined
+}

@@ -1,0 +1,146 @@
+//! Finds the time that a log covers, and corrects a clock that steps back.
+//!
+//! A term is the time in which one process runs the endpoint controllers, from their start to its last line. A source can have the lines
+//! of several processes, one after the other or mixed. A standby, a webhook or a lab without controllers has no term.
+
+use std::collections::BTreeMap;
+
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::report::format::{STARTED, WROTE_SLICES, parse_versions};
+
+use super::model::{LogLine, Millis};
+
+/// The controllers that publish endpoints.
+const CONTROLLERS: [Controller; 3] = [Controller::Slices, Controller::Mirrors, Controller::Endpoints];
+/// The messages with which a process starts, the lab starts, and a replica takes the Lease.
+const BOUNDARIES: [&str; 3] = ["metrics and readiness", "serving", "leading"];
+/// The threads of a process can log this far out of order.
+const DISORDER: Millis = 1000;
+
+/// The time of a line on the clock of its term, which never steps back.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TermTime {
+    term: Option<usize>,
+    at: Millis,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Term {
+    pub(super) start: Millis,
+    pub(super) end: Millis,
+    /// The highest resource version of the slices that the controller found at its start. 0.5.0 does not log it.
+    pub(super) found: Option<u64>,
+    /// The highest resource version of the slices that it found or wrote.
+    pub(super) newest: u64,
+    /// The time of the controllers' latest line.
+    clock: Millis,
+    /// How far the host's clock has stepped back in total.
+    stepped_back: Millis,
+    /// The time of the previous line, if it was behind the clock.
+    behind: Option<Millis>,
+}
+
+impl Term {
+    /// Advances the clock to a line of the controllers. It takes two lines to tell a step of the host's clock from one wrong time.
+    fn advance(&mut self, logged: Millis) -> Millis {
+        let first_behind = self.behind.take();
+        if self.is_behind(logged) {
+            match first_behind {
+                Some(first) => self.stepped_back += self.clock - first,
+                None => self.behind = Some(logged + self.stepped_back),
+            }
+        }
+        self.clock = self.clock.max(logged + self.stepped_back);
+        self.end = self.end.max(self.clock);
+        self.clock
+    }
+
+    const fn is_behind(&self, logged: Millis) -> bool {
+        logged + self.stepped_back < self.clock - DISORDER
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Source {
+    /// Its latest term.
+    term: Option<usize>,
+    /// When another process appeared, if the controllers have logged nothing since. The lines after it may be that process's.
+    boundary: Option<Millis>,
+    last_line: Millis,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Terms {
+    terms: Vec<Term>,
+    sources: BTreeMap<usize, Source>,
+}
+
+impl Terms {
+    pub(super) fn observe(&mut self, line: &LogLine<'_>) -> TermTime {
+        let new_source = Source { term: None, boundary: Some(line.at), last_line: line.at };
+        let source = self.sources.entry(line.source).or_insert(new_source);
+        source.last_line = line.at;
+        if BOUNDARIES.contains(&line.message) {
+            source.boundary = Some(line.at);
+        }
+        let controller = line.field("controller");
+        if !CONTROLLERS.into_iter().any(|one| controller == Some(one.name())) {
+            let index = source.term.filter(|_| source.boundary.is_none());
+            let Some(term) = index.map(|index| &mut self.terms[index]) else {
+                return TermTime { term: None, at: line.at };
+            };
+            let at = line.at + term.stepped_back;
+            if line.field("webhook").is_none() {
+                term.end = term.end.max(at);
+            }
+            return TermTime { term: index, at };
+        }
+
+        let is_start = line.message == STARTED;
+        let found = line.field("newest").filter(|_| is_start).and_then(|newest| newest.parse::<u64>().ok());
+        let versions = line.field("versions").filter(|_| line.message == WROTE_SLICES);
+        let written = versions.map_or(0, |versions| parse_versions(versions).1);
+        let boundary = source.boundary.take();
+        let continued = source.term.filter(|index| {
+            let term = &self.terms[*index];
+            // A controller that logged its start would log a restart too, so the boundary was another process's.
+            let is_restart = is_start || (boundary.is_some() && term.found.is_none());
+            // `kubectl logs` prints the logs of several pods in any order. Unlike a clock, resource versions do not step back.
+            let is_earlier_log = term.is_behind(line.at) && (1..term.newest).contains(&written);
+            !is_restart && !is_earlier_log
+        });
+        let index = continued.unwrap_or_else(|| {
+            let start = boundary.filter(|_| !is_start).map_or(line.at, |boundary| boundary.min(line.at));
+            self.terms.push(Term { start, end: start, clock: start, found, ..Term::default() });
+            self.terms.len() - 1
+        });
+        source.term = Some(index);
+        let term = &mut self.terms[index];
+        term.newest = term.newest.max(found.unwrap_or(written));
+        TermTime { term: Some(index), at: term.advance(line.at) }
+    }
+
+    /// Converts a time to the host's latest clock, so the lines before a step move back with it.
+    pub(super) fn resolve(&self, time: TermTime) -> Millis {
+        time.at - time.term.map_or(0, |index| self.terms[index].stepped_back)
+    }
+
+    pub(super) fn last_line(&self) -> Option<Millis> {
+        self.sources.values().map(|source| source.last_line).max()
+    }
+
+    /// The terms in order. If `now` is given, the last one lasts until then.
+    pub(super) fn in_order(&self, now: Option<Millis>) -> Vec<Term> {
+        let resolve = |term: &Term| Term {
+            start: term.start - term.stepped_back,
+            end: term.end - term.stepped_back,
+            ..term.clone()
+        };
+        let mut terms: Vec<Term> = self.terms.iter().map(resolve).collect();
+        terms.sort_by_key(|term| term.start);
+        if let Some((term, now)) = terms.last_mut().zip(now) {
+            term.end = term.end.max(now);
+        }
+        terms
+    }
+}

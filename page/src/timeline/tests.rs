@@ -1,0 +1,226 @@
+//! Timelines of short logs. The seeded test in `tests/tests/controllers/timeline.rs` uses the logs of real controllers.
+
+use std::fmt::Write as _;
+
+use rstest::rstest;
+
+use super::*;
+
+/// Reads lines of the form `SECOND message | key=value | ...`. A line with `endpoints` is about the Service, and a `+` starts a source.
+fn build(log: &str) -> Timeline {
+    let mut builder = Builder::new("shop", "web");
+    let mut source = 0;
+    for (number, text) in (0..).zip(log.lines().map(str::trim).filter(|text| !text.is_empty())) {
+        if text == "+" {
+            source += 1;
+            continue;
+        }
+        let mut parts = text.split(" | ");
+        let (second, message) = parts.next().unwrap().split_once(' ').unwrap();
+        let mut fields: Vec<(&str, &str)> = parts.map(|part| part.split_once('=').unwrap()).collect();
+        let names_pods = ["wrote slices", "no ready endpoint", "more endpoints changed"].contains(&message);
+        if names_pods
+            || message.contains("Service")
+            || message.contains("failed write")
+            || message.contains("allocated")
+        {
+            fields.extend([("namespace", "shop"), ("service", "web")]);
+        }
+        if names_pods || message.contains("failed write") || message.starts_with("started") {
+            fields.extend([("controller", "endpointslice-controller"), ("id", "1")]);
+        }
+        let newest = fields.iter().find(|(key, _)| *key == "newest").map(|(_, value)| *value);
+        fields.extend(newest.map(|newest| ("versions", newest)));
+        let fields: Vec<_> =
+            fields.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let at = second.parse::<Millis>().unwrap() * 1000;
+        builder.push(&LogLine { at, level: tracing::Level::INFO, message, fields: &fields, source, number });
+    }
+    builder.build(None)
+}
+
+/// Draws one character for each second: a count, or `#` for ready, `.` for not ready, `t` for terminating and `?` for unknown.
+fn draw(timeline: &Timeline) -> Vec<String> {
+    fn cells<T: Copy>(timeline: &Timeline, spans: &[Span<T>], cell: impl Fn(T) -> char) -> String {
+        let value_at = |at| spans.iter().find(|span| (span.start..span.end).contains(&at));
+        (timeline.start..timeline.end)
+            .step_by(1000)
+            .map(|at| value_at(at).map_or(' ', |span| cell(span.value)))
+            .collect()
+    }
+    let count =
+        |count: Option<Count>| count.map_or('?', |count| char::from_digit(count.ready, 10).unwrap_or('+'));
+    let state = |state| match state {
+        State::Ready => '#',
+        State::NotReady => '.',
+        State::Terminating => 't',
+        State::Unknown => '?',
+    };
+    let counts = timeline.ready.iter().map(|family| cells(timeline, &family.spans, count));
+    counts.chain(timeline.rows.iter().map(|row| cells(timeline, &row.spans, state))).collect()
+}
+
+fn outages(timeline: &Timeline) -> Vec<&str> {
+    timeline.outages.iter().map(|outage| outage.description.as_str()).collect()
+}
+
+const CREATED: &str = "
+    100 started to publish pods | newest=0
+    100 wrote slices | trigger=service added | endpoints=1 of 1 ready | newest=0->10 | transitions=a (absent -> ready) at 10.0.0.1";
+const FAILS: &str = "endpoints=0 of 1 ready | left=a (not ready: OOMKilled) at 10.0.0.1 on n \
+    | transitions=a (ready -> not ready) at 10.0.0.1";
+const RECOVERS: &str = "endpoints=1 of 1 ready | transitions=a (not ready -> ready) at 10.0.0.1";
+
+#[test]
+fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
+    let timeline = build(&format!(
+        "{CREATED}
+        102 wrote slices | newest=10->11 | {FAILS}
+        103 wrote slices | endpoints=0 of 1 ready | newest=11->12 | transitions=a (not ready -> terminating) at 10.0.0.1
+        104 wrote slices | endpoints=0 of 0 ready | newest=12->13 | transitions=a (terminating -> absent) at 10.0.0.1
+        104 no ready endpoint | endpoints=0 of 0 ready | newest=13->13 | waiting=b (no address: Unschedulable)
+        105 no ready endpoint | endpoints=0 of 0 ready | newest=13->13 | waiting=b (no address: ContainerCreating) on n
+        107 wrote slices | endpoints=1 of 1 ready | newest=13->14 | transitions=b (absent -> ready) at 10.0.0.2
+        108 the Service was deleted
+        109 stopping"
+    ));
+    assert_eq!(draw(&timeline), ["11000001 ", "##.t     ", "       # "]);
+    assert_eq!(
+        outages(&timeline),
+        [
+            "no ready endpoint for 5 s; the last one left: a (not ready: OOMKilled); then b (no address: Unschedulable)"
+        ]
+    );
+    assert_eq!(timeline.rows.iter().map(|row| row.unusual).collect::<Vec<_>>(), [true, false]);
+}
+
+#[rstest]
+#[case::scale_to_zero(
+    "trigger=pod a deleted | endpoints=0 of 0 ready | left=a (deleted) at 10.0.0.1 | transitions=a (ready -> absent) at 10.0.0.1",
+    "no ready endpoint for 3 s so far; the last one left: a (deleted); then it had no pods for 3 s"
+)]
+#[case::named_port(
+    "trigger=service changed (targetPort http -> htpp) | endpoints=1 of 1 ready (1 without a targetPort)",
+    "no ready endpoint with every targetPort for 3 s so far; the Service changed (targetPort http -> htpp); the ready pods lack a named port"
+)]
+#[case::one_family(
+    "trigger=service changed | endpoints=1 of 1 ready in IPv4, 0 of 1 ready in IPv6",
+    "no ready IPv6 endpoint for 3 s so far; the Service changed"
+)]
+#[case::both_families(
+    "trigger=service changed | endpoints=0 of 1 ready in IPv4, 0 of 1 ready in IPv6",
+    "no ready endpoint for 3 s so far; the Service changed"
+)]
+fn build_describes_an_outage(#[case] fields: &str, #[case] expected: &str) {
+    let log = format!("{CREATED}\n102 wrote slices | newest=10->11 | {fields}\n105 stopping");
+    assert_eq!(outages(&build(&log)), [expected]);
+}
+
+#[rstest]
+#[case::nothing_was_written("newest=10", "", "11??1111")]
+#[case::another_service_may_have_changed("newest=15", "", "11??????")]
+#[case::the_next_write_shows_no_change("newest=15", "newest=10->20", "11??1100")]
+#[case::the_next_write_shows_a_change("newest=15", "newest=15->20", "11????00")]
+fn build_keeps_states_after_a_restart_only_if_no_write_is_missing(
+    #[case] start: &str,
+    #[case] write: &str,
+    #[case] expected: &str,
+) {
+    let write =
+        if write.is_empty() { String::new() } else { format!("106 wrote slices | {write} | {FAILS}") };
+    let first = format!("{CREATED}\n102 stopping");
+    let second = format!(
+        "103 metrics and readiness\n104 leading\n104 started to publish pods | {start}\n{write}\n108 stopping"
+    );
+    for log in [format!("{first}\n{second}"), format!("{second}\n+\n{first}"), format!("{second}\n{first}")] {
+        assert_eq!(draw(&build(&log))[0], expected, "{log}");
+    }
+}
+
+#[test]
+fn build_ignores_the_start_of_another_process() {
+    let timeline = build(&format!(
+        "{CREATED}\n101 metrics and readiness\n102 leading\n103 wrote slices | newest=10->11 | {FAILS}\n104 stopping
+        +\n99 serving\n99 allocated clusterIP 10.96.0.5 | objects=ipaddresses/10.96.0.5\n106 rejected a Service"
+    ));
+    assert_eq!(draw(&timeline)[0], " 1110??");
+    let kinds: Vec<ChangeKind> = timeline.changes.iter().map(|change| change.kind).collect();
+    assert_eq!(
+        kinds,
+        [ChangeKind::Allocation, ChangeKind::Service, ChangeKind::Endpoints, ChangeKind::Refusal]
+    );
+}
+
+#[rstest]
+#[case::missing_line("104 wrote slices | newest=11->12 | RECOVERS", "????11")]
+#[case::lost_response(
+    "104 the slices changed during a failed write | unconfirmed_ms=1000 | newest=10->11 | FAILS",
+    "111?00"
+)]
+fn build_draws_an_unlogged_write_as_unknown(#[case] line: &str, #[case] expected: &str) {
+    let line = line.replace("RECOVERS", RECOVERS).replace("FAILS", FAILS);
+    assert_eq!(draw(&build(&format!("{CREATED}\n{line}\n106 stopping")))[0], expected);
+}
+
+#[rstest]
+#[case::complete("102 more endpoints changed | transitions=a (ready -> not ready) at 10.0.0.1", "##..")]
+#[case::missing("", "##??")]
+#[case::cut("102 more endpoints changed | transitions=a (ready -> n", "##??")]
+fn build_reads_the_lines_that_continue_a_list(#[case] more: &str, #[case] expected: &str) {
+    let write = "102 wrote slices | endpoints=1 of 2 ready | newest=10->11 | transitions=b (absent -> ready) and 1 more";
+    assert_eq!(draw(&build(&format!("{CREATED}\n{write}\n{more}\n104 stopping")))[..2], ["1111", expected]);
+}
+
+#[test]
+fn build_keeps_the_order_and_the_lengths_when_the_clock_steps_back() {
+    let timeline = build(&format!(
+        "{CREATED}\n102 wrote slices | newest=10->11 | {FAILS}\n104 wrote slices | newest=11->12 | {RECOVERS}
+        50 wrote slices | newest=12->13 | {FAILS}\n53 wrote slices | newest=13->14 | {RECOVERS}\n55 stopping"
+    ));
+    assert_eq!((draw(&timeline)[0].as_str(), timeline.end), ("110000011", 55_000));
+    assert_eq!(
+        timeline.outages.iter().map(|outage| outage.end - outage.start).collect::<Vec<_>>(),
+        [2000, 3000]
+    );
+}
+
+#[test]
+fn build_draws_the_ambiguous_states_of_the_first_release_as_unknown() {
+    let timeline = build(
+        "99 leading
+        100 wrote slices | trigger=service added | decision=+2 endpoints | endpoints=2 of 2 ready | joined=a at 10.0.0.1, b at 10.0.0.2
+        101 wrote slices | decision=1 endpoint no longer ready | endpoints=1 of 2 ready | left=a (not ready) at 10.0.0.1
+        102 wrote slices | decision=1 endpoint modified | endpoints=1 of 2 ready
+        103 wrote slices | decision=-1 endpoint, 1 endpoint no longer ready | endpoints=0 of 1 ready | versions=7->9 \
+            | left=a (deleted) at 10.0.0.1, b (terminating) at 10.0.0.2
+        104 stopping
+        105 leading
+        106 wrote slices | decision=-1 endpoint | endpoints=0 of 0 ready | left=b (terminating) at 10.0.0.2 | versions=9->12
+        107 stopping",
+    );
+    assert_eq!(draw(&timeline), ["2110?00", "#.?    ", "###t?t "]);
+}
+
+#[test]
+fn grouped_keeps_the_unusual_rows() {
+    let mut log = CREATED.to_owned();
+    for pod in 0..300 {
+        let (before, after) = (10 + pod, 11 + pod);
+        let added = format!("transitions=p{pod} (absent -> ready)");
+        write!(log, "\n101 wrote slices | endpoints=2 of 2 ready | newest={before}->{after} | {added}")
+            .unwrap();
+    }
+    let timeline = build(&format!("{log}\n102 wrote slices | newest=310->311 | {FAILS}\n104 stopping"));
+    for limit in [2, 5, 20] {
+        let rows = timeline.clone().grouped(limit).rows;
+        assert!(rows.len() <= limit && rows[0].name == "a", "{rows:?}");
+        assert_eq!(rows.iter().map(|row| row.endpoints).sum::<usize>(), 301);
+    }
+    assert_eq!(draw(&timeline.between(Some(101_000), Some(103_000)).grouped(2)), ["20", "#.", "##"]);
+}
+
+#[test]
+fn describe_length_rounds_to_two_units() {
+    let described = [0, 340, 2500, 9970, 21_400, 245_000, 7_380_000].map(describe_length);
+    assert_eq!(described, ["0 ms", "340 ms", "2.5 s", "10 s", "21 s", "4 min 5 s", "2 h 3 min"]);
+}

@@ -1,0 +1,82 @@
+//! Reduces a timeline to a part of its time, or to fewer rows.
+
+use std::collections::BTreeSet;
+
+use super::model::{Millis, Row, Span, Timeline};
+use super::spans::best_of;
+
+/// The ordinary rows are merged into at most this many groups, which is enough to show the progress of a rollout.
+const GROUPS: usize = 6;
+
+impl Timeline {
+    /// The part between two times. An outage that overlaps it keeps its own start and end.
+    #[must_use]
+    pub fn between(mut self, start: Option<Millis>, end: Option<Millis>) -> Self {
+        let (from, until) = (start.unwrap_or(Millis::MIN), end.unwrap_or(Millis::MAX));
+        self.start = self.start.max(from).min(self.end);
+        self.end = self.end.min(until).max(self.start);
+        self.ready.iter_mut().for_each(|count| clip(&mut count.spans, from, until));
+        self.ready.retain(|count| !count.spans.is_empty());
+        self.rows.iter_mut().for_each(|row| clip(&mut row.spans, from, until));
+        self.rows.retain(|row| !row.spans.is_empty());
+        self.changes.retain(|change| (from..=until).contains(&change.at));
+        self.outages.retain(|outage| outage.start <= until && from <= outage.end);
+        self.unknown.retain_mut(|period| {
+            (period.start, period.end) = (period.start.max(from), period.end.min(until));
+            period.start < period.end
+        });
+        self
+    }
+
+    /// Merges rows until at most `limit` remain. Pods that failed keep their rows first, and then the other unusual ones.
+    #[must_use]
+    pub fn grouped(mut self, limit: usize) -> Self {
+        let limit = limit.max(2);
+        if self.rows.len() <= limit {
+            return self;
+        }
+        let (mut unusual, ordinary): (Vec<Row>, Vec<Row>) =
+            std::mem::take(&mut self.rows).into_iter().partition(|row| row.unusual);
+        let for_unusual = limit - (limit / 4).max(1).min(ordinary.len());
+        if unusual.len() > for_unusual {
+            // A rare reason must not disappear among many pods with a common one.
+            let mut reasons = BTreeSet::new();
+            let (first, others): (Vec<Row>, Vec<Row>) = unusual
+                .into_iter()
+                .partition(|row| row.reason.is_some() && reasons.insert(row.reason.clone()));
+            unusual = first.into_iter().chain(others).collect();
+            unusual.sort_by_key(|row| row.reason.is_none());
+            let rest = unusual.split_off(for_unusual - 1);
+            unusual.push(group(&rest));
+        }
+        let groups = (limit - unusual.len()).clamp(1, GROUPS);
+        self.rows =
+            ordinary.chunks(ordinary.len().div_ceil(groups).max(1)).map(group).chain(unusual).collect();
+        self.rows.sort_by_key(|row| row.spans.first().map(|span| span.start));
+        self
+    }
+}
+
+fn clip<T>(spans: &mut Vec<Span<T>>, from: Millis, until: Millis) {
+    spans.retain_mut(|span| {
+        let is_instant = span.start == span.end;
+        (span.start, span.end) = (span.start.max(from), span.end.min(until));
+        span.start < span.end || (is_instant && span.start == span.end)
+    });
+}
+
+fn group(rows: &[Row]) -> Row {
+    if let [only] = rows {
+        return only.clone();
+    }
+    let endpoints: usize = rows.iter().map(|row| row.endpoints).sum();
+    let reason = rows.first().and_then(|row| row.reason.clone());
+    Row {
+        name: format!("{endpoints} pods"),
+        node: None,
+        endpoints,
+        unusual: rows.iter().any(|row| row.unusual),
+        reason: reason.filter(|reason| rows.iter().all(|row| row.reason.as_ref() == Some(reason))),
+        spans: best_of(rows.iter().map(|row| row.spans.clone()).collect()),
+    }
+}
