@@ -6,9 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 use http::{HeaderMap, HeaderValue, header};
 use service_lab_apiserver::http::auth::Token;
-use service_page::{Authority, Later, Refused};
+use service_page::{Authority, Later, Refused, SliceLimits};
 
 use crate::admin::Access;
+use crate::args::SyncArgs;
 
 /// How long the web UI's watches keep running after the last viewer has left.
 pub(crate) const LINGER: Duration = Duration::from_mins(1);
@@ -22,6 +23,14 @@ const SIGN_IN_TO_LAB: &str = "the web UI requires the lab's token or the link th
 /// The sign-in message for `run`, whose port kubectl does not reach.
 const SIGN_IN_TO_RUN: &str = "the web UI requires the token of a user who may get the path /page/; \
     `kubectl create token NAME` prints one for a service account";
+
+/// The limits to which the web UI scales EndpointSlices.
+pub(crate) fn slice_limits(sync: &SyncArgs) -> SliceLimits {
+    SliceLimits::new(
+        sync.max_endpoints_per_slice.get().into(),
+        sync.mirroring_max_endpoints_per_subset.get().into(),
+    )
+}
 
 /// Grants access to anyone who has the lab's token.
 pub(crate) struct HoldersOf(pub(crate) Token);

@@ -1,4 +1,4 @@
-//! The handlers for authorized viewers: all rows, live updates, one Service, one object, and explanations.
+//! The handlers for authorized viewers: all rows, live updates, one Service, its timeline, one object, and explanations.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -25,6 +25,7 @@ use tokio::{
 
 use crate::{
     Shared,
+    history::{self, Window},
     kinds::{self, Kind, SERVICE_LABEL},
     live::Look,
     reconciles::{self, Line},
@@ -46,16 +47,35 @@ pub(crate) async fn data(State(shared): State<Shared>) -> Response {
     ([(header::CONTENT_TYPE, JSON)], answer).into_response()
 }
 
-/// The number of the last line that the viewer has.
+/// A range of line numbers.
 #[derive(Debug, Deserialize)]
-pub(crate) struct After {
+pub(crate) struct LineRange {
     #[serde(default)]
     after: u64,
+    through: Option<u64>,
 }
 
 /// The last lines of the log.
-pub(crate) async fn reconciles(State(shared): State<Shared>, Query(asked): Query<After>) -> Response {
-    ([(header::CONTENT_TYPE, JSON)], shared.reconciles.since(asked.after)).into_response()
+pub(crate) async fn reconciles(State(shared): State<Shared>, Query(range): Query<LineRange>) -> Response {
+    let numbers = range.after.saturating_add(1)..=range.through.unwrap_or(u64::MAX);
+    ([(header::CONTENT_TYPE, JSON)], shared.reconciles.numbered(numbers)).into_response()
+}
+
+/// The timeline of one Service, from the lines in the buffer.
+pub(crate) async fn timeline(
+    State(shared): State<Shared>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(window): Query<Window>,
+) -> Response {
+    if !is_name(&namespace) || !is_name(&name) {
+        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
+    }
+    if window.start.zip(window.end).is_some_and(|(start, end)| start > end) {
+        return refuse(StatusCode::BAD_REQUEST, "start must not be after end");
+    }
+    let excerpt = shared.reconciles.excerpt(&namespace, &name);
+    let now = jiff::Timestamp::now().as_millisecond();
+    Json(history::of_service(&namespace, &name, &excerpt, window, now)).into_response()
 }
 
 /// Streams `changes` of rows, log lines as `reconciles`, and `anew` when the viewer must reload all rows.
@@ -139,7 +159,7 @@ pub(crate) async fn service(
     match read {
         Ok((object, slices)) => {
             let object = object.and_then(|object| serde_json::to_value(object).ok());
-            Json(view::service(object, slices.items)).into_response()
+            Json(view::service(object, slices.items, shared.slice_limits)).into_response()
         }
         Err(error) => failed(&error),
     }

@@ -30,12 +30,14 @@ pub(crate) const ASSETS: &[Asset] = &[
     asset!("icon.svg", SVG),
     asset!("style.css", CSS),
     asset!("path.css", CSS),
+    asset!("timeline.css", CSS),
     asset!("app.js", SCRIPT),
     asset!("cells.js", SCRIPT),
     asset!("dom.js", SCRIPT),
     asset!("endpoints.js", SCRIPT),
     asset!("explain.js", SCRIPT),
     asset!("explained.js", SCRIPT),
+    asset!("lines.js", SCRIPT),
     asset!("list.js", SCRIPT),
     asset!("map.js", SCRIPT),
     asset!("model.js", SCRIPT),
@@ -47,6 +49,8 @@ pub(crate) const ASSETS: &[Asset] = &[
     asset!("reconciles.js", SCRIPT),
     asset!("services.js", SCRIPT),
     asset!("store.js", SCRIPT),
+    asset!("timeline.js", SCRIPT),
+    asset!("timeline-chart.js", SCRIPT),
 ];
 
 /// Returns the file with this name.
@@ -94,7 +98,7 @@ mod tests {
             }
         }
         let page = find("").unwrap().text;
-        for name in ["style.css", "path.css", "app.js", "icon.svg"] {
+        for name in ["style.css", "path.css", "timeline.css", "app.js", "icon.svg"] {
             assert!(page.contains(&format!("\"{name}\"")), "{name}");
         }
         assert!(

@@ -17,6 +17,7 @@ mod answers;
 mod assets;
 mod findings;
 mod follow;
+mod history;
 mod kinds;
 mod live;
 mod reconciles;
@@ -25,6 +26,7 @@ mod refusal;
 mod routes;
 mod run;
 mod tables;
+pub mod timeline;
 mod view;
 
 use std::{
@@ -43,8 +45,8 @@ use serde_json::{Value, json};
 use service_allocators::{NodePortRange, bands::port_band};
 use tokio_util::sync::CancellationToken;
 
-pub use self::reconciles::Reconciles;
 use self::{access::Sessions, live::Live};
+pub use self::{reconciles::Reconciles, view::SliceLimits};
 
 /// A boxed future.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -112,6 +114,7 @@ struct Inner {
     authority: Arc<dyn Authority>,
     explainer: Option<Arc<dyn Explainer>>,
     reconciles: Reconciles,
+    slice_limits: SliceLimits,
     sessions: Mutex<Sessions>,
     live: Arc<Live>,
     findings: findings::Findings,
@@ -151,6 +154,18 @@ impl Page {
         reconciles: Reconciles,
         settings: Settings,
     ) -> Self {
+        Self::with_slice_limits(client, authority, explainer, reconciles, settings, SliceLimits::default())
+    }
+
+    /// Like [`new`](Self::new), for controllers whose limits differ from the default.
+    pub fn with_slice_limits(
+        client: Client,
+        authority: Arc<dyn Authority>,
+        explainer: Option<Arc<dyn Explainer>>,
+        reconciles: Reconciles,
+        settings: Settings,
+        slice_limits: SliceLimits,
+    ) -> Self {
         let live = Live::new(client.clone(), settings.linger, settings.shutdown.clone());
         let sessions = Mutex::default();
         let about = about(&settings, explainer.is_some());
@@ -160,6 +175,7 @@ impl Page {
             authority,
             explainer,
             reconciles,
+            slice_limits,
             sessions,
             live,
             findings: findings::Findings::default(),

@@ -1,10 +1,10 @@
-//! The controllers' recent reconciles, as lines of their log.
+//! A bounded buffer of the recent log lines about reconciles, allocations and leader election.
 //!
-//! The module stores the latest lines and broadcasts new ones to subscribers. It does not interpret any field, so everything that is logged
-//! is shown.
+//! The module stores the latest lines with all their fields, and broadcasts new ones to subscribers.
 
 use std::{
     collections::VecDeque,
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -16,56 +16,88 @@ use serde_json::{Map, Value};
 use tokio::sync::broadcast;
 
 /// The number of lines that are kept.
-const KEPT: usize = 2000;
-/// A string field with more bytes than this is truncated. The log has the full text.
-const LONGEST: usize = 4000;
+pub(crate) const MAX_LINES: usize = 2000;
+/// A string field with more bytes than this is truncated. The timeline needs whole lists, and twenty endpoints with the longest names fit.
+const MAX_FIELD_BYTES: usize = 16_000;
 /// The number of lines that are buffered for a slow viewer.
-const WAITING: usize = 512;
+const MAX_QUEUED_LINES: usize = 512;
 
 /// A line as sent to the browser: a JSON object with the number `n`, the time `at`, the `level` and the `fields`.
 pub(crate) type Line = Arc<str>;
 
 /// The most recent log lines. Clones share the same lines.
 #[derive(Debug, Clone)]
-pub struct Reconciles(Arc<Kept>);
+pub struct Reconciles(Arc<Buffer>);
 
 #[derive(Debug)]
-struct Kept {
-    lines: Mutex<VecDeque<(u64, Line)>>,
+struct Buffer {
+    entries: Mutex<VecDeque<Entry>>,
     next: AtomicU64,
     sender: broadcast::Sender<Line>,
 }
 
+#[derive(Debug)]
+struct Entry {
+    number: u64,
+    at: i64,
+    /// The Service that the line is about, as `namespace/name`. It saves decoding the lines of other Services.
+    service: Option<String>,
+    line: Line,
+}
+
+/// The lines about one Service, and those about no Service, such as the start of a controller.
+#[derive(Debug)]
+pub(crate) struct Excerpt {
+    pub(crate) lines: Vec<Line>,
+    /// The time of the buffer's oldest line, if it has dropped earlier ones.
+    pub(crate) dropped_before: Option<i64>,
+}
+
 impl Default for Reconciles {
     fn default() -> Self {
-        let lines = Mutex::new(VecDeque::new());
-        Self(Arc::new(Kept { lines, next: AtomicU64::new(1), sender: broadcast::Sender::new(WAITING) }))
+        let sender = broadcast::Sender::new(MAX_QUEUED_LINES);
+        Self(Arc::new(Buffer { entries: Mutex::default(), next: AtomicU64::new(1), sender }))
     }
 }
 
 impl Reconciles {
     /// Records a line with its time in milliseconds since 1970, its level and its fields.
     pub fn record(&self, at: i64, level: &str, fields: Map<String, Value>) {
-        let fields = fields.into_iter().map(|(name, value)| (name, cut(value))).collect::<Map<_, _>>();
-        let mut lines = self.0.lines.lock();
+        let fields = fields.into_iter().map(|(name, value)| (name, truncate(value))).collect::<Map<_, _>>();
+        let text = |key: &str| fields.get(key).and_then(Value::as_str);
+        let service =
+            text("namespace").zip(text("service")).map(|(namespace, name)| format!("{namespace}/{name}"));
+        let mut entries = self.0.entries.lock();
         let number = self.0.next.fetch_add(1, Relaxed);
         let line = serde_json::json!({"n": number, "at": at, "level": level, "fields": fields});
         let line: Line = line.to_string().into();
-        if lines.len() == KEPT {
-            lines.pop_front();
+        if entries.len() == MAX_LINES {
+            entries.pop_front();
         }
-        lines.push_back((number, Arc::clone(&line)));
+        entries.push_back(Entry { number, at, service, line: Arc::clone(&line) });
         // Sending fails only if there are no subscribers.
         let _ = self.0.sender.send(line);
     }
 
     /// The lines with a number above `after`, as a JSON list.
     pub fn since(&self, after: u64) -> String {
-        let lines: Vec<Line> = {
-            let lines = self.0.lines.lock();
-            lines.iter().filter(|(number, _)| *number > after).map(|(_, line)| Arc::clone(line)).collect()
-        };
+        self.numbered(after.saturating_add(1)..=u64::MAX)
+    }
+
+    /// The lines with these numbers, as a JSON list.
+    pub(crate) fn numbered(&self, numbers: RangeInclusive<u64>) -> String {
+        let lines = select(&self.0.entries.lock(), |entry| numbers.contains(&entry.number));
         list(&lines)
+    }
+
+    /// The lines from which a Service's timeline is built.
+    pub(crate) fn excerpt(&self, namespace: &str, name: &str) -> Excerpt {
+        let service = format!("{namespace}/{name}");
+        let entries = self.0.entries.lock();
+        Excerpt {
+            lines: select(&entries, |entry| entry.service.as_ref().is_none_or(|own| *own == service)),
+            dropped_before: entries.front().filter(|oldest| oldest.number > 1).map(|oldest| oldest.at),
+        }
     }
 
     /// Subscribes to new lines.
@@ -74,15 +106,19 @@ impl Reconciles {
     }
 }
 
+fn select(entries: &VecDeque<Entry>, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Line> {
+    entries.iter().filter(|entry| is_wanted(entry)).map(|entry| Arc::clone(&entry.line)).collect()
+}
+
 /// Lines as a JSON list.
 pub(crate) fn list(lines: &[Line]) -> String {
     format!("[{}]", lines.iter().map(|line| &**line).collect::<Vec<_>>().join(","))
 }
 
-fn cut(value: Value) -> Value {
+fn truncate(value: Value) -> Value {
     match value {
-        Value::String(text) if text.len() > LONGEST => {
-            let end = (0..=LONGEST).rev().find(|end| text.is_char_boundary(*end)).unwrap_or_default();
+        Value::String(text) if text.len() > MAX_FIELD_BYTES => {
+            let end = (0..=MAX_FIELD_BYTES).rev().find(|end| text.is_char_boundary(*end)).unwrap_or_default();
             Value::String(format!("{}…", &text[..end]))
         }
         other => other,
@@ -107,22 +143,22 @@ mod tests {
     #[test]
     fn the_last_lines_are_kept() {
         let lines = Reconciles::default();
-        for _ in 0..KEPT + 3 {
+        for _ in 0..MAX_LINES + 3 {
             lines.record(7, "INFO", fields("update 1"));
         }
         let kept = numbers(&lines.since(0));
-        assert_eq!((kept.len(), kept[0]), (KEPT, 4));
-        assert_eq!(numbers(&lines.since(KEPT as u64 + 1)), [KEPT as u64 + 2, KEPT as u64 + 3]);
+        assert_eq!((kept.len(), kept[0]), (MAX_LINES, 4));
+        assert_eq!(numbers(&lines.since(MAX_LINES as u64 + 1)), [MAX_LINES as u64 + 2, MAX_LINES as u64 + 3]);
     }
 
     #[test]
     fn a_long_field_is_truncated_at_a_character_boundary() {
         let lines = Reconciles::default();
         let mut following = lines.follow();
-        lines.record(7, "INFO", fields(&"é".repeat(LONGEST)));
+        lines.record(7, "INFO", fields(&"é".repeat(MAX_FIELD_BYTES)));
         let line: Value = serde_json::from_str(&following.try_recv().unwrap()).unwrap();
         let text = line["fields"]["decision"].as_str().unwrap();
-        assert!(text.ends_with("é…") && text.len() < LONGEST + 5);
+        assert!(text.ends_with("é…") && text.len() < MAX_FIELD_BYTES + 5);
         assert_eq!((&line["at"], &line["level"]), (&json!(7), &json!("INFO")));
     }
 }

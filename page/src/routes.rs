@@ -39,6 +39,7 @@ pub(crate) fn router(shared: Shared) -> Router {
         .route("/page/events", get(answers::events))
         .route("/page/reconciles", get(answers::reconciles))
         .route("/page/service/{namespace}/{name}", get(answers::service))
+        .route("/page/timeline/{namespace}/{name}", get(answers::timeline))
         .route("/page/object/{resource}/{*name}", get(answers::object))
         .route("/page/explain/{kind}/{*name}", get(answers::explain))
         .route("/page/findings", get(answers::findings))

@@ -139,6 +139,11 @@ const GOOD: (&str, &str) = ("authorization", "Bearer good");
 #[case(Method::GET, "/page/service/demo/hello", &[], 401)]
 #[case(Method::GET, "/page/object/services/demo/hello", &[], 401)]
 #[case(Method::GET, "/page/link", &[], 401)]
+#[case(Method::GET, "/page/timeline/demo/hello", &[], 401)]
+#[case(Method::GET, "/page/timeline/demo/hello", &[("sec-fetch-site", "cross-site"), GOOD], 403)]
+#[case(Method::GET, "/page/timeline/demo/hello", &[GOOD], 200)]
+#[case(Method::GET, "/page/timeline/demo/a%2Fb", &[GOOD], 400)]
+#[case(Method::GET, "/page/timeline/demo/hello?start=2&end=1", &[GOOD], 400)]
 #[case(Method::GET, "/page/session", &[], 401)]
 #[case(Method::GET, "/page/data", &[("authorization", "Bearer bad")], 401)]
 #[case(Method::GET, "/page/data", &[GOOD], 200)]
@@ -267,6 +272,8 @@ async fn log_lines_are_pushed_to_viewers() {
     assert!(pushed.contains("event: reconciles") && pushed.contains("\"writes\":1"), "{pushed}");
     let (_, lines) = get(&page, "/page/reconciles?after=1", &[GOOD]).await;
     assert_eq!(lines, json!([{"n": 2, "at": 2, "level": "INFO", "fields": {"writes": 2}}]));
+    let (_, lines) = get(&page, "/page/reconciles?through=1", &[GOOD]).await;
+    assert_eq!(lines, json!([{"n": 1, "at": 1, "level": "INFO", "fields": {"writes": 1}}]));
 }
 
 #[tokio::test]

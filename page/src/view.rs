@@ -2,9 +2,42 @@
 
 use serde::Serialize;
 use serde_json::Value;
+use service_client::keys::{MIRROR_MANAGER, SLICE_MANAGER};
 
 use crate::kinds::{Endpoint, Kind, Slice, key_of};
 use crate::redact;
+
+/// The most endpoints that the API accepts in one slice.
+const API_LIMIT: usize = 1000;
+
+/// The most endpoints that the controllers put into one EndpointSlice. The web UI draws slices to this scale.
+#[derive(Debug, Clone, Copy)]
+pub struct SliceLimits {
+    selected: usize,
+    mirrored: usize,
+}
+
+impl SliceLimits {
+    /// The limits for the slices of Services with a selector, and for slices that mirror Endpoints.
+    #[must_use]
+    pub const fn new(selected: usize, mirrored: usize) -> Self {
+        Self { selected, mirrored }
+    }
+
+    fn of(self, manager: Option<&str>) -> usize {
+        match manager {
+            Some(SLICE_MANAGER) => self.selected,
+            Some(MIRROR_MANAGER) => self.mirrored,
+            _ => API_LIMIT,
+        }
+    }
+}
+
+impl Default for SliceLimits {
+    fn default() -> Self {
+        Self::new(100, API_LIMIT)
+    }
+}
 
 /// A Service and its slices.
 #[derive(Debug, Serialize)]
@@ -20,6 +53,8 @@ struct SliceView {
     family: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     manager: Option<String>,
+    /// The most endpoints that the slice can hold.
+    limit: usize,
     ports: Value,
     endpoints: Vec<EndpointView>,
     version: String,
@@ -46,15 +81,16 @@ struct EndpointView {
 }
 
 /// Builds the view. The slices are sorted by name.
-pub(crate) fn service(object: Option<Value>, mut slices: Vec<Slice>) -> ServiceView {
+pub(crate) fn service(object: Option<Value>, mut slices: Vec<Slice>, limits: SliceLimits) -> ServiceView {
     slices.sort_by_cached_key(|slice| key_of(&slice.metadata));
     let object = object.map(|object| redact::visible(Kind::Services.name(), object));
-    ServiceView { object, slices: slices.into_iter().map(slice).collect() }
+    ServiceView { object, slices: slices.into_iter().map(|one| slice(one, limits)).collect() }
 }
 
-fn slice(slice: Slice) -> SliceView {
+fn slice(slice: Slice, limits: SliceLimits) -> SliceView {
     SliceView {
         manager: slice.manager().map(str::to_owned),
+        limit: limits.of(slice.manager()),
         ports: serde_json::to_value(&slice.ports).unwrap_or_default(),
         endpoints: slice.endpoints.into_iter().map(endpoint).collect(),
         name: slice.metadata.name.unwrap_or_default(),
@@ -101,10 +137,11 @@ mod tests {
         });
         let slices = [later, first].map(|slice| serde_json::from_value(slice).unwrap());
         let object = json!({"metadata": {"name": "hello", "managedFields": []}});
-        let view = serde_json::to_value(service(Some(object), slices.into())).unwrap();
+        let view =
+            serde_json::to_value(service(Some(object), slices.into(), SliceLimits::new(7, 9))).unwrap();
         assert_eq!(view["object"], json!({"metadata": {"name": "hello"}}));
         let expected = json!({
-            "name": "a", "family": "IPv4", "manager": "endpointslice-controller.k8s.io", "version": "9",
+            "name": "a", "family": "IPv4", "manager": "endpointslice-controller.k8s.io", "version": "9", "limit": 7,
             "ports": [{"name": "http", "protocol": "TCP", "port": 80}],
             "endpoints": [
                 {"address": "10.0.0.1", "condition": "ready", "zone": "a", "node": "n1", "target": "demo/p", "zones": ["b"], "nodes": ["n2"]},
@@ -113,5 +150,6 @@ mod tests {
         });
         assert_eq!(view["slices"][0], expected);
         assert_eq!(view["slices"][1]["name"], "b");
+        assert_eq!(view["slices"][1]["limit"], API_LIMIT, "only the API limits a custom slice");
     }
 }

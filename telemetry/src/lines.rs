@@ -1,4 +1,4 @@
-//! Captures the controllers' log lines about reconciles for the web UI, regardless of the log level.
+//! Captures the log lines about reconciles, allocations and leader election for the web UI, regardless of the log level.
 
 use serde_json::{Map, Value};
 use service_page::Reconciles;
@@ -14,37 +14,37 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-/// The prefix of the controllers' log targets.
-const CONTROLLERS: &str = "service_controllers";
-/// A line about a reconcile has this field.
-const CONTROLLER: &str = "controller";
+/// The prefix of this project's log targets.
+const OWN_TARGETS: &str = "service_";
+/// The web UI shows the lines that have one of these fields. The lab's allocator logs a `service` but no `controller`.
+const SHOWN_FIELDS: [&str; 3] = ["controller", "service", "lease"];
 
-/// Returns the layer that passes the lines about reconciles to the web UI.
+/// Returns the layer that passes lines to the web UI.
 pub(crate) fn layer<S>(reconciles: Reconciles) -> impl Layer<S> + Send + Sync
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    Taker(reconciles).with_filter(Wanted)
+    Recorder(reconciles).with_filter(ShownLines)
 }
 
-/// Whether a callsite logs lines about reconciles.
-fn is_about_reconciles(metadata: &Metadata<'_>) -> bool {
+/// Whether the web UI shows the lines of a callsite.
+fn is_shown(metadata: &Metadata<'_>) -> bool {
     metadata.is_event()
         && *metadata.level() <= Level::INFO
-        && metadata.target().starts_with(CONTROLLERS)
-        && metadata.fields().field(CONTROLLER).is_some()
+        && metadata.target().starts_with(OWN_TARGETS)
+        && SHOWN_FIELDS.iter().any(|name| metadata.fields().field(name).is_some())
 }
 
-/// A filter that passes only the lines about reconciles to the layer, regardless of the log level.
-struct Wanted;
+/// A filter that passes the lines that the web UI shows, regardless of the log level.
+struct ShownLines;
 
-impl<S> Filter<S> for Wanted {
+impl<S> Filter<S> for ShownLines {
     fn enabled(&self, metadata: &Metadata<'_>, _: &Context<'_, S>) -> bool {
-        is_about_reconciles(metadata)
+        is_shown(metadata)
     }
 
     fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if is_about_reconciles(metadata) { Interest::always() } else { Interest::never() }
+        if is_shown(metadata) { Interest::always() } else { Interest::never() }
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -52,9 +52,9 @@ impl<S> Filter<S> for Wanted {
     }
 }
 
-struct Taker(Reconciles);
+struct Recorder(Reconciles);
 
-impl<S: Subscriber> Layer<S> for Taker {
+impl<S: Subscriber> Layer<S> for Recorder {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_about_reconciles_are_captured_at_any_log_level() {
+    fn reconciles_allocations_and_elections_are_captured_at_any_log_level() {
         let (reconciles, quiet) = (Reconciles::default(), fmt::layer().with_filter(LevelFilter::OFF));
         let subscriber = tracing_subscriber::registry().with(quiet).with(layer(reconciles.clone()));
         tracing::subscriber::with_default(subscriber, || {
@@ -113,9 +113,16 @@ mod tests {
             tracing::debug!(target: "service_controllers::report", controller = "c", "quiet");
             tracing::info!(target: "service_controllers::runtime", "caches are filled");
             tracing::info!(target: "hyper", controller = "c", "another");
+            tracing::info!(target: "service_lab_apiserver::registry", service = "web", "rejected a Service");
+            tracing::info!(target: "service_controllers_runtime::lease", lease = "l", "leading");
         });
         let kept: Value = serde_json::from_str(&reconciles.since(0)).unwrap();
         let fields: Vec<&Value> = kept.as_array().unwrap().iter().map(|line| &line["fields"]).collect();
-        assert_eq!(fields, [&serde_json::json!({"controller": "c", "writes": 2, "message": "wrote slices"})]);
+        let expected = [
+            &serde_json::json!({"controller": "c", "writes": 2, "message": "wrote slices"}),
+            &serde_json::json!({"service": "web", "message": "rejected a Service"}),
+            &serde_json::json!({"lease": "l", "message": "leading"}),
+        ];
+        assert_eq!(fields, expected);
     }
 }

@@ -205,7 +205,8 @@ fn page(
     };
     let holders = Arc::new(page::HoldersOf(bound.token().clone()));
     let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
-    Page::new(client, holders, Some(Arc::new(explains)), reconciles, settings)
+    let limits = page::slice_limits(&args.sync);
+    Page::with_slice_limits(client, holders, Some(Arc::new(explains)), reconciles, settings, limits)
 }
 
 /// Returns a future that runs the enabled controllers of the Service control plane until the server shuts down.

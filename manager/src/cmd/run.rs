@@ -96,7 +96,8 @@ pub(super) async fn run(
         };
         let reviewed = Arc::new(page::Reviewed(Arc::clone(&access)));
         let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
-        Page::new(client.clone(), reviewed, Some(Arc::new(explains)), reconciles, settings)
+        let limits = page::slice_limits(&args.sync);
+        Page::with_slice_limits(client.clone(), reviewed, Some(Arc::new(explains)), reconciles, settings, limits)
     });
     let shown = Shown {
         readiness: settings.readiness.clone(),

@@ -185,8 +185,8 @@ store.addEventListener("change", (event) => {
   tellTrouble();
   if (shown?.instance.concerns(event.detail)) shown.instance.update();
 });
-store.addEventListener("lines", () => {
-  if (shown?.view.name === "reconciles") shown.instance.update();
+store.addEventListener("lines", (event) => {
+  if (shown?.instance.concernsLines?.(event.detail)) shown.instance.update();
 });
 store.addEventListener("signedout", (event) => {
   if (!document.getElementById("token")) signIn(event.detail.message);

@@ -21,9 +21,10 @@ function viewOf(kind, ns, name) {
 
 /** An object's name, as a link if the object has a view. */
 export function objectLink(kind, ns, name) {
-  const text = [ns && h("span", { class: "muted" }, `${ns}/`), name];
+  // In a list, the namespace is shortened before the name.
+  const text = [ns && h("span", { class: "muted" }, ns), h("span", { class: "object-name" }, ns && h("span", { class: "muted" }, "/"), name)];
   const view = viewOf(kind, ns, name);
-  return view ? h("a", { href: view, class: "object" }, text) : h("span", { class: "object" }, text);
+  return h(view ? "a" : "span", { href: view, class: "object", title: ns ? `${ns}/${name}` : name }, text);
 }
 
 /** A button that opens the explanation of an object. */
@@ -44,15 +45,22 @@ class Drawer {
     this.title.id = "explained-title";
   }
 
-  async open(kind, ns, name) {
-    const path = ns ? `${encodeURIComponent(ns)}/${encodeURIComponent(name)}` : encodeURIComponent(name);
-    const told = Symbol("told");
-    this.told = told;
-    set(this.title, `${NAMES[kind] ?? kind} `, h("span", { class: "mono" }, ns ? `${ns}/${name}` : name));
-    set(this.content);
-    this.status.textContent = "Loading…";
+  /** Opens the drawer, and cancels an explanation that is still loading. */
+  show(title, content) {
+    this.told = null;
+    set(this.title, title);
+    set(this.content, content);
+    this.status.textContent = "";
     if (!this.dialog.open) this.dialog.showModal();
     this.title.focus();
+  }
+
+  async open(kind, ns, name) {
+    const path = ns ? `${encodeURIComponent(ns)}/${encodeURIComponent(name)}` : encodeURIComponent(name);
+    this.show([`${NAMES[kind] ?? kind} `, h("span", { class: "mono" }, ns ? `${ns}/${name}` : name)], null);
+    const told = Symbol("told");
+    this.told = told;
+    this.status.textContent = "Loading…";
     try {
       const explained = await this.#explanation(kind, path);
       if (this.told !== told) return;
@@ -80,6 +88,11 @@ export function install(parent, can) {
 /** Opens the drawer for an object. */
 export function explain(kind, ns, name) {
   drawer.open(kind, ns, name);
+}
+
+/** Opens the drawer with other content than an explanation. */
+export function showInDrawer(title, content) {
+  drawer.show(title, content);
 }
 
 /** Closes the drawer, for example when the view changes. */

@@ -398,16 +398,3 @@ export function servicesWithEndpoint(slices, text) {
   const canonical = formatAddress(address.family, address.number);
   return new Set([...slices.values()].filter((slice) => slice.service && slice.addresses.includes(canonical)).map((slice) => `${slice.ns}/${slice.service}`));
 }
-
-/** Counts the endpoints for each pair of an endpoint's zone (`from`) and a zone in its hints (`to`). */
-export function hintFlows(endpoints) {
-  const flows = new Map();
-  for (const endpoint of endpoints) {
-    for (const to of endpoint.zones ?? []) {
-      const from = endpoint.zone ?? "";
-      const key = JSON.stringify([from, to]);
-      flows.set(key, { from, to, count: (flows.get(key)?.count ?? 0) + 1 });
-    }
-  }
-  return [...flows.values()];
-}

@@ -20,6 +20,7 @@
  * @property {string} name
  * @property {string} family
  * @property {string} [manager]
+ * @property {number} limit The most endpoints that it can hold.
  * @property {{ name?: string, port?: number, protocol?: string }[]} ports
  * @property {Endpoint[]} endpoints
  *
@@ -61,9 +62,30 @@ const FINDING_STEPS = [
   ["slices", ["EndpointPortMismatch", "EndpointsDiffer", "HintsWithheld", "NamedPortMissing", "NoEndpoints"]],
   ["slices", ["NoEndpointsOfFamily", "NoPods", "OverCapacity", "SliceLabeledHeadless", "SlicesDiffer"]],
   ["pods", ["AllEndpointsUnhealthy", "EndpointUnhealthy", "ListensOnLoopback", "LocalPolicyDrops", "MixedBackends"]],
-  ["pods", ["NetworkPolicyBlocks", "NoReadyEndpoint", "NodeUnknown", "NotListening", "PodsNotReady", "PodsRestarting"]],
+  ["pods", ["NetworkPolicyBlocks", "NoReadyEndpoint", "NodeNotReady", "NodeUnknown", "NotListening", "PodsRestarting"]],
   ["pods", ["ProbePortMissing", "ProbePortNotDeclared", "ProtocolMismatch", "TargetPortNotDeclared", "WaitsForItself"]],
 ];
+
+/** The findings that describe the endpoints of one moment, so that any change of the slices can make them wrong. */
+const MOMENTARY_FINDINGS = [
+  ["AllEndpointsUnhealthy", "EndpointUnhealthy", "EndpointsDiffer", "HintsWithheld", "LocalPolicyDrops"],
+  ["NoEndpoints", "NoEndpointsOfFamily", "NoPods", "NoReadyEndpoint", "SlicesDiffer"],
+].flat();
+
+/**
+ * The findings to draw. The check lags behind the slices, and the picture must not contradict itself.
+ * @param {Finding[]} findings
+ * @param {boolean} areCurrent Whether the check has seen the slices that are drawn.
+ * @param {Finding | null} provisional The problem that follows from the drawn objects alone.
+ */
+export function drawnFindings(findings, areCurrent, provisional) {
+  // The picture marks each pod that is not ready.
+  const drawn = findings.filter((finding) => finding.code !== "PodsNotReady");
+  if (areCurrent) return drawn;
+  const lasting = drawn.filter((finding) => !MOMENTARY_FINDINGS.includes(finding.code ?? ""));
+  const isExplained = lasting.some((finding) => finding.severity === "Problem" || finding.code === provisional?.code);
+  return provisional && !isExplained ? [provisional, ...lasting] : lasting;
+}
 
 /** @param {Finding} finding @returns {Step} */
 export function stepOf(finding) {

@@ -50,6 +50,13 @@ export function conditionBar(counts) {
   return h("span", { class: "stack", "aria-hidden": "true" }, segments);
 }
 
+/** A bar whose full length is the limit, and which the endpoints fill. @param {Counts} counts @param {number} limit */
+function capacityBar(counts, limit) {
+  const bar = conditionBar(counts);
+  bar.style.width = `${Math.min(100, (100 * total(counts)) / limit)}%`;
+  return h("span", { class: "capacity" }, total(counts) > 0 && bar);
+}
+
 /** @param {Counts} counts */
 export function readyText(counts) {
   return `${number(counts.ready)}/${number(total(counts))} ready`;
@@ -188,19 +195,20 @@ export function sliceCard(namespace, { key, slices, counts }) {
   if (why) why.dataset.key = `slice ${key}`;
   const tiles = slices.slice(0, MAX_SLICE_TILES).map((slice) => {
     const own = countsOf(slice.endpoints);
-    return h("span", {
-      class: `tile condition-${worst(own) ?? "terminating"}`,
-      title: `${slice.name}: ${readyText(own)}`,
-    });
+    const title = `${slice.name}: ${number(total(own))} of ${number(slice.limit)} endpoints, ${readyText(own)}`;
+    const fill = h("span", { class: `condition-${worst(own) ?? "terminating"}` });
+    fill.style.height = `${Math.min(100, (100 * total(own)) / slice.limit)}%`;
+    return h("span", { class: "slice-tile", title }, total(own) > 0 && fill);
   });
+  const limit = slices.reduce((sum, slice) => sum + slice.limit, 0);
   return h(
     "div",
     { class: "step slice", dataset: { step: "slices" } },
     h("div", { class: "head" }, h("h4", { class: "step-title" }, icon("slices"), first.family), why),
     value(slices.length === 1 ? first.name : count(slices.length, "slice")),
-    note(count(total(counts), "endpoint"), distinctPorts && ` · ${distinctPorts}`),
-    slices.length > 1 && h("p", { class: "tiles", "aria-hidden": "true" }, tiles),
-    total(counts) > 0 && h("p", { class: "step-counts" }, conditionBar(counts), readyText(counts)),
+    note([total(counts) > 0 && readyText(counts), distinctPorts].filter(Boolean).join(" · ")),
+    slices.length > 1 ? h("p", { class: "tiles", "aria-hidden": "true" }, tiles) : capacityBar(counts, limit),
+    note(`${number(total(counts))} of ${count(limit, "endpoint")}`),
   );
 }
 

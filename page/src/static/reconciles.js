@@ -1,11 +1,9 @@
-// A searchable list of the controllers' reconciles, newest first. Opening a line shows all of its fields.
+// A searchable list of this process's reconciles and allocations, newest first. Opening a line shows all of its fields.
 
 import { calmly, count, field, h, number, set } from "./dom.js";
-import { explainButton, objectLink, tree } from "./explain.js";
+import { explainButton, objectLink } from "./explain.js";
+import { decisionOf, timeButton } from "./lines.js";
 import { List } from "./list.js";
-
-/** Fields that have a column of their own. */
-const COLUMNS = new Set(["controller", "namespace", "service", "object", "trigger", "decision", "writes", "message"]);
 
 /** Returns the object that a log line is about, if its fields identify one. */
 function objectOf(fields) {
@@ -16,7 +14,9 @@ function objectOf(fields) {
   return fields.object ? { kind: null, ns: "", name: fields.object } : null;
 }
 
-const clock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit", second: "2-digit", fractionalSecondDigits: 3 });
+function keyOf(object) {
+  return object && `${object.ns}/${object.name}`;
+}
 
 /** The view of all lines. */
 export class ReconcilesView {
@@ -28,13 +28,11 @@ export class ReconcilesView {
     this.controller = h("select", { id: "controller-lines", onchange: () => this.#render() });
     this.pause = h("button", { type: "button", "aria-pressed": "false", onclick: () => this.#pause() }, "Pause");
     this.summary = h("p", { class: "muted" });
-    this.details = h("section", { class: "card", hidden: true, "aria-label": "Selected line" });
     this.list = new List(this.#columns(), { label: "Reconciles, newest first", empty: "No matching reconciles.", height: 46, narrow: 140, class: "lines-list" });
     this.element = h("div", null, h("h1", { tabindex: "-1" }, "Reconciles"), this.summary,
       h("section", { class: "card", "aria-label": "Lines" },
         h("div", { class: "find wide" }, field("Search", this.words), field("Controller", this.controller), this.pause),
-        this.list.element),
-      this.details);
+        this.list.element));
     this.update = calmly(200, () => this.#render());
   }
 
@@ -44,6 +42,10 @@ export class ReconcilesView {
 
   concerns() {
     return false;
+  }
+
+  concernsLines() {
+    return true;
   }
 
   show(route) {
@@ -64,22 +66,13 @@ export class ReconcilesView {
 
   #columns() {
     return [
-      { label: "Time", class: "mono", cell: ({ line }) => h("button", { type: "button", class: "link", "aria-label": `Details of the reconcile at ${clock.format(line.at)}`, onclick: () => this.#open(line) }, clock.format(line.at)) },
+      { label: "Time", cell: ({ line }) => timeButton(line) },
       { label: "Object", class: "wide", cell: ({ object }) => (object ? objectLink(object.kind, object.ns, object.name) : "") },
-      { label: "Decision", class: "wide two-lines", cell: ({ line }) => [line.level === "INFO" ? "" : h("span", { class: "problem" }, `${line.level} `), line.fields.decision ?? line.fields.message ?? ""] },
+      { label: "Decision", class: "wide two-lines", cell: ({ line }) => decisionOf(line) },
       { label: "Trigger", class: "two-lines", cell: ({ line }) => h("span", { title: line.fields.trigger ?? "" }, line.fields.trigger ?? "") },
       { label: "Controller", cell: ({ line }) => h("span", { class: "muted" }, (line.fields.controller ?? "").replace(/-controller$/, "")) },
       { label: "Why", class: "narrow", cell: ({ object }) => (object?.kind ? explainButton(object.kind, object.ns, object.name) : "") },
     ];
-  }
-
-  #open(line) {
-    const rest = Object.fromEntries(Object.entries(line.fields).filter(([name]) => !COLUMNS.has(name)));
-    const main = Object.fromEntries(Object.entries(line.fields).filter(([name]) => COLUMNS.has(name)));
-    this.details.hidden = false;
-    set(this.details, h("div", { class: "head" }, h("h2", { tabindex: "-1" }, `Line ${number(line.n)}`), h("button", { type: "button", onclick: () => { this.details.hidden = true; } }, "Close")),
-      tree({ time: new Date(line.at).toISOString(), level: line.level, ...main, ...rest }));
-    this.details.querySelector("h2").focus();
   }
 
   #render() {
@@ -92,12 +85,15 @@ export class ReconcilesView {
       this.controller.value = controllers.includes(chosen) ? chosen : "";
     }
     const words = this.words.value.toLowerCase().split(/\s+/).filter(Boolean);
+    for (const line of lines) line.row ??= { key: line.n, line, object: objectOf(line.fields) };
+    // The full name of a Service selects only that Service, and not those whose names begin with it.
+    const isService = (word) => this.store.rows.services.has(word) || lines.some((line) => keyOf(line.row.object) === word);
+    const tests = words.map((word) => (isService(word) ? (line) => keyOf(line.row.object) === word : (line) => line.text.includes(word)));
     const rows = [];
-    for (let at = lines.length - 1; at >= 0; at -= 1) {
-      const line = lines[at];
+    for (const line of lines.toReversed()) {
       if (this.controller.value && line.fields.controller !== this.controller.value) continue;
-      line.text ??= Object.values(line.fields).join(" ").toLowerCase() + ` ${line.fields.namespace ?? ""}/${line.fields.service ?? ""}`;
-      if (words.every((word) => line.text.includes(word))) rows.push(line.row ??= { key: line.n, line, object: objectOf(line.fields) });
+      line.text ??= `${Object.values(line.fields).join(" ").toLowerCase()} ${keyOf(line.row.object) ?? ""}`;
+      if (tests.every((test) => test(line))) rows.push(line.row);
     }
     set(this.summary, this.paused ? "Paused. " : "", rows.length === lines.length ? count(lines.length, "line") : `${number(rows.length)} shown of ${count(lines.length, "line")}`, ".");
     this.list.show(rows);

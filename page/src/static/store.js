@@ -37,6 +37,8 @@ export class Store extends EventTarget {
   #expiry = null;
   findingsError = null;
   checked = false;
+  /** The rows of the EndpointSlices when the last check began. */
+  checkedSlices = [];
 
   /** Opens the event stream. Its first event triggers a load of all rows. */
   start() {
@@ -71,6 +73,7 @@ export class Store extends EventTarget {
     [this.#stale, this.#checking] = [false, true];
     clearTimeout(this.#expiry);
     const byService = new Map();
+    const slices = [...this.rows.endpointslices.values()];
     try {
       for (const finding of (await ask("findings")).findings) {
         const key = `${finding.namespace}/${finding.name}`;
@@ -81,6 +84,7 @@ export class Store extends EventTarget {
       this.findingsError = error.message;
     }
     this.checked = this.findingsError === null;
+    this.checkedSlices = slices;
     [this.#findings, this.#checking] = [byService, false];
     this.#expiry = setTimeout(() => {
       this.#stale = true;

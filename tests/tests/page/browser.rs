@@ -97,10 +97,8 @@ async fn the_service_and_reconcile_views_show_live_changes() {
     viewer.until("document.querySelector('.services-list .list-body').textContent.includes('6/6')").await;
     viewer.picture("services-light").await;
     viewer.browser.run("document.querySelector('.services-list .object').click()").await.unwrap();
-    viewer.until("document.querySelectorAll('.flow-arrow').length === 3").await;
-    viewer.until_text(".slice", "6 endpoints").await;
-    let said = viewer.value("document.querySelector('.flow').getAttribute('aria-label')").await;
-    assert!(said.as_str().unwrap().contains("traffic from a to 2 endpoints in a"), "{said}");
+    viewer.until("document.querySelectorAll('.zone-card .hint').length === 3").await;
+    viewer.until_text(".slice", "6 of 100 endpoints").await;
     viewer.picture("service-light").await;
     viewer.browser.look(390, 844, true).await.unwrap();
     viewer.picture("service-narrow-dark").await;
@@ -114,14 +112,14 @@ async fn the_service_and_reconcile_views_show_live_changes() {
         .call("DELETE", "/api/v1/namespaces/default/pods/web-0?gracePeriodSeconds=0", &Value::Null)
         .await
         .unwrap();
-    viewer.until("document.querySelector('.slice').textContent.includes('5 endpoints')").await;
+    viewer.until("document.querySelector('.slice').textContent.includes('5 of 100 endpoints')").await;
     viewer.go("#/reconciles?search=default%2Fweb+endpointslice").await;
     viewer.until("document.querySelectorAll('.lines-list .list-body .list-row').length > 0").await;
     viewer.picture("reconciles-light").await;
     viewer.browser.run("document.querySelector('.lines-list .list-body button').click()").await.unwrap();
     viewer
         .until(
-            "document.querySelector('[aria-label=\"Selected line\"]').textContent.includes('endpointslice')",
+            "document.querySelector('dialog[open] [aria-label=\"Selected line\"]').textContent.includes('endpointslice')",
         )
         .await;
     viewer.end().await;
@@ -234,7 +232,7 @@ async fn a_user_without_a_session_is_asked_for_a_token() {
     viewer.until_text("h1", "default/web%2").await;
     // The server rejects the requests before the sign-in, and the invalid name. That response may arrive at any time.
     let is_invalid_name =
-        |complaint: &str| complaint.contains("/web%252 ") && complaint.contains("status of 400");
+        |complaint: &str| complaint.contains("/web%252") && complaint.contains("status of 400");
     viewer.end_despite(|complaint| complaint.contains("status of 401") || is_invalid_name(complaint)).await;
 }
 

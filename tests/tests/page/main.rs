@@ -7,4 +7,5 @@ mod permissions;
 mod request_path;
 mod routes;
 mod secrets;
+mod timeline;
 mod viewer;

@@ -4,12 +4,11 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_tests::servers::lab::SERVICES;
 
-use crate::viewer::{Host, Viewer};
+use crate::viewer::{FITS_WINDOW, Host, Viewer};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
-const FITS_WINDOW: &str = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
 
 fn template(version: &str) -> Value {
     let container =
@@ -104,6 +103,33 @@ async fn the_path_follows_a_rollout_and_breaks_where_the_fault_is(#[case] host: 
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
+async fn slices_are_drawn_to_their_limit_and_no_finding_contradicts_the_pods() {
+    let viewer = Viewer::start(&["--nodes=1", "--max-endpoints-per-slice=4"]).await;
+    viewer.browser.look(1400, 900, false).await.unwrap();
+    viewer.create("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
+    viewer.create_pod("web-0", &json!({"lab.service-controller-manager.io/never-ready": "true"})).await;
+    viewer.open().await;
+    viewer.go("#/service/default/web").await;
+    viewer.until_text(".request-path", "The only pod, web-0, is not ready").await;
+    let observe = "const path = document.querySelector('.request-path'); window.contradictions = []; \
+        new MutationObserver(() => { \
+            if (path.querySelector('.pod.ready') && /NoReadyEndpoint|PodsNotReady/.test(path.textContent)) \
+                contradictions.push(path.textContent); \
+        }).observe(path, { childList: true, subtree: true })";
+    viewer.browser.run(observe).await.unwrap();
+    for index in 1..5 {
+        viewer.create_pod(&format!("web-{index}"), &json!({})).await;
+    }
+    viewer.until("document.querySelectorAll('.pod.ready').length === 4").await;
+    let bars = "[...document.querySelectorAll('.capacity')].map((bar) => \
+        [Math.round(100 * bar.firstChild.offsetWidth / bar.offsetWidth), bar.nextSibling.textContent]).sort()";
+    assert_eq!(viewer.value(bars).await, json!([[100, "4 of 4 endpoints"], [25, "1 of 4 endpoints"]]));
+    assert_eq!(viewer.value("contradictions").await, json!([]));
+    viewer.end().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn five_thousand_endpoints_fit_a_screen_and_one_bad_one_stands_out() {
     let viewer = Viewer::start(&[]).await;
     viewer.browser.look(1400, 900, true).await.unwrap();
@@ -122,7 +148,8 @@ async fn five_thousand_endpoints_fit_a_screen_and_one_bad_one_stands_out() {
     }
     viewer.open().await;
     viewer.go("#/service/default/big").await;
-    viewer.until_text(".slice", "50 slices5,000 endpoints").await;
+    viewer.until_text(".slice", "50 slices4,999/5,000 ready").await;
+    viewer.until_text(".slice", "5,000 of 50,000 endpoints").await;
     viewer.picture("path-large-dark").await;
     let height = viewer.value("document.querySelector('.stages').offsetHeight").await;
     assert!(height.as_u64().unwrap() < 900, "{height}");

@@ -210,6 +210,7 @@ async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
                 "icon.svg",
                 "findings",
                 "reconciles?after=0",
+                "timeline/default/kubernetes",
                 "link",
                 "explain/service/default/kubernetes",
                 "explain/servicecidr/kubernetes",

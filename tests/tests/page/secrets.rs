@@ -14,9 +14,10 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const OWN_GROUP: &str = "service-control-plane.io/v1alpha1";
 
 /// Each route with data, and a part of its response which shows that it has read the objects.
-const ROUTES: [(&str, &str); 21] = [
+const ROUTES: [(&str, &str); 22] = [
     ("data", "10.96.0.77"),
     ("reconciles", "web-1"),
+    ("timeline/default/web", "web-1"),
     ("findings", "ClientPortMismatch"),
     ("service/default/web", "10.1.0.5"),
     ("explain/service/default/web", "RunContainerError"),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::{Value, json};
 use service_tests::{
     cli::browser::{self, Browser},
     servers::{
@@ -16,6 +16,9 @@ use service_tests::{
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
+pub(crate) const FITS_WINDOW: &str =
+    "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
 
 /// The command that runs the endpoint controllers and serves the web UI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +112,13 @@ impl Viewer {
 
     pub(crate) async fn create(&self, name: &str, spec: &Value) {
         self.send("POST", SERVICES, &service(name, spec)).await;
+    }
+
+    /// Creates a pod with the label `app=web`.
+    pub(crate) async fn create_pod(&self, name: &str, annotations: &Value) {
+        let pod = json!({"metadata": {"name": name, "labels": {"app": "web"}, "annotations": annotations},
+            "spec": {"containers": [{"name": "c", "image": "x"}]}});
+        self.send("POST", PODS, &pod).await;
     }
 
     /// Checks that the browser logged no errors, and stops everything.

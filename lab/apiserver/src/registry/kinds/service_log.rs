@@ -60,7 +60,7 @@ pub(super) fn log(allocations: &[Allocated]) {
 
 /// Logs one line for each value that a Service has released. `service` is the version that still had the values.
 pub(super) fn log_releases(service: &serde_json::Value, values: &BTreeSet<Value>) {
-    if values.is_empty() || !tracing::enabled!(tracing::Level::INFO) {
+    if values.is_empty() {
         return;
     }
     // The allocator has already decoded this object to find the values.

@@ -1,0 +1,184 @@
+// @ts-check
+// Draws a timeline that the server has computed. It decides only where things go on the screen.
+
+import { count, h, number } from "./dom.js";
+import { clock, preciseClock } from "./lines.js";
+
+/**
+ * @typedef {{ start: number, end: number }} Period
+ * @typedef {"ready" | "notReady" | "terminating" | "unknown"} State
+ * @typedef {{ at: number, kind: keyof typeof KINDS, summary: string, lines: number[] }} Change
+ * @typedef {{ family?: string, spans: (Period & { value: { ready: number, total: number } | null })[] }} ReadyCount
+ * @typedef {{ name: string, node?: string, reason?: string, spans: (Period & { value: State })[] }} Row
+ * @typedef {Period & { description: string, ending: string }} Outage
+ * @typedef {Period & { ready: ReadyCount[], rows: Row[], changes: Change[], outages: Outage[] }} Timeline
+ * @typedef {{ at: number, lane: string, changes: Change[], lines: number[] }} Mark Changes that share a place.
+ */
+
+const STATES = { ready: "ready", notReady: "not ready", terminating: "terminating", unknown: "unknown" };
+/** The kinds of change, from the most ordinary. A mark has the symbol of the least ordinary kind in it. */
+const KINDS = {
+  endpoints: { symbol: "●", label: "endpoints changed" },
+  service: { symbol: "■", label: "Service changed" },
+  allocation: { symbol: "◆", label: "allocation" },
+  warning: { symbol: "▲", label: "warning" },
+  refusal: { symbol: "✕", label: "rejected" },
+};
+const MARK_PIXELS = 16;
+const TICK_PIXELS = 80;
+const DIGIT_PIXELS = 8;
+const TICK_SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200];
+const DAY = 86_400_000;
+const calendar = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+
+export function legend() {
+  const states = Object.entries(STATES).map(([state, label]) => [h("span", { class: `span ${state}` }), label]);
+  const kinds = Object.entries(KINDS).map(([kind, { symbol, label }]) => [h("span", { class: kind }, symbol), label]);
+  const items = [...states, ...kinds].map((item) => h("li", null, item));
+  return h("ul", { class: "legend" }, items);
+}
+
+/** Draws a timeline on tracks that are `width` pixels wide. */
+export class Chart {
+  /** @param {Timeline} timeline @param {number} width */
+  constructor(timeline, width) {
+    this.timeline = timeline;
+    this.width = width;
+    this.length = Math.max(1, timeline.end - timeline.start);
+    this.marks = this.#marks();
+  }
+
+  /** @param {Mark | undefined} selected @param {(mark: Mark) => void} select */
+  draw(selected, select) {
+    const { ready, rows, outages } = this.timeline;
+    const markLanes = ["Service", "EndpointSlices"].map((name) => {
+      const marks = this.marks.filter((mark) => mark.lane === name);
+      const buttons = marks.map((mark) => this.#markButton(mark, selected, select));
+      return lane("marks", name, buttons);
+    });
+    const ticks = this.#ticks();
+    const overlay = [
+      ticks.map(({ at }) => this.#place(h("span", { class: "grid-line" }), at)),
+      outages.map(({ start, end }) => this.#place(h("span", { class: "outage-band" }), start, end)),
+      selected && this.#place(h("span", { class: "cursor" }), selected.at),
+    ];
+    const labels = ticks.map(({ at, text }) => this.#place(h("span", { class: "tick" }, text), at));
+    return [
+      h("div", { class: "overlay" }, overlay),
+      lane("axis", "", labels),
+      markLanes,
+      ready.map((family) => this.#countLane(family)),
+      rows.map((row) => this.#endpointLane(row)),
+    ];
+  }
+
+  /** The mark that is nearest to a share of the track's width. @param {number} share */
+  markNear(share) {
+    const at = this.timeline.start + share * this.length;
+    return this.marks.toSorted((a, b) => Math.abs(a.at - at) - Math.abs(b.at - at))[0];
+  }
+
+  /** @param {number} milliseconds */
+  #pixels(milliseconds) {
+    return (milliseconds / this.length) * this.width;
+  }
+
+  /** Positions an element. The style sheet gives the shortest period a visible width. */
+  #place(/** @type {HTMLElement} */ element, /** @type {number} */ start, end = start) {
+    /** @param {number} at */
+    const percent = (at) => 100 * Math.min(1, Math.max(0, (at - this.timeline.start) / this.length));
+    element.style.left = `${percent(start)}%`;
+    if (end > start) element.style.width = `${percent(end) - percent(start)}%`;
+    return element;
+  }
+
+  /** Merges the changes whose marks would overlap. */
+  #marks() {
+    /** @type {Mark[]} */
+    const marks = [];
+    for (const change of this.timeline.changes) {
+      const lane = change.kind === "endpoints" ? "EndpointSlices" : "Service";
+      let mark = marks.findLast((other) => other.lane === lane);
+      if (!mark || this.#pixels(change.at - mark.at) >= MARK_PIXELS) {
+        mark = { at: change.at, lane, changes: [], lines: [] };
+        marks.push(mark);
+      }
+      mark.changes.push(change);
+      mark.lines.push(...change.lines);
+    }
+    return marks;
+  }
+
+  /** @param {Mark} mark @param {Mark | undefined} selected @param {(mark: Mark) => void} select */
+  #markButton(mark, selected, select) {
+    const order = Object.keys(KINDS);
+    const [{ kind, summary }] = mark.changes.toSorted((a, b) => order.indexOf(b.kind) - order.indexOf(a.kind));
+    const others = mark.changes.length > 1 ? `, and ${count(mark.changes.length - 1, "more change")}` : "";
+    const label = `${preciseClock.format(mark.at)} ${summary}${others}`;
+    const properties = {
+      type: "button",
+      class: `mark ${kind}`,
+      title: label,
+      "aria-label": label,
+      "aria-pressed": String(mark === selected),
+      // All marks together are one stop for the Tab key.
+      tabindex: mark === (selected ?? this.marks.at(-1)) ? "0" : "-1",
+      dataset: { key: "mark" },
+      onclick: () => select(mark),
+    };
+    return this.#place(h("button", properties, KINDS[kind].symbol), mark.at);
+  }
+
+  /** Round local times, as many as fit. */
+  #ticks() {
+    const { start, end } = this.timeline;
+    const shortest = (this.length * TICK_PIXELS) / this.width;
+    const seconds = TICK_SECONDS.find((step) => step * 1000 >= shortest);
+    const step = seconds ? seconds * 1000 : Math.ceil(shortest / DAY) * DAY;
+    const midnight = new Date(start).setHours(0, 0, 0, 0);
+    const ticks = [];
+    for (let at = midnight + Math.ceil((start - midnight) / step) * step; at <= end; at += step) {
+      ticks.push({ at, text: (new Date(at).setHours(0, 0, 0, 0) === at ? calendar : clock).format(at) });
+    }
+    return ticks.length > 0 ? ticks : [{ at: start, text: clock.format(start) }];
+  }
+
+  /** @param {Period} period @param {string} classes @param {string} description @param {string} [text] */
+  #span({ start, end }, classes, description, text = "") {
+    const title = `${description}, ${preciseClock.format(start)} to ${preciseClock.format(end)}`;
+    const fits = this.#pixels(end - start) >= (text.length + 0.5) * DIGIT_PIXELS;
+    const content = text && fits && h("span", null, text);
+    return this.#place(h("span", { class: `span ${classes}`, title }, content), start, end);
+  }
+
+  /** @param {ReadyCount} family */
+  #countLane({ family, spans }) {
+    const highest = Math.max(1, ...spans.map(({ value }) => value?.ready ?? 0));
+    const bars = spans.map((span) => {
+      if (!span.value) return this.#span(span, "unknown", "unknown", "?");
+      const { ready, total } = span.value;
+      const description = `${number(ready)} of ${number(total)} ready`;
+      const bar = this.#span(span, ready > 0 ? "level" : "zero", description, number(ready));
+      bar.style.setProperty("--level", String(ready / highest));
+      return bar;
+    });
+    return lane("count", family ? `Ready, ${family}` : "Ready", bars);
+  }
+
+  /** @param {Row} row */
+  #endpointLane({ name, node, reason, spans }) {
+    const bars = spans.map((span) => this.#span(span, span.value, STATES[span.value]));
+    const title = [name, node && `on ${node}`, reason && `(${reason})`].filter(Boolean).join(" ");
+    const label = [h("span", { title }, h("bdi", null, name)), reason && h("small", { title }, reason)];
+    const element = lane("endpoint", label, bars);
+    element.role = "img";
+    element.ariaLabel = `${title}: ${spans.map((span) => STATES[span.value]).join(", then ")}`;
+    return element;
+  }
+}
+
+/** @param {string} kind @param {unknown} label @param {unknown} content @returns {HTMLElement} */
+function lane(kind, label, content) {
+  const name = h("div", { class: "lane-name" }, label);
+  return h("div", { class: `lane ${kind}` }, name, h("div", { class: "track" }, content));
+}
