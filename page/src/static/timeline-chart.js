@@ -154,11 +154,18 @@ export class Chart {
   /** @param {ReadyCount} family */
   #countLane({ family, spans }) {
     const highest = Math.max(1, ...spans.map(({ value }) => value?.ready ?? 0));
-    const bars = spans.map((span) => {
+    // Spans that differ only in their total are one step.
+    /** @type {ReadyCount["spans"]} */
+    const steps = [];
+    for (const span of spans) {
+      const last = steps.at(-1);
+      if (last?.end === span.start && last.value?.ready === span.value?.ready) last.end = span.end;
+      else steps.push({ ...span });
+    }
+    const bars = steps.map((span) => {
       if (!span.value) return this.#span(span, "unknown", "unknown", "?");
-      const { ready, total } = span.value;
-      const description = `${number(ready)} of ${number(total)} ready`;
-      const bar = this.#span(span, ready > 0 ? "level" : "zero", description, number(ready));
+      const { ready } = span.value;
+      const bar = this.#span(span, ready > 0 ? "level" : "zero", `${number(ready)} ready`, number(ready));
       bar.style.setProperty("--level", String(ready / highest));
       return bar;
     });

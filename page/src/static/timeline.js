@@ -134,6 +134,7 @@ export class TimelineCard {
   #drawLines(recent) {
     this.log.hidden = recent.length === 0;
     this.deselect.hidden = !this.#selection;
+    this.lines.classList.toggle("latest", !this.#selection);
     if (!this.#selection) {
       this.linesTitle.textContent = "Latest log lines";
       set(this.lines, recent.toReversed().map(lineItem));
