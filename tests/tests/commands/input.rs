@@ -144,11 +144,12 @@ spec:
   reservations: [{address: 10.96.0.128, namespace: shop, name: till}, {nodePort: 32000, namespace: shop, name: till}]
 status:
   conditions: [{type: Ready, status: 'True', reason: InUse, message: '', lastTransitionTime: '2026-01-01T00:00:00Z'}]
-  coolingDown: [{value: 10.96.0.129, service: shop/old, since: 9000000000}]
+  coolingDown: [{value: 10.96.0.129, service: shop/old, since: NOW}]
 ";
 
 fn with_pool() -> String {
-    [&CIDR.replace("main", "kubernetes"), WEB, POOL].concat()
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().to_string();
+    [&CIDR.replace("main", "kubernetes"), WEB, &POOL.replace("NOW", &now)].concat()
 }
 
 #[test]
