@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
+use service_allocators::ServiceKey;
 
 use super::LedgerCache;
 
@@ -14,13 +15,23 @@ static NO_LABELS: Labels = Labels::new();
 pub(super) struct Namespaces {
     pub(super) labels: HashMap<String, Labels>,
     /// The namespaces whose Services arrived before they did.
-    pub(super) awaited: BTreeSet<String>,
+    awaited: BTreeSet<String>,
 }
 
 impl LedgerCache {
     /// The labels of a namespace.
     pub fn labels(&self, namespace: &str) -> &BTreeMap<String, String> {
         self.namespaces.labels.get(namespace).unwrap_or(&NO_LABELS)
+    }
+
+    /// Records that a Service is cached without its namespace.
+    pub(super) fn await_namespace(&mut self, name: &str) {
+        // A namespace never arrives if the watch of namespaces is ahead and has already delivered its deletion.
+        if self.namespaces.awaited.len() > 2 * self.services.by_key.len() {
+            let in_use: HashSet<&str> = self.services.by_key.keys().map(ServiceKey::namespace).collect();
+            self.namespaces.awaited.retain(|name| in_use.contains(name.as_str()));
+        }
+        self.namespaces.awaited.insert(name.to_owned());
     }
 
     pub(crate) fn set_namespace(&mut self, name: String, labels: Labels) {
@@ -39,5 +50,28 @@ impl LedgerCache {
 
     pub(in crate::ledger) fn namespaces(&self) -> impl Iterator<Item = &str> {
         self.namespaces.labels.keys().map(String::as_str)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use service_allocators::PortSharing;
+
+    use super::*;
+
+    #[test]
+    fn a_namespace_that_never_arrives_is_awaited_only_while_it_has_services() {
+        let mut cache = LedgerCache::new("30000-32767".parse().unwrap(), PortSharing::WithinService);
+        let service = |namespace: &str| {
+            serde_json::from_value(json!({"metadata": {"namespace": namespace, "name": "web"}})).unwrap()
+        };
+        cache.set_service(&service("kept"), 0);
+        for namespace in (0..100).map(|number| format!("deleted-{number}")) {
+            cache.set_service(&service(&namespace), 0);
+            cache.remove_service(&ServiceKey::new(&namespace, "web"), 0);
+        }
+        let awaited = &cache.namespaces.awaited;
+        assert!(awaited.contains("kept") && awaited.len() < 10, "{awaited:?}");
     }
 }

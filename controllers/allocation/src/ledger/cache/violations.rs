@@ -51,7 +51,7 @@ impl LedgerCache {
 
     pub(super) fn recheck_service(&mut self, key: &ServiceKey, now: Seconds) {
         if self.service(key).is_some() && !self.namespaces.labels.contains_key(key.namespace()) {
-            self.namespaces.awaited.insert(key.namespace().to_owned());
+            self.await_namespace(key.namespace());
         }
         let Some(mut index) = self.violations.index.take() else { return };
         let found = self.violations_of(key, now);
