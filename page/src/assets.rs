@@ -94,7 +94,7 @@ mod tests {
         for asset in ASSETS {
             for part in asset.text.split("from \"./").skip(1) {
                 let name = part.split('"').next().unwrap_or_default();
-                assert!(find(name).is_some(), "{} asks for {name}", asset.name);
+                assert!(find(name).is_some(), "{} imports {name}", asset.name);
             }
         }
         let page = find("").unwrap().text;
@@ -103,7 +103,7 @@ mod tests {
         }
         assert!(
             !page.contains("style=") && !page.contains("<style") && !page.contains("onclick"),
-            "by the policy"
+            "the content security policy forbids inline styles and handlers"
         );
     }
 }

@@ -13,16 +13,16 @@
 #![cfg_attr(doc, doc(hidden))]
 
 mod access;
-mod answers;
 mod assets;
 mod findings;
 mod follow;
+mod handlers;
 mod history;
 mod kinds;
 mod live;
 mod reconciles;
 mod redact;
-mod refusal;
+mod rejection;
 mod routes;
 mod run;
 mod tables;
@@ -78,9 +78,9 @@ pub trait Explainer: Send + Sync + 'static {
 
     /// The findings for all Services, as `check -A -o json` prints them. Not supported by default.
     fn check(&self) -> Later<'_, Result<Value, Refused>> {
-        let refused =
+        let rejection =
             Refused { status: StatusCode::NOT_FOUND, message: "findings are not available".to_owned() };
-        Box::pin(std::future::ready(Err(refused)))
+        Box::pin(std::future::ready(Err(rejection)))
     }
 }
 

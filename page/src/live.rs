@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use crate::{follow, run::Run};
 
 /// How long changes are batched before they are sent to the browsers.
-const GATHER: Duration = Duration::from_millis(250);
+const BATCH_PERIOD: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent viewers.
-pub(crate) const MOST_VIEWERS: usize = 64;
+pub(crate) const MAX_VIEWERS: usize = 64;
 
 /// The number of viewers, the time of their last activity, and the current run.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Live {
     }
 
     /// Records a single request and returns the current run. It starts the watches if they are not running.
-    pub(crate) fn glance(self: &Arc<Self>) -> Arc<Run> {
+    pub(crate) fn touch(self: &Arc<Self>) -> Arc<Run> {
         let mut viewers = self.viewers.lock();
         viewers.last = Instant::now();
         if let Some(run) = &viewers.run {
@@ -54,14 +54,14 @@ impl Live {
     }
 
     /// Registers a viewer until the result is dropped. Returns `None` if there are too many viewers.
-    pub(crate) fn look(self: &Arc<Self>) -> Option<Look> {
-        let run = self.glance();
+    pub(crate) fn add_viewer(self: &Arc<Self>) -> Option<Viewer> {
+        let run = self.touch();
         let mut viewers = self.viewers.lock();
-        if viewers.count >= MOST_VIEWERS {
+        if viewers.count >= MAX_VIEWERS {
             return None;
         }
         viewers.count += 1;
-        Some(Look { live: Arc::clone(self), run })
+        Some(Viewer { live: Arc::clone(self), run })
     }
 
     /// Returns when the watches will stop unless another request arrives, or `None` while there is a viewer.
@@ -71,13 +71,13 @@ impl Live {
     }
 
     /// Ends the run if it has had no viewers for `linger`, and returns whether it did.
-    fn ends(&self) -> bool {
+    fn stop_if_idle(&self) -> bool {
         let mut viewers = self.viewers.lock();
-        let ends = viewers.count == 0 && viewers.last + self.linger <= Instant::now();
-        if ends {
+        let is_idle = viewers.count == 0 && viewers.last + self.linger <= Instant::now();
+        if is_idle {
             viewers.run = None;
         }
-        ends
+        is_idle
     }
 
     async fn work(self: Arc<Self>, run: Arc<Run>) {
@@ -88,12 +88,12 @@ impl Live {
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 () = &mut watches => break,
-                () = sleep_until(end) => if self.ends() {
+                () = sleep_until(end) => if self.stop_if_idle() {
                     break;
                 },
                 () = run.changed.notified() => {
-                    sleep(GATHER).await;
-                    run.tell();
+                    sleep(BATCH_PERIOD).await;
+                    run.publish();
                 }
             }
         }
@@ -102,13 +102,13 @@ impl Live {
 }
 
 /// A connected viewer.
-pub(crate) struct Look {
+pub(crate) struct Viewer {
     live: Arc<Live>,
     /// The run that the viewer reads.
     pub(crate) run: Arc<Run>,
 }
 
-impl Drop for Look {
+impl Drop for Viewer {
     fn drop(&mut self) {
         let mut viewers = self.live.viewers.lock();
         viewers.count -= 1;

@@ -15,9 +15,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 
 use crate::{
     Shared,
-    access::request::{self, Improper, KEY_HEADER},
-    answers, assets,
-    refusal::refuse,
+    access::request::{self, InvalidRequest, KEY_HEADER},
+    assets, handlers,
+    rejection::reject,
 };
 
 /// The content security policy. Scripts and styles load only from this origin, no request goes to another, the page cannot be framed, and
@@ -34,15 +34,15 @@ const HEADERS: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn router(shared: Shared) -> Router {
-    let looked_at = Router::new()
-        .route("/page/data", get(answers::data))
-        .route("/page/events", get(answers::events))
-        .route("/page/reconciles", get(answers::reconciles))
-        .route("/page/service/{namespace}/{name}", get(answers::service))
-        .route("/page/timeline/{namespace}/{name}", get(answers::timeline))
-        .route("/page/object/{resource}/{*name}", get(answers::object))
-        .route("/page/explain/{kind}/{*name}", get(answers::explain))
-        .route("/page/findings", get(answers::findings))
+    let protected = Router::new()
+        .route("/page/data", get(handlers::data))
+        .route("/page/events", get(handlers::events))
+        .route("/page/reconciles", get(handlers::reconciles))
+        .route("/page/service/{namespace}/{name}", get(handlers::service))
+        .route("/page/timeline/{namespace}/{name}", get(handlers::timeline))
+        .route("/page/object/{resource}/{*name}", get(handlers::object))
+        .route("/page/explain/{kind}/{*name}", get(handlers::explain))
+        .route("/page/findings", get(handlers::findings))
         .route("/page/link", get(link))
         .route_layer(middleware::from_fn_with_state(shared.clone(), guard));
     Router::new()
@@ -54,20 +54,20 @@ pub(crate) fn router(shared: Shared) -> Router {
         )
         .route("/page/session", get(session))
         .route("/page/session/end", get(end))
-        .merge(looked_at)
-        .fallback(|| async { refuse(StatusCode::NOT_FOUND, "not found") })
-        .layer(middleware::from_fn_with_state(shared.clone(), proper))
+        .merge(protected)
+        .fallback(|| async { reject(StatusCode::NOT_FOUND, "not found") })
+        .layer(middleware::from_fn_with_state(shared.clone(), validate))
         .with_state(shared)
 }
 
 /// Rejects requests with a disallowed method or host, and adds the security headers to every response.
-async fn proper(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+async fn validate(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     let (method, uri, headers) = (request.method(), request.uri(), request.headers());
     let mut response = match request::check_target(method, uri, headers, &shared.hosts) {
         Ok(()) => next.run(request).await,
-        Err(improper) => {
-            let mut response = refuse(improper.status(), &improper.to_string());
-            if improper == Improper::Method {
+        Err(invalid) => {
+            let mut response = reject(invalid.status(), &invalid.to_string());
+            if invalid == InvalidRequest::Method {
                 response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
             }
             response
@@ -83,13 +83,13 @@ async fn proper(State(shared): State<Shared>, request: Request, next: Next) -> R
 
 /// Rejects cross-origin and unauthorized requests.
 async fn guard(State(shared): State<Shared>, request: Request, next: Next) -> Response {
-    if let Err(improper) = request::check_origin(request.headers()) {
-        return refuse(improper.status(), &improper.to_string());
+    if let Err(invalid) = request::check_origin(request.headers()) {
+        return reject(invalid.status(), &invalid.to_string());
     }
     let token = token(&shared, request.uri(), request.headers());
     match shared.authority.may_look(token.as_deref()).await {
         Ok(()) => next.run(request).await,
-        Err(refused) => refuse(refused.status, &refused.message),
+        Err(rejection) => reject(rejection.status, &rejection.message),
     }
 }
 
@@ -104,28 +104,28 @@ fn token(shared: &Shared, uri: &Uri, headers: &HeaderMap) -> Option<String> {
 
 /// Starts a session for a request with a link's key or an authorized bearer token.
 async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
-    if let Err(improper) = request::check_origin(&headers) {
-        return refuse(improper.status(), &improper.to_string());
+    if let Err(invalid) = request::check_origin(&headers) {
+        return reject(invalid.status(), &invalid.to_string());
     }
     let key = headers.get(KEY_HEADER).and_then(|key| key.to_str().ok());
     let session = match (key, request::bearer(&headers)) {
         (Some(key), _) => match shared.sessions.lock().redeem(key, Instant::now()) {
             Some(session) => session,
             None => {
-                return refuse(
+                return reject(
                     StatusCode::UNAUTHORIZED,
                     "this link was already used or has expired: request a new one",
                 );
             }
         },
         (None, Some(token)) => {
-            if let Err(refused) = shared.authority.may_look(Some(token)).await {
-                return refuse(refused.status, &refused.message);
+            if let Err(rejection) = shared.authority.may_look(Some(token)).await {
+                return reject(rejection.status, &rejection.message);
             }
             shared.sessions.lock().begin(token, Instant::now())
         }
         (None, None) => {
-            return refuse(StatusCode::UNAUTHORIZED, "a link key or a bearer token is required");
+            return reject(StatusCode::UNAUTHORIZED, "a link key or a bearer token is required");
         }
     };
     cookie(&uri, &headers, Some(&session))
@@ -133,8 +133,8 @@ async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> 
 
 /// Ends the caller's session.
 async fn end(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
-    if let Err(improper) = request::check_origin(&headers) {
-        return refuse(improper.status(), &improper.to_string());
+    if let Err(invalid) = request::check_origin(&headers) {
+        return reject(invalid.status(), &invalid.to_string());
     }
     if let Some(session) = request::host(&uri, &headers).and_then(|host| request::session(host, &headers)) {
         shared.sessions.lock().end(session);
@@ -146,21 +146,21 @@ fn cookie(uri: &Uri, headers: &HeaderMap, session: Option<&str>) -> Response {
     let host = request::host(uri, headers).unwrap_or_default();
     match HeaderValue::from_str(&request::set_cookie(host, session)) {
         Ok(cookie) => (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response(),
-        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }
 
 /// Creates a link with which an authorized caller can open the web UI in a browser that has no session.
 async fn link(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     let (Some(token), Some(host)) = (token(&shared, &uri, &headers), request::host(&uri, &headers)) else {
-        return refuse(StatusCode::BAD_REQUEST, "a bearer token is required to create a link");
+        return reject(StatusCode::BAD_REQUEST, "a bearer token is required to create a link");
     };
     format!("{}\n", shared.link(&format!("https://{host}"), &token)).into_response()
 }
 
 fn file(name: &str, headers: &HeaderMap) -> Response {
     let Some(asset) = assets::find(name).filter(|asset| asset.name == name) else {
-        return refuse(StatusCode::NOT_FOUND, "not found");
+        return reject(StatusCode::NOT_FOUND, "not found");
     };
     let tag = asset.tag();
     let known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 
-use crate::tables::{News, Tables};
+use crate::tables::{Tables, Update};
 
 /// The number of updates that are buffered for a slow viewer.
-const WAITING: usize = 32;
+const MAX_QUEUED_UPDATES: usize = 32;
 
 /// An update for a viewer.
 #[derive(Debug, Clone)]
@@ -19,7 +19,7 @@ pub(crate) enum Push {
     /// Changes, as JSON.
     Changes(Arc<str>),
     /// The viewer must reload all rows.
-    AllAnew,
+    Reload,
 }
 
 /// The state that lasts from the first viewer's arrival until some time after the last has left.
@@ -28,9 +28,9 @@ pub(crate) struct Run {
     tables: Mutex<Tables>,
     /// Notified when the tables change.
     pub(crate) changed: Notify,
-    news: broadcast::Sender<Push>,
+    sender: broadcast::Sender<Push>,
     /// The last response with all rows, and the stamp of the tables from which it was built.
-    answer: Mutex<Option<(u64, Bytes)>>,
+    response: Mutex<Option<(u64, Bytes)>>,
 }
 
 impl Run {
@@ -39,8 +39,8 @@ impl Run {
         Self {
             tables: Mutex::default(),
             changed: Notify::new(),
-            news: broadcast::Sender::new(WAITING),
-            answer: Mutex::default(),
+            sender: broadcast::Sender::new(MAX_QUEUED_UPDATES),
+            response: Mutex::default(),
         }
     }
 
@@ -52,33 +52,33 @@ impl Run {
 
     /// Subscribes to updates.
     pub(crate) fn follow(&self) -> broadcast::Receiver<Push> {
-        self.news.subscribe()
+        self.sender.subscribe()
     }
 
     /// All rows, as JSON.
     pub(crate) fn all(&self, about: &str) -> Bytes {
         let stamp = self.tables.lock().stamp();
-        if let Some((of, answer)) = &*self.answer.lock()
+        if let Some((of, response)) = &*self.response.lock()
             && *of == stamp
         {
-            return answer.clone();
+            return response.clone();
         }
         let rows = self.tables.lock().rows();
-        let answer = Bytes::from(rows.json(about));
-        *self.answer.lock() = Some((rows.stamp(), answer.clone()));
-        answer
+        let response = Bytes::from(rows.json(about));
+        *self.response.lock() = Some((rows.stamp(), response.clone()));
+        response
     }
 
     /// Sends the viewers the changes since the last call.
-    pub(crate) fn tell(&self) {
+    pub(crate) fn publish(&self) {
         loop {
-            let push = match self.tables.lock().news() {
-                Some(News::Changes(text)) => Push::Changes(text.into()),
-                Some(News::AllAnew) => Push::AllAnew,
+            let push = match self.tables.lock().take_update() {
+                Some(Update::Changes(text)) => Push::Changes(text.into()),
+                Some(Update::Reload) => Push::Reload,
                 None => return,
             };
             // Sending fails if the last viewer has left.
-            let _ = self.news.send(push);
+            let _ = self.sender.send(push);
         }
     }
 }

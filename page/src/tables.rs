@@ -11,7 +11,7 @@ use std::{
 use crate::kinds::Kind;
 
 /// If a batch has more changes than this, browsers reload all rows instead.
-const MOST_CHANGES: usize = 2000;
+const MAX_CHANGES: usize = 2000;
 
 /// The sync state of a kind's rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -61,11 +61,11 @@ pub(crate) struct Rows {
 
 /// An update for the browsers.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum Update {
     /// These changes, as JSON.
     Changes(String),
     /// The browsers must reload all rows.
-    AllAnew,
+    Reload,
 }
 
 impl Tables {
@@ -89,13 +89,13 @@ impl Tables {
             return;
         }
         table.rows.insert(Arc::clone(&key), row.into());
-        self.note(kind, key);
+        self.mark_changed(kind, key);
     }
 
     /// Removes the row of a deleted object.
     pub(crate) fn remove(&mut self, kind: Kind, key: &str) {
         if let Some((key, _)) = self.table(kind).rows.remove_entry(key) {
-            self.note(kind, key);
+            self.mark_changed(kind, key);
         }
     }
 
@@ -127,11 +127,11 @@ impl Tables {
         self.all_anew |= first;
     }
 
-    fn note(&mut self, kind: Kind, key: Arc<str>) {
+    fn mark_changed(&mut self, kind: Kind, key: Arc<str>) {
         self.stamp += 1;
         let table = self.table(kind);
         // Changes are not tracked during the first list, because the browsers reload all rows after it.
-        if table.state != State::Reading && table.changed.len() <= MOST_CHANGES {
+        if table.state != State::Reading && table.changed.len() <= MAX_CHANGES {
             table.changed.insert(key);
         }
     }
@@ -142,23 +142,23 @@ impl Tables {
     }
 
     /// Returns the update since the last call, if anything changed.
-    pub(crate) fn news(&mut self) -> Option<News> {
+    pub(crate) fn take_update(&mut self) -> Option<Update> {
         let changes: usize = self.kinds.iter().map(|table| table.changed.len()).sum();
         let states = std::mem::take(&mut self.state_changed);
         if changes == 0 && !states {
             return None;
         }
         self.version += 1;
-        if changes > MOST_CHANGES {
+        if changes > MAX_CHANGES {
             self.all_anew = false;
             self.kinds.iter_mut().for_each(|table| table.changed.clear());
-            return Some(News::AllAnew);
+            return Some(Update::Reload);
         }
         // The changed keys stay queued for the next update. They are redundant for a browser that has reloaded by then.
         if std::mem::take(&mut self.all_anew) {
-            return Some(News::AllAnew);
+            return Some(Update::Reload);
         }
-        Some(News::Changes(self.changes(states)))
+        Some(Update::Changes(self.changes(states)))
     }
 
     fn changes(&mut self, states: bool) -> String {
@@ -166,10 +166,10 @@ impl Tables {
         for kind in Kind::ALL {
             let table = self.table(kind);
             let changed = std::mem::take(&mut table.changed);
-            let (there, missing): (Vec<_>, Vec<_>) =
+            let (present, missing): (Vec<_>, Vec<_>) =
                 changed.iter().partition(|key| table.rows.contains_key(*key));
             let rows: Vec<&str> =
-                there.iter().filter_map(|key| table.rows.get(*key)).map(|row| &**row).collect();
+                present.iter().filter_map(|key| table.rows.get(*key)).map(|row| &**row).collect();
             if !rows.is_empty() {
                 set.push(format!("{:?}:[{}]", kind.name(), rows.join(",")));
             }
@@ -270,9 +270,9 @@ mod tests {
     }
 
     fn changes(tables: &mut Tables) -> Option<Value> {
-        match tables.news() {
-            Some(News::Changes(text)) => Some(serde_json::from_str(&text).unwrap()),
-            Some(News::AllAnew) => Some(json!("all anew")),
+        match tables.take_update() {
+            Some(Update::Changes(text)) => Some(serde_json::from_str(&text).unwrap()),
+            Some(Update::Reload) => Some(json!("reload")),
             None => None,
         }
     }
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn the_first_list_triggers_a_full_reload() {
         let mut tables = listed(&["a", "b"]);
-        assert_eq!(changes(&mut tables), Some(json!("all anew")));
+        assert_eq!(changes(&mut tables), Some(json!("reload")));
         let all: Value = serde_json::from_str(&tables.rows().json("\"about\":1")).unwrap();
         assert_eq!(all["rows"]["services"], json!([{"name": "a", "n": 0}, {"name": "b", "n": 0}]));
         assert_eq!(all["kinds"]["services"], json!({"state": "current"}));
@@ -292,36 +292,36 @@ mod tests {
     #[test]
     fn changes_are_batched_and_sent_once() {
         let mut tables = listed(&["a", "b", "c"]);
-        tables.news();
+        tables.take_update();
         set(&mut tables, "a", 1);
         set(&mut tables, "a", 2);
         set(&mut tables, "c", 0);
         tables.remove(Kind::Services, "b");
         tables.remove(Kind::Services, "unknown");
-        let told =
+        let update =
             json!({"version": 2, "set": {"services": [{"name": "a", "n": 2}]}, "gone": {"services": ["b"]}});
-        assert_eq!(changes(&mut tables), Some(told));
+        assert_eq!(changes(&mut tables), Some(update));
         assert_eq!(changes(&mut tables), None);
     }
 
     #[test]
     fn a_relist_removes_the_rows_that_it_does_not_contain() {
         let mut tables = listed(&["a", "b"]);
-        tables.news();
+        tables.take_update();
         tables.list_begins(Kind::Services);
         set(&mut tables, "b", 0);
         set(&mut tables, "c", 0);
         tables.list_ends(Kind::Services);
-        let told = changes(&mut tables).unwrap();
-        assert_eq!(told["set"]["services"], json!([{"name": "c", "n": 0}]));
-        assert_eq!(told["gone"]["services"], json!(["a"]));
+        let update = changes(&mut tables).unwrap();
+        assert_eq!(update["set"]["services"], json!([{"name": "c", "n": 0}]));
+        assert_eq!(update["gone"]["services"], json!(["a"]));
     }
 
     #[test]
     fn a_change_after_the_first_list_is_sent_after_the_reload() {
         let mut tables = listed(&["a"]);
         set(&mut tables, "b", 1);
-        assert_eq!(changes(&mut tables), Some(json!("all anew")));
+        assert_eq!(changes(&mut tables), Some(json!("reload")));
         assert_eq!(changes(&mut tables).unwrap()["set"]["services"], json!([{"name": "b", "n": 1}]));
         assert_eq!(changes(&mut tables), None);
     }
@@ -329,11 +329,11 @@ mod tests {
     #[test]
     fn too_many_changes_trigger_a_full_reload() {
         let mut tables = listed(&[]);
-        tables.news();
+        tables.take_update();
         for n in 0..5000 {
             set(&mut tables, &n.to_string(), n);
         }
-        assert_eq!(changes(&mut tables), Some(json!("all anew")));
+        assert_eq!(changes(&mut tables), Some(json!("reload")));
         set(&mut tables, "one", 1);
         assert_eq!(changes(&mut tables).unwrap()["set"]["services"], json!([{"name": "one", "n": 1}]));
     }
@@ -341,10 +341,10 @@ mod tests {
     #[test]
     fn a_failing_kind_reports_the_reason_and_keeps_its_rows() {
         let mut tables = listed(&["a"]);
-        tables.news();
+        tables.take_update();
         tables.set_state(Kind::Services, State::Failing("a \"reason\"".to_owned()));
-        let told = changes(&mut tables).unwrap();
-        assert_eq!(told["kinds"]["services"], json!({"state": "failing", "why": "a \"reason\""}));
+        let update = changes(&mut tables).unwrap();
+        assert_eq!(update["kinds"]["services"], json!({"state": "failing", "why": "a \"reason\""}));
         let all: Value = serde_json::from_str(&tables.rows().json("\"about\":1")).unwrap();
         assert_eq!(all["rows"]["services"].as_array().unwrap().len(), 1);
         tables.set_state(Kind::Services, State::Absent);

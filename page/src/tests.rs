@@ -23,19 +23,19 @@ struct OneToken;
 
 impl Authority for OneToken {
     fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>> {
-        let refused = Refused { status: StatusCode::UNAUTHORIZED, message: "another token".to_owned() };
-        Box::pin(future::ready(if token == Some("good") { Ok(()) } else { Err(refused) }))
+        let rejection = Refused { status: StatusCode::UNAUTHORIZED, message: "another token".to_owned() };
+        Box::pin(future::ready(if token == Some("good") { Ok(()) } else { Err(rejection) }))
     }
 }
 
 /// The number of list requests for Services, and the number of open watches.
 #[derive(Default)]
-struct Asked {
+struct Requests {
     lists: AtomicUsize,
     watches: AtomicUsize,
 }
 
-struct Open(Arc<Asked>);
+struct Open(Arc<Requests>);
 
 impl Drop for Open {
     fn drop(&mut self) {
@@ -43,13 +43,13 @@ impl Drop for Open {
     }
 }
 
-fn answer(request: &Request<Sent>, asked: &Arc<Asked>) -> Response<Body> {
+fn respond(request: &Request<Sent>, requests: &Arc<Requests>) -> Response<Body> {
     let (path, query) = (request.uri().path().to_owned(), request.uri().query().unwrap_or_default());
     let service = json!({"metadata": {"namespace": "demo", "name": "hello", "resourceVersion": "1", "managedFields": [{}]}, "spec": {"clusterIPs": ["10.96.0.7"]}});
     let body = match path.as_str() {
         _ if query.contains("watch=true") => {
-            asked.watches.fetch_add(1, Relaxed);
-            let open = Open(Arc::clone(asked));
+            requests.watches.fetch_add(1, Relaxed);
+            let open = Open(Arc::clone(requests));
             let silent = stream::pending::<Result<http_body::Frame<Bytes>, Infallible>>();
             let silent = silent.map(move |frame| {
                 let _ = &open;
@@ -58,7 +58,7 @@ fn answer(request: &Request<Sent>, asked: &Arc<Asked>) -> Response<Body> {
             return Response::new(Body::new(StreamBody::new(silent)));
         }
         "/api/v1/services" => {
-            asked.lists.fetch_add(1, Relaxed);
+            requests.lists.fetch_add(1, Relaxed);
             json!({"apiVersion": "v1", "kind": "ServiceList", "metadata": {"resourceVersion": "1"}, "items": [service]})
         }
         "/api/v1/namespaces/demo/services/hello" => {
@@ -73,12 +73,12 @@ fn answer(request: &Request<Sent>, asked: &Arc<Asked>) -> Response<Body> {
     Response::new(Body::from(body.to_string()))
 }
 
-fn page() -> (Page, Arc<Asked>) {
-    let asked = Arc::new(Asked::default());
-    let of_server = Arc::clone(&asked);
+fn page() -> (Page, Arc<Requests>) {
+    let requests = Arc::new(Requests::default());
+    let of_server = Arc::clone(&requests);
     let server = service_fn(move |request: Request<Sent>| {
-        let answer = answer(&request, &of_server);
-        async move { Ok::<_, Infallible>(answer) }
+        let response = respond(&request, &of_server);
+        async move { Ok::<_, Infallible>(response) }
     });
     let settings = Settings {
         title: "a \"test\"".to_owned(),
@@ -88,23 +88,23 @@ fn page() -> (Page, Arc<Asked>) {
         shutdown: CancellationToken::new(),
     };
     let client = Client::new(server, "default");
-    (Page::new(client, Arc::new(OneToken), None, Reconciles::default(), settings), asked)
+    (Page::new(client, Arc::new(OneToken), None, Reconciles::default(), settings), requests)
 }
 
-async fn send(page: &Page, method: Method, path: &str, shown: &[(&str, &str)]) -> Response<Body> {
+async fn send(page: &Page, method: Method, path: &str, sent: &[(&str, &str)]) -> Response<Body> {
     let mut request = Request::builder().method(method).uri(path);
-    let named = shown.iter().any(|(name, _)| *name == "host");
+    let named = sent.iter().any(|(name, _)| *name == "host");
     if !named {
         request = request.header("host", HOST);
     }
-    for (name, value) in shown {
+    for (name, value) in sent {
         request = request.header(*name, *value);
     }
     page.router().oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
 }
 
-async fn get(page: &Page, path: &str, shown: &[(&str, &str)]) -> (u16, Value) {
-    let response = send(page, Method::GET, path, shown).await;
+async fn get(page: &Page, path: &str, sent: &[(&str, &str)]) -> (u16, Value) {
+    let response = send(page, Method::GET, path, sent).await;
     let code = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     (
@@ -156,11 +156,11 @@ const GOOD: (&str, &str) = ("authorization", "Bearer good");
 async fn every_response_has_the_security_headers(
     #[case] method: Method,
     #[case] path: &str,
-    #[case] shown: &[(&str, &str)],
+    #[case] sent: &[(&str, &str)],
     #[case] code: u16,
 ) {
     let (page, _) = page();
-    let response = send(&page, method, path, shown).await;
+    let response = send(&page, method, path, sent).await;
     assert_eq!(response.status().as_u16(), code);
     let headers = response.headers();
     let policy = headers["content-security-policy"].to_str().unwrap();
@@ -193,16 +193,16 @@ async fn a_link_creates_one_session_and_does_not_reveal_the_token() {
     let link = link.as_str().unwrap().trim().to_owned();
     let key = link.strip_prefix("https://127.0.0.1:6443/page/#key=").unwrap();
     assert!(code == 200 && key.len() == 64 && !link.contains("good"), "{link}");
-    let begun = send(&page, Method::GET, "/page/session", &[("page-key", key)]).await;
-    assert_eq!(begun.status(), StatusCode::NO_CONTENT);
-    let set = begun.headers()[header::SET_COOKIE].to_str().unwrap();
+    let started = send(&page, Method::GET, "/page/session", &[("page-key", key)]).await;
+    assert_eq!(started.status(), StatusCode::NO_CONTENT);
+    let set = started.headers()[header::SET_COOKIE].to_str().unwrap();
     assert!(
         set.ends_with("; Path=/page/; Secure; HttpOnly; SameSite=Strict") && !set.contains("good"),
         "{set}"
     );
     let cookie = ("cookie", set.split(';').next().unwrap());
     assert_eq!(get(&page, "/page/data", &[cookie]).await.0, 200);
-    assert_eq!(get(&page, "/page/session", &[("page-key", key)]).await.0, 401, "the link was followed");
+    assert_eq!(get(&page, "/page/session", &[("page-key", key)]).await.0, 401, "the link was used");
     let ended = send(&page, Method::GET, "/page/session/end", &[cookie]).await;
     assert!(ended.headers()[header::SET_COOKIE].to_str().unwrap().ends_with("Max-Age=0"));
     assert_eq!(get(&page, "/page/data", &[cookie]).await.0, 401);
@@ -232,8 +232,8 @@ async fn events(body: &mut Body, until: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
-    let (page, asked) = page();
-    assert_eq!(asked.lists.load(Relaxed), 0, "nobody looks");
+    let (page, requests) = page();
+    assert_eq!(requests.lists.load(Relaxed), 0, "there is no viewer");
     let mut viewer = send(&page, Method::GET, "/page/events", &[GOOD]).await.into_body();
     assert!(events(&mut viewer, "begin").await.starts_with("event: anew"));
     events(&mut viewer, "too many changes").await;
@@ -244,20 +244,20 @@ async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
     assert_eq!((&all["title"], &all["nodePorts"]["band"]), (&json!("a \"test\""), &json!(86)));
     tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(
-        (asked.lists.load(Relaxed), asked.watches.load(Relaxed) > 0),
+        (requests.lists.load(Relaxed), requests.watches.load(Relaxed) > 0),
         (1, true),
-        "somebody still looks"
+        "a viewer is still connected"
     );
     drop(viewer);
     tokio::time::sleep(Duration::from_secs(50)).await;
     get(&page, "/page/data", &[GOOD]).await;
     tokio::time::sleep(Duration::from_secs(50)).await;
-    assert_eq!(asked.lists.load(Relaxed), 1, "a glance keeps it going");
+    assert_eq!(requests.lists.load(Relaxed), 1, "a request keeps the watches running");
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(asked.watches.load(Relaxed), 0, "nobody looks any more");
+    assert_eq!(requests.watches.load(Relaxed), 0, "the last viewer has left");
     get(&page, "/page/data", &[GOOD]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(asked.lists.load(Relaxed), 2, "it begins again");
+    assert_eq!(requests.lists.load(Relaxed), 2, "the watches start again");
 }
 
 #[tokio::test]
@@ -280,7 +280,7 @@ async fn log_lines_are_pushed_to_viewers() {
 async fn viewers_over_the_limit_are_rejected() {
     let (page, _) = page();
     let mut viewers = Vec::new();
-    for _ in 0..live::MOST_VIEWERS {
+    for _ in 0..live::MAX_VIEWERS {
         viewers.push(send(&page, Method::GET, "/page/events", &[GOOD]).await);
     }
     assert_eq!(

@@ -19,7 +19,7 @@ const LINK: Duration = Duration::from_hours(24);
 /// A session expires after being idle for this time.
 const SESSION: Duration = Duration::from_hours(12);
 /// The maximum number of links, and of sessions. The oldest are evicted first.
-const MOST: usize = 64;
+const MAX_SECRETS: usize = 64;
 
 /// Links and sessions.
 #[derive(Default)]
@@ -44,24 +44,24 @@ impl fmt::Debug for Sessions {
 impl Sessions {
     /// Creates a link for a token and returns its key.
     pub(crate) fn link(&mut self, token: &str, now: Instant) -> String {
-        put(&mut self.links, LINK, token.into(), now)
+        insert_secret(&mut self.links, LINK, token.into(), now)
     }
 
     /// Exchanges a link's key for a new session. Returns `None` if the link is unknown, used or expired.
     pub(crate) fn redeem(&mut self, key: &str, now: Instant) -> Option<String> {
-        forget(&mut self.links, LINK, now);
+        remove_expired(&mut self.links, LINK, now);
         let token = self.links.remove(key)?.token;
-        Some(put(&mut self.sessions, SESSION, token, now))
+        Some(insert_secret(&mut self.sessions, SESSION, token, now))
     }
 
     /// Creates a session for a token.
     pub(crate) fn begin(&mut self, token: &str, now: Instant) -> String {
-        put(&mut self.sessions, SESSION, token.into(), now)
+        insert_secret(&mut self.sessions, SESSION, token.into(), now)
     }
 
     /// Returns a session's token and resets its idle time.
     pub(crate) fn token(&mut self, session: &str, now: Instant) -> Option<Arc<str>> {
-        forget(&mut self.sessions, SESSION, now);
+        remove_expired(&mut self.sessions, SESSION, now);
         let session = self.sessions.get_mut(session)?;
         session.at = now;
         Some(Arc::clone(&session.token))
@@ -73,9 +73,14 @@ impl Sessions {
     }
 }
 
-fn put(secrets: &mut HashMap<String, Secret>, kept: Duration, token: Arc<str>, now: Instant) -> String {
-    forget(secrets, kept, now);
-    while secrets.len() >= MOST
+fn insert_secret(
+    secrets: &mut HashMap<String, Secret>,
+    lifetime: Duration,
+    token: Arc<str>,
+    now: Instant,
+) -> String {
+    remove_expired(secrets, lifetime, now);
+    while secrets.len() >= MAX_SECRETS
         && let Some(oldest) = secrets.iter().min_by_key(|(_, secret)| secret.at).map(|(name, _)| name.clone())
     {
         secrets.remove(&oldest);
@@ -85,8 +90,8 @@ fn put(secrets: &mut HashMap<String, Secret>, kept: Duration, token: Arc<str>, n
     name
 }
 
-fn forget(secrets: &mut HashMap<String, Secret>, kept: Duration, now: Instant) {
-    secrets.retain(|_, secret| now.duration_since(secret.at) < kept);
+fn remove_expired(secrets: &mut HashMap<String, Secret>, lifetime: Duration, now: Instant) {
+    secrets.retain(|_, secret| now.duration_since(secret.at) < lifetime);
 }
 
 /// Returns an unguessable string with 244 random bits.
@@ -104,9 +109,9 @@ mod tests {
         let key = sessions.link("token", now);
         assert_eq!(sessions.redeem("another", now), None);
         let session = sessions.redeem(&key, now).unwrap();
-        assert_eq!(sessions.redeem(&key, now), None, "it was followed");
+        assert_eq!(sessions.redeem(&key, now), None, "the link was used");
         assert_eq!(sessions.token(&session, now).as_deref(), Some("token"));
-        assert_eq!(sessions.token(&key, now), None, "a link is no session");
+        assert_eq!(sessions.token(&key, now), None, "a link is not a session");
         sessions.end(&session);
         assert_eq!(sessions.token(&session, now), None);
     }
@@ -130,10 +135,12 @@ mod tests {
     fn the_oldest_link_is_evicted_at_the_limit() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let first = sessions.link("token", now);
-        let last =
-            (1..=MOST as u64).map(|n| sessions.link("token", now + Duration::from_secs(n))).last().unwrap();
+        let last = (1..=MAX_SECRETS as u64)
+            .map(|n| sessions.link("token", now + Duration::from_secs(n)))
+            .last()
+            .unwrap();
         assert_eq!(sessions.redeem(&first, now), None);
-        assert!(sessions.redeem(&last, now + Duration::from_secs(MOST as u64)).is_some());
+        assert!(sessions.redeem(&last, now + Duration::from_secs(MAX_SECRETS as u64)).is_some());
         assert!(!format!("{sessions:?}").contains("token\""));
     }
 }

@@ -9,7 +9,7 @@ const COOKIE_PREFIX: &str = "__Secure-page-";
 
 /// The reason why a request is rejected regardless of its credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Improper {
+pub(crate) enum InvalidRequest {
     /// The method is neither GET nor HEAD.
     #[error("the web UI is read-only: use GET")]
     Method,
@@ -21,7 +21,7 @@ pub(crate) enum Improper {
     Origin,
 }
 
-impl Improper {
+impl InvalidRequest {
     /// Returns the status code of the response.
     pub(crate) const fn status(self) -> StatusCode {
         match self {
@@ -39,21 +39,21 @@ pub(crate) fn check_target(
     uri: &Uri,
     headers: &HeaderMap,
     names: &[String],
-) -> Result<(), Improper> {
+) -> Result<(), InvalidRequest> {
     if !matches!(*method, Method::GET | Method::HEAD) {
-        return Err(Improper::Method);
+        return Err(InvalidRequest::Method);
     }
-    if !host(uri, headers).is_some_and(|host| is_unmistakable(host, names)) {
-        return Err(Improper::Host);
+    if !host(uri, headers).is_some_and(|host| is_allowed_host(host, names)) {
+        return Err(InvalidRequest::Host);
     }
     Ok(())
 }
 
 /// Checks that the request is not cross-origin. The web UI may be opened from any site, but its data may not be read from there.
-pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), Improper> {
+pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), InvalidRequest> {
     let site = headers.get(FETCH_SITE).map(HeaderValue::as_bytes);
     if !matches!(site, None | Some(b"same-origin" | b"none")) {
-        return Err(Improper::Origin);
+        return Err(InvalidRequest::Origin);
     }
     Ok(())
 }
@@ -64,7 +64,7 @@ pub(crate) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> 
     authority.or_else(|| headers.get(header::HOST)?.to_str().ok())
 }
 
-fn is_unmistakable(host: &str, names: &[String]) -> bool {
+fn is_allowed_host(host: &str, names: &[String]) -> bool {
     let Ok(authority) = host.parse::<http::uri::Authority>() else { return false };
     let name = authority.host();
     let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
@@ -95,8 +95,8 @@ pub(crate) fn session<'a>(host: &str, headers: &'a HeaderMap) -> Option<&'a str>
 /// Returns the `Set-Cookie` value that starts or ends a session. Neither scripts nor other sites can access the cookie.
 pub(crate) fn set_cookie(host: &str, session: Option<&str>) -> String {
     let name = cookie_name(host);
-    let ends = if session.is_some() { "" } else { "; Max-Age=0" };
-    format!("{name}={}; Path=/page/; Secure; HttpOnly; SameSite=Strict{ends}", session.unwrap_or_default())
+    let expiry = if session.is_some() { "" } else { "; Max-Age=0" };
+    format!("{name}={}; Path=/page/; Secure; HttpOnly; SameSite=Strict{expiry}", session.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -114,22 +114,22 @@ mod tests {
     #[case(Method::HEAD, &[("host", "[::1]:6443")], Ok(()))]
     #[case(Method::GET, &[("host", "LOCALHOST")], Ok(()))]
     #[case(Method::GET, &[("host", "192.0.2.7:10257"), ("sec-fetch-site", "same-origin")], Ok(()))]
-    #[case(Method::POST, &[("host", "127.0.0.1")], Err(Improper::Method))]
-    #[case(Method::GET, &[("host", "rebound.example:6443")], Err(Improper::Host))]
-    #[case(Method::GET, &[("host", "127.0.0.1.rebound.example")], Err(Improper::Host))]
-    #[case(Method::GET, &[("host", "localhost.rebound.example")], Err(Improper::Host))]
+    #[case(Method::POST, &[("host", "127.0.0.1")], Err(InvalidRequest::Method))]
+    #[case(Method::GET, &[("host", "rebound.example:6443")], Err(InvalidRequest::Host))]
+    #[case(Method::GET, &[("host", "127.0.0.1.rebound.example")], Err(InvalidRequest::Host))]
+    #[case(Method::GET, &[("host", "localhost.rebound.example")], Err(InvalidRequest::Host))]
     #[case(Method::GET, &[("host", "Services.Example:443")], Ok(()))]
-    #[case(Method::GET, &[("host", "services.example.rebound.example")], Err(Improper::Host))]
-    #[case(Method::GET, &[("host", "rebound.services.example")], Err(Improper::Host))]
-    #[case(Method::GET, &[], Err(Improper::Host))]
-    #[case(Method::GET, &[("host", "127.0.0.1"), ("sec-fetch-site", "cross-site")], Err(Improper::Origin))]
-    #[case(Method::GET, &[("host", "127.0.0.1"), ("sec-fetch-site", "same-site")], Err(Improper::Origin))]
+    #[case(Method::GET, &[("host", "services.example.rebound.example")], Err(InvalidRequest::Host))]
+    #[case(Method::GET, &[("host", "rebound.services.example")], Err(InvalidRequest::Host))]
+    #[case(Method::GET, &[], Err(InvalidRequest::Host))]
+    #[case(Method::GET, &[("host", "127.0.0.1"), ("sec-fetch-site", "cross-site")], Err(InvalidRequest::Origin))]
+    #[case(Method::GET, &[("host", "127.0.0.1"), ("sec-fetch-site", "same-site")], Err(InvalidRequest::Origin))]
     fn the_method_host_and_origin_are_checked(
         #[case] method: Method,
-        #[case] shown: &[(&'static str, &str)],
-        #[case] expected: Result<(), Improper>,
+        #[case] sent: &[(&'static str, &str)],
+        #[case] expected: Result<(), InvalidRequest>,
     ) {
-        let (uri, headers) = (Uri::from_static("/page/data"), headers(shown));
+        let (uri, headers) = (Uri::from_static("/page/data"), headers(sent));
         let names = ["services.example".to_owned()];
         let checked = check_target(&method, &uri, &headers, &names).and_then(|()| check_origin(&headers));
         assert_eq!(checked, expected);
@@ -137,10 +137,10 @@ mod tests {
 
     #[test]
     fn the_session_cookie_is_named_after_the_port() {
-        let shown = headers(&[("cookie", "a=b; __Secure-page-6443=one; __Secure-page-10257=two")]);
-        assert_eq!(session("127.0.0.1:6443", &shown), Some("one"));
-        assert_eq!(session("[::1]:10257", &shown), Some("two"));
-        assert_eq!(session("127.0.0.1", &shown), None);
+        let sent = headers(&[("cookie", "a=b; __Secure-page-6443=one; __Secure-page-10257=two")]);
+        assert_eq!(session("127.0.0.1:6443", &sent), Some("one"));
+        assert_eq!(session("[::1]:10257", &sent), Some("two"));
+        assert_eq!(session("127.0.0.1", &sent), None);
         let set = set_cookie("127.0.0.1:6443", Some("one"));
         assert_eq!(set, "__Secure-page-6443=one; Path=/page/; Secure; HttpOnly; SameSite=Strict");
         assert!(set_cookie("127.0.0.1:6443", None).ends_with("Max-Age=0"));

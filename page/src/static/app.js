@@ -7,7 +7,7 @@ import { formatAddress, parseAddress } from "./model.js";
 import { BALANCER_POOLS, RangesView, locate, locatePool } from "./ranges.js";
 import { ReconcilesView } from "./reconciles.js";
 import { ServicesView } from "./services.js";
-import { Store, ask } from "./store.js";
+import { Store, fetchJson } from "./store.js";
 
 const VIEWS = [
   { name: "services", label: "Services", make: ServicesView },
@@ -90,25 +90,25 @@ function mark(view) {
     h("a", { href: `#/${one.name}`, "aria-current": one.name === (view.of ?? view.name) ? "page" : null }, one.label)))));
 }
 
-function tellState() {
-  const words = { connecting: "connecting…", live: "live", lost: "connection lost, retrying…" };
+function showConnectionState() {
+  const labels = { connecting: "connecting…", live: "live", lost: "connection lost, retrying…" };
   state.className = store.state;
-  state.textContent = words[store.state];
+  state.textContent = labels[store.state];
 }
 
 /** Shows a warning for each required kind that cannot be read or is not served. */
-function tellTrouble() {
-  const told = Object.entries(store.kinds).map(([kind, { state: how, why }]) => {
+function showUnreadableKinds() {
+  const warnings = Object.entries(store.kinds).map(([kind, { state: kindState, why }]) => {
     // The controllers may have no permission for a kind whose feature is disabled. The range views mention that.
     if (OPTIONAL.has(kind)) return null;
-    if (how === "failing") return h("p", { class: "problem" }, `${TITLES[kind]} cannot be read: ${why}`);
-    if (how === "absent") return h("p", { class: "problem" }, `This server has no ${TITLES[kind]}.`);
+    if (kindState === "failing") return h("p", { class: "problem" }, `${TITLES[kind]} cannot be read: ${why}`);
+    if (kindState === "absent") return h("p", { class: "problem" }, `This server has no ${TITLES[kind]}.`);
     return null;
   });
-  const text = told.map((one) => one?.textContent ?? "").join();
+  const text = warnings.map((one) => one?.textContent ?? "").join();
   if (trouble.dataset.text === text) return;
   trouble.dataset.text = text;
-  set(trouble, told);
+  set(trouble, warnings);
 }
 
 /** Prompts for a token or a new link. The server's error explains how to get one, which differs between `lab` and `run`. */
@@ -117,19 +117,19 @@ function signIn(why) {
   shown = null;
   set(views);
   const input = h("input", { type: "password", id: "token", autocomplete: "off", required: true });
-  const said = h("p", { class: "problem", role: "alert" }, why ?? "");
+  const errorText = h("p", { class: "problem", role: "alert" }, why ?? "");
   const enter = async (event) => {
     event.preventDefault();
     try {
-      await ask("session", { Authorization: `Bearer ${input.value.trim()}` });
+      await fetchJson("session", { Authorization: `Bearer ${input.value.trim()}` });
       begin();
     } catch (error) {
-      said.textContent = error.message;
+      errorText.textContent = error.message;
     }
   };
   set(main, h("div", { class: "card sign-in" }, h("h1", { tabindex: "-1" }, "Sign in"),
     h("p", null, "Open a single-use link, or enter a bearer token. It is sent only to this server and is not stored in the browser."),
-    h("form", { class: "find wide", onsubmit: enter }, h("label", { for: "token" }, "Token"), input, h("button", { type: "submit" }, "Sign in")), said));
+    h("form", { class: "find wide", onsubmit: enter }, h("label", { for: "token" }, "Token"), input, h("button", { type: "submit" }, "Sign in")), errorText));
   state.textContent = "";
   main.querySelector("h1").focus();
 }
@@ -140,13 +140,13 @@ async function redeem() {
   if (!key) return;
   history.replaceState(null, "", location.pathname);
   // A link that was already used causes no problem if the browser has a session.
-  await ask("session", { "Page-Key": key });
+  await fetchJson("session", { "Page-Key": key });
 }
 
 async function begin() {
   set(main, h("p", { class: "muted" }, "Loading…"));
   try {
-    await ask("reconciles?after=9007199254740991");
+    await fetchJson("reconciles?after=9007199254740991");
   } catch (error) {
     if (error.status === 401 || error.status === 403) {
       signIn(error.message);
@@ -180,9 +180,9 @@ addEventListener("hashchange", () => {
   if (location.hash.startsWith("#key=")) location.reload();
   else if (location.hash !== "#main") show();
 });
-store.addEventListener("state", tellState);
+store.addEventListener("state", showConnectionState);
 store.addEventListener("change", (event) => {
-  tellTrouble();
+  showUnreadableKinds();
   if (shown?.instance.concerns(event.detail)) shown.instance.update();
 });
 store.addEventListener("lines", (event) => {
@@ -192,5 +192,5 @@ store.addEventListener("signedout", (event) => {
   if (!document.getElementById("token")) signIn(event.detail.message);
 });
 install(document.body, () => store.about.explains);
-tellState();
+showConnectionState();
 redeem().catch(() => {}).then(begin);

@@ -86,7 +86,7 @@ export function age(milliseconds, now = Date.now()) {
 }
 
 /** Throttles `work` to at most one run in `milliseconds`. Every call is followed by a run. */
-export function calmly(milliseconds, work) {
+export function throttled(milliseconds, work) {
   let timer = null;
   let last = -Infinity;
   return () => {

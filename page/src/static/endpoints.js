@@ -1,13 +1,13 @@
 // The view of one Service: the path of a request, its timeline, and a table of its endpoints.
 
-import { calmly, category, field, h, set } from "./dom.js";
+import { throttled, category, field, h, set } from "./dom.js";
 import { explain, explainButton } from "./explain.js";
 import { List } from "./list.js";
 import { serviceProblem } from "./model.js";
 import { RequestPath } from "./path.js";
 import { drawnFindings } from "./path-model.js";
 import { CONDITIONS, typeOf } from "./services.js";
-import { ask } from "./store.js";
+import { fetchJson } from "./store.js";
 import { TimelineCard } from "./timeline.js";
 
 /** Matches an endpoint's target if it is a pod. The targets of other kinds start with the kind. */
@@ -35,12 +35,12 @@ export class ServiceView {
     this.path = new RequestPath({ openPod: (pod) => this.#openPod(pod), openNode: (name) => this.#filter(`node:${name}`) });
     this.path.element.hidden = true;
     this.timeline = new TimelineCard();
-    this.words = h("input", { type: "search", id: "filter-endpoints", autocomplete: "off", spellcheck: "false", placeholder: "pod, address, node", oninput: () => this.#table() });
+    this.search = h("input", { type: "search", id: "filter-endpoints", autocomplete: "off", spellcheck: "false", placeholder: "pod, address, node", oninput: () => this.#table() });
     this.list = new List(this.#columns(), { label: "Endpoints", empty: "No endpoints.", height: 40, narrow: 104, class: "endpoints-list" });
-    const table = h("section", { class: "card", "aria-label": "Endpoints" }, h("div", { class: "head" }, h("h2", null, "Endpoints"), h("div", { class: "find" }, field("Filter", this.words))), this.list.element);
+    const table = h("section", { class: "card", "aria-label": "Endpoints" }, h("div", { class: "head" }, h("h2", null, "Endpoints"), h("div", { class: "find" }, field("Filter", this.search))), this.list.element);
     this.status = h("p", { class: "subtitle", role: "status" });
     this.element = h("div", null, h("p", { class: "up" }, h("a", { href: "#/services" }, "All Services")), h("div", { class: "title-row" }, this.title, this.status), this.path.element, this.timeline.element, table);
-    this.update = calmly(1000, () => this.#read());
+    this.update = throttled(1000, () => this.#read());
   }
 
   destroy() {
@@ -93,7 +93,7 @@ export class ServiceView {
     if (read === 1) this.status.textContent = "Loading…";
     this.timeline.load();
     try {
-      const view = await ask(`service/${encodeURIComponent(this.ns)}/${encodeURIComponent(this.name)}`);
+      const view = await fetchJson(`service/${encodeURIComponent(this.ns)}/${encodeURIComponent(this.name)}`);
       // A slow response must not replace a later one.
       if (read < this.lastShown) return;
       this.lastShown = read;
@@ -134,9 +134,9 @@ export class ServiceView {
   }
 
   #filter(text) {
-    this.words.value = text;
+    this.search.value = text;
     this.#table();
-    this.words.focus();
+    this.search.focus();
   }
 
   #columns() {
@@ -153,7 +153,7 @@ export class ServiceView {
   }
 
   #table() {
-    const words = this.words.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const words = this.search.value.toLowerCase().split(/\s+/).filter(Boolean);
     const text = (row) => `${row.address} ${row.condition} ${LABELS[row.condition]} ${row.target ?? ""} ${row.node ?? ""} ${row.zone ?? ""} ${row.slice.name}`.toLowerCase();
     const matches = (row, word) => (word.startsWith("node:") ? word === `node:${row.node ?? ""}` : text(row).includes(word));
     this.list.show((this.endpoints ?? []).filter((row) => words.every((word) => matches(row, word))));

@@ -2,9 +2,9 @@
 
 import { h, set } from "./dom.js";
 import { explanation } from "./explained.js";
-import { ask } from "./store.js";
+import { fetchJson } from "./store.js";
 
-const WORDS = {
+const EXPLAIN_KINDS = {
   services: "service", endpointslices: "endpointslice", ipaddresses: "ip", servicecidrs: "servicecidr", nodeports: "node-port", pods: "pod",
 };
 const NAMES = {
@@ -47,7 +47,7 @@ class Drawer {
 
   /** Opens the drawer, and cancels an explanation that is still loading. */
   show(title, content) {
-    this.told = null;
+    this.request = null;
     set(this.title, title);
     set(this.content, content);
     this.status.textContent = "";
@@ -58,22 +58,22 @@ class Drawer {
   async open(kind, ns, name) {
     const path = ns ? `${encodeURIComponent(ns)}/${encodeURIComponent(name)}` : encodeURIComponent(name);
     this.show([`${NAMES[kind] ?? kind} `, h("span", { class: "mono" }, ns ? `${ns}/${name}` : name)], null);
-    const told = Symbol("told");
-    this.told = told;
+    const request = Symbol("request");
+    this.request = request;
     this.status.textContent = "Loading…";
     try {
       const explained = await this.#explanation(kind, path);
-      if (this.told !== told) return;
+      if (this.request !== request) return;
       this.status.textContent = explained.why ? "" : "Stored object, without annotations:";
       set(this.content, explained.why ? explanation(explained.why, tree) : tree(explained.object));
     } catch (error) {
-      if (this.told === told) this.status.textContent = error.message;
+      if (this.request === request) this.status.textContent = error.message;
     }
   }
 
   async #explanation(kind, path) {
-    if (explains() && WORDS[kind]) return { why: await ask(`explain/${WORDS[kind]}/${path}`) };
-    return { object: await ask(`object/${kind}/${path}`) };
+    if (explains() && EXPLAIN_KINDS[kind]) return { why: await fetchJson(`explain/${EXPLAIN_KINDS[kind]}/${path}`) };
+    return { object: await fetchJson(`object/${kind}/${path}`) };
   }
 }
 

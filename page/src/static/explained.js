@@ -3,12 +3,12 @@
 import { count, h, number } from "./dom.js";
 
 /** The fields that have their own section, or that are not useful to readers. */
-const TOLD = new Set(["apiVersion", "kind", "message", "findings", "counts", "pods", "nearMisses", "addresses", "ports", "slices", "hints", "endpoints", "trafficPolicies", "changes", "events", "unknown", "origin", "frees"]);
+const HANDLED_FIELDS = new Set(["apiVersion", "kind", "message", "findings", "counts", "pods", "nearMisses", "addresses", "ports", "slices", "hints", "endpoints", "trafficPolicies", "changes", "events", "unknown", "origin", "frees"]);
 const SHOWN = 200;
 
 /** Renders a whole explanation. `tree` renders the fields that have no section. */
 export function explanation(value, tree) {
-  const rest = Object.fromEntries(Object.entries(value).filter(([name, member]) => !TOLD.has(name) || isForeign(name, member)));
+  const rest = Object.fromEntries(Object.entries(value).filter(([name, member]) => !HANDLED_FIELDS.has(name) || isForeign(name, member)));
   return [
     value.message && h("p", { class: "lead" }, prose(value.message)),
     value.origin?.message && h("p", null, value.origin.message),

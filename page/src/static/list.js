@@ -2,7 +2,7 @@
 
 import { h, set } from "./dom.js";
 
-const BEYOND = 6;
+const OVERSCAN_ROWS = 6;
 
 /** columns: [{ name, label, cell(row) -> children, sort?(row) -> value, class? }]; options: label, empty, height, narrow. */
 export class List {
@@ -46,12 +46,12 @@ export class List {
       const value = this.columns[at] !== this.sorted.column ? "none" : this.sorted.down ? "descending" : "ascending";
       head.setAttribute("aria-sort", value);
     });
-    this.show(this.given);
+    this.show(this.unsortedRows);
   }
 
   /** Shows these rows. Each has a `key` that identifies it across updates. */
   show(rows) {
-    this.given = rows;
+    this.unsortedRows = rows;
     const { column, down } = this.sorted;
     this.rows = column ? [...rows].sort((a, b) => compare(column.sort(a), column.sort(b)) * (down ? -1 : 1)) : rows;
     this.table.setAttribute("aria-rowcount", String(rows.length + 1));
@@ -68,20 +68,20 @@ export class List {
     });
   }
 
-  #render(anew) {
+  #render(rowsChanged) {
     const isNarrow = matchMedia("(max-width: 720px)").matches;
     const height = isNarrow ? this.options.narrow ?? this.options.height : this.options.height;
     this.body.style.height = `${this.rows.length * height}px`;
     // In a narrow window the page scrolls instead of the list.
     const top = isNarrow ? Math.max(0, -this.body.getBoundingClientRect().top) : this.scroller.scrollTop;
     const visible = isNarrow ? innerHeight : this.scroller.clientHeight;
-    const first = Math.max(0, Math.floor(top / height) - BEYOND);
-    const last = Math.min(this.rows.length, Math.ceil((top + visible) / height) + BEYOND);
+    const first = Math.max(0, Math.floor(top / height) - OVERSCAN_ROWS);
+    const last = Math.min(this.rows.length, Math.ceil((top + visible) / height) + OVERSCAN_ROWS);
     const keep = new Map();
     for (let at = first; at < last; at += 1) {
       const row = this.rows[at];
       const known = this.shown.get(row.key);
-      const element = known && (!anew || known.row === row) ? known.element : this.#row(row, known?.element);
+      const element = known && (!rowsChanged || known.row === row) ? known.element : this.#row(row, known?.element);
       element.style.transform = `translateY(${at * height}px)`;
       element.style.height = `${height}px`;
       element.setAttribute("aria-rowindex", String(at + 2));

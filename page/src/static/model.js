@@ -1,12 +1,12 @@
 // Interprets the rows: addresses as numbers, ranges as spaces of cells, their holders and their problems. It neither draws nor fetches.
 
 const parsed = new Map();
-const MOST_PARSED = 200000;
+const MAX_PARSED = 200000;
 
 /** An address as a number, or null if the text is not one. Results are cached, because the rows are read again after each change. */
 export function parseAddress(text) {
   if (!parsed.has(text)) {
-    if (parsed.size >= MOST_PARSED) parsed.clear();
+    if (parsed.size >= MAX_PARSED) parsed.clear();
     parsed.set(text, text.includes(":") ? parseV6(text) : parseV4(text));
   }
   return parsed.get(text);

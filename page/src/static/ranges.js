@@ -1,6 +1,6 @@
 // The views of addresses and of node ports: a card for each range, one range as a map, and a table of all allocations.
 
-import { calmly, count, field, h, number, set } from "./dom.js";
+import { throttled, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { List } from "./list.js";
 import { RangeMap, fillBar, legend } from "./map.js";
@@ -77,8 +77,8 @@ export class RangesView {
     this.mapPart = h("section", { class: "card", "aria-label": "Map" }, h("div", { class: "head" }, this.title, this.tools), this.map.element, this.legend);
     this.tablePart = h("section", { class: "card", "aria-label": "Table" }, h("div", { class: "head" }, h("h2", null, "Allocations"), this.#filter()), this.list.element);
     this.element = h("div", null, h("h1", { tabindex: "-1" }, this.subject.title), this.summary, this.cards, this.mapPart, this.tablePart);
-    this.update = calmly(200, () => this.#render());
-    this.words = "";
+    this.update = throttled(200, () => this.#render());
+    this.filterText = "";
   }
 
   destroy() {
@@ -111,11 +111,11 @@ export class RangesView {
 
   #filter() {
     const input = h("input", { type: "search", id: `filter-${this.name}`, autocomplete: "off", spellcheck: "false", oninput: () => {
-      this.words = input.value.toLowerCase();
+      this.filterText = input.value.toLowerCase();
       this.update();
     } });
-    this.wrongOnly = h("input", { type: "checkbox", id: `wrong-${this.name}`, onchange: () => this.update() });
-    return h("div", { class: "find" }, field("Filter", input), field("problems only", this.wrongOnly));
+    this.problemsOnly = h("input", { type: "checkbox", id: `wrong-${this.name}`, onchange: () => this.update() });
+    return h("div", { class: "find" }, field("Filter", input), field("problems only", this.problemsOnly));
   }
 
   #columns() {
@@ -209,16 +209,16 @@ export class RangesView {
       from += ((at - from) >> bits) << bits;
       length = end - from < 1n << bits ? end - from : 1n << bits;
     }
-    const told = `${space.id} ${at}`;
-    this.map.show(space, from, length, this.told === told ? undefined : at);
-    this.told = told;
+    const shownPosition = `${space.id} ${at}`;
+    this.map.show(space, from, length, this.shownPosition === shownPosition ? undefined : at);
+    this.shownPosition = shownPosition;
   }
 
   #drawTable(holders) {
-    const words = this.words.split(/\s+/).filter(Boolean);
+    const words = this.filterText.split(/\s+/).filter(Boolean);
     const rows = [];
     for (const holder of holders) {
-      if (this.wrongOnly.checked && !holder.problem) continue;
+      if (this.problemsOnly.checked && !holder.problem) continue;
       const owners = holder.owners.length > 0 ? holder.owners : [holder.record];
       const text = `${holder.value} ${owners.map((owner) => `${owner.ns}/${owner.name}`).join(" ")} ${holder.detail}`.toLowerCase();
       if (!words.every((word) => text.includes(word))) continue;

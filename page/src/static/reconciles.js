@@ -1,6 +1,6 @@
 // A searchable list of this process's reconciles and allocations, newest first. Opening a line shows all of its fields.
 
-import { calmly, count, field, h, number, set } from "./dom.js";
+import { throttled, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { decisionOf, timeButton } from "./lines.js";
 import { List } from "./list.js";
@@ -24,16 +24,16 @@ export class ReconcilesView {
     this.store = store;
     this.go = go;
     this.paused = null;
-    this.words = h("input", { type: "search", id: "filter-lines", autocomplete: "off", spellcheck: "false", placeholder: "object, controller, trigger, decision", oninput: () => this.#filtered() });
+    this.search = h("input", { type: "search", id: "filter-lines", autocomplete: "off", spellcheck: "false", placeholder: "object, controller, trigger, decision", oninput: () => this.#filtered() });
     this.controller = h("select", { id: "controller-lines", onchange: () => this.#render() });
     this.pause = h("button", { type: "button", "aria-pressed": "false", onclick: () => this.#pause() }, "Pause");
     this.summary = h("p", { class: "muted" });
     this.list = new List(this.#columns(), { label: "Reconciles, newest first", empty: "No matching reconciles.", height: 46, narrow: 140, class: "lines-list" });
     this.element = h("div", null, h("h1", { tabindex: "-1" }, "Reconciles"), this.summary,
       h("section", { class: "card", "aria-label": "Lines" },
-        h("div", { class: "find wide" }, field("Search", this.words), field("Controller", this.controller), this.pause),
+        h("div", { class: "find wide" }, field("Search", this.search), field("Controller", this.controller), this.pause),
         this.list.element));
-    this.update = calmly(200, () => this.#render());
+    this.update = throttled(200, () => this.#render());
   }
 
   destroy() {
@@ -49,12 +49,12 @@ export class ReconcilesView {
   }
 
   show(route) {
-    this.words.value = route.get("search") ?? "";
+    this.search.value = route.get("search") ?? "";
     this.#render();
   }
 
   #filtered() {
-    this.go(this.words.value ? `#/reconciles?${new URLSearchParams({ search: this.words.value })}` : "#/reconciles", true);
+    this.go(this.search.value ? `#/reconciles?${new URLSearchParams({ search: this.search.value })}` : "#/reconciles", true);
     this.update();
   }
 
@@ -84,7 +84,7 @@ export class ReconcilesView {
       set(this.controller, h("option", { value: "" }, "all"), controllers.map((name) => h("option", { value: name }, name)));
       this.controller.value = controllers.includes(chosen) ? chosen : "";
     }
-    const words = this.words.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const words = this.search.value.toLowerCase().split(/\s+/).filter(Boolean);
     for (const line of lines) line.row ??= { key: line.n, line, object: objectOf(line.fields) };
     // The full name of a Service selects only that Service, and not those whose names begin with it.
     const isService = (word) => this.store.rows.services.has(word) || lines.some((line) => keyOf(line.row.object) === word);

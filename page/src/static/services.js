@@ -1,6 +1,6 @@
 // The list of Services, with search, sorting, findings and endpoint counts.
 
-import { calmly, count, field, h, number, set } from "./dom.js";
+import { throttled, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { findingTag } from "./explained.js";
 import { List } from "./list.js";
@@ -37,16 +37,16 @@ export class ServicesView {
   constructor(store, _, go) {
     this.store = store;
     this.go = go;
-    this.words = h("input", { type: "search", id: "filter-services", autocomplete: "off", spellcheck: "false", placeholder: "namespace, name, address, port", oninput: () => this.#filtered() });
+    this.search = h("input", { type: "search", id: "filter-services", autocomplete: "off", spellcheck: "false", placeholder: "namespace, name, address, port", oninput: () => this.#filtered() });
     this.type = h("select", { id: "type-services", onchange: () => this.#filtered() }, h("option", { value: "" }, "all"), TYPES.map((type) => h("option", { value: type }, type)));
-    this.wrong = h("input", { type: "checkbox", id: "wrong-services", onchange: () => this.#filtered() });
+    this.findingsOnly = h("input", { type: "checkbox", id: "wrong-services", onchange: () => this.#filtered() });
     this.summary = h("p", { class: "muted", role: "status" });
     this.list = new List(this.#columns(), { label: "Services", empty: "No matching Services.", height: 44, narrow: 80, class: "services-list" });
     this.element = h("div", null, h("h1", { tabindex: "-1" }, "Services"), this.summary,
       h("section", { class: "card", "aria-label": "All Services" },
-        h("div", { class: "find wide" }, field("Search", this.words), field("Type", this.type), field("with findings only", this.wrong)),
+        h("div", { class: "find wide" }, field("Search", this.search), field("Type", this.type), field("with findings only", this.findingsOnly)),
         this.list.element));
-    this.update = calmly(200, () => this.#render());
+    this.update = throttled(200, () => this.#render());
   }
 
   destroy() {
@@ -58,18 +58,18 @@ export class ServicesView {
   }
 
   show(route) {
-    this.words.value = route.get("search") ?? "";
+    this.search.value = route.get("search") ?? "";
     this.type.value = route.get("type") ?? "";
-    this.wrong.checked = route.get("look") === "1";
+    this.findingsOnly.checked = route.get("look") === "1";
     this.#render();
   }
 
   /** Stores the filter in the URL, so that it can be bookmarked and shared. */
   #filtered() {
     const query = new URLSearchParams();
-    if (this.words.value) query.set("search", this.words.value);
+    if (this.search.value) query.set("search", this.search.value);
     if (this.type.value) query.set("type", this.type.value);
-    if (this.wrong.checked) query.set("look", "1");
+    if (this.findingsOnly.checked) query.set("look", "1");
     this.go(`#/services${query.size ? `?${query}` : ""}`, true);
     this.update();
   }
@@ -91,15 +91,15 @@ export class ServicesView {
   #render() {
     const endpoints = this.store.derive("endpoints", ["endpointslices"], (rows) => endpointCounts(rows.endpointslices));
     const texts = this.store.derive("searchTexts", ["services"], (rows) => new Map([...rows.services].map(([key, service]) => [key, searchText(service)])));
-    const words = this.words.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const words = this.search.value.toLowerCase().split(/\s+/).filter(Boolean);
     const byEndpoint = words.map((word) => servicesWithEndpoint(this.store.rows.endpointslices, word));
     const rows = [];
-    let wrong = 0;
+    let withFindings = 0;
     for (const [key, service] of this.store.rows.services) {
       const of = endpoints.get(key);
       const problem = this.store.findings(key)[0] ?? (this.store.checked ? null : serviceProblem(service, of));
-      if (problem) wrong += 1;
-      if (this.wrong.checked && !problem) continue;
+      if (problem) withFindings += 1;
+      if (this.findingsOnly.checked && !problem) continue;
       if (this.type.value && typeOf(service) !== this.type.value) continue;
       if (words.every((word, at) => texts.get(key).includes(word) || byEndpoint[at].has(key))) rows.push({ key, service, endpoints: of, problem });
     }
@@ -107,10 +107,10 @@ export class ServicesView {
     const all = this.store.rows.services.size;
     const shown = rows.length === all ? "" : `${number(rows.length)} shown of `;
     if (this.store.reading) set(this.summary, "Loading…");
-    else set(this.summary, `${shown}${count(all, "Service")}`, wrong > 0 ? h("span", { class: "problem" }, `; ${number(wrong)} with findings`) : "", ".", this.store.findingsError ? ` Findings are unavailable: ${this.store.findingsError}` : "");
+    else set(this.summary, `${shown}${count(all, "Service")}`, withFindings > 0 ? h("span", { class: "problem" }, `; ${number(withFindings)} with findings`) : "", ".", this.store.findingsError ? ` Findings are unavailable: ${this.store.findingsError}` : "");
     const pool = words.length === 1 && locatePool(this.store, words[0]);
     if (pool) this.summary.append(" ", h("a", { href: `#/addresses?${new URLSearchParams({ range: pool.id })}` }, `Open the load balancer pool ${pool.object}`));
-    this.list.nothing.textContent = words.length > 0 ? `No Service matches “${this.words.value}”.` : "No matching Services.";
+    this.list.nothing.textContent = words.length > 0 ? `No Service matches “${this.search.value}”.` : "No matching Services.";
     this.list.show(rows);
   }
 }

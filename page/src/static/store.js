@@ -3,12 +3,12 @@
 import { keyOf } from "./model.js";
 
 const KINDS = Object.keys(keyOf);
-const MOST_LINES = 5000;
+const MAX_LINES = 5000;
 /** Findings also depend on kinds that are not watched, so they expire after this many milliseconds. */
 const FINDINGS_LIFETIME = 60000;
 
 /** Fetches JSON from the server. On failure, it throws an error with the server's message and the status code. */
-export async function ask(path, headers) {
+export async function fetchJson(path, headers) {
   const response = await fetch(path, { headers, cache: "no-store" });
   if (response.status === 204) return null;
   const body = await response.json().catch(() => ({ error: `the server returned ${response.status}` }));
@@ -26,7 +26,7 @@ export class Store extends EventTarget {
   #source = null;
   #version = -1;
   #loading = false;
-  #again = false;
+  #needsReload = false;
   #waiting = [];
   #early = null;
   #derived = new Map();
@@ -45,7 +45,7 @@ export class Store extends EventTarget {
     this.#source?.close();
     this.#source = new EventSource("events");
     this.#source.addEventListener("anew", () => this.#load());
-    this.#source.addEventListener("changes", (event) => this.#take(JSON.parse(event.data)));
+    this.#source.addEventListener("changes", (event) => this.#apply(JSON.parse(event.data)));
     this.#source.addEventListener("reconciles", (event) => this.#add(JSON.parse(event.data)));
     this.#source.onopen = () => {
       this.#retry = 1000;
@@ -75,7 +75,7 @@ export class Store extends EventTarget {
     const byService = new Map();
     const slices = [...this.rows.endpointslices.values()];
     try {
-      for (const finding of (await ask("findings")).findings) {
+      for (const finding of (await fetchJson("findings")).findings) {
         const key = `${finding.namespace}/${finding.name}`;
         if (finding.kind === "Service" && finding.severity !== "Note") byService.set(key, [...(byService.get(key) ?? []), finding]);
       }
@@ -118,7 +118,7 @@ export class Store extends EventTarget {
 
   async #reopen() {
     try {
-      await ask("reconciles?after=9007199254740991");
+      await fetchJson("reconciles?after=9007199254740991");
       this.start();
     } catch (error) {
       if (error.status === 401 || error.status === 403) this.dispatchEvent(new CustomEvent("signedout", { detail: error }));
@@ -128,16 +128,16 @@ export class Store extends EventTarget {
 
   async #load() {
     if (this.#loading) {
-      this.#again = true;
+      this.#needsReload = true;
       return;
     }
     this.#loading = true;
     try {
-      const all = await ask("data");
+      const all = await fetchJson("data");
       // A restarted server numbers its log lines from the beginning again.
-      const another = this.about.started !== undefined && this.about.started !== all.started;
+      const hasRestarted = this.about.started !== undefined && this.about.started !== all.started;
       this.about = { title: all.title, started: all.started, nodePorts: all.nodePorts, explains: all.explains };
-      if (another) {
+      if (hasRestarted) {
         this.lines = [];
         this.#catchUp();
       }
@@ -151,14 +151,14 @@ export class Store extends EventTarget {
     }
     this.#loading = false;
     const waiting = this.#waiting.splice(0);
-    if (this.#again) {
-      this.#again = false;
+    if (this.#needsReload) {
+      this.#needsReload = false;
       await this.#load();
     }
-    waiting.forEach((changes) => this.#take(changes));
+    waiting.forEach((changes) => this.#apply(changes));
   }
 
-  #take(changes) {
+  #apply(changes) {
     if (this.#loading) {
       this.#waiting.push(changes);
       return;
@@ -180,7 +180,7 @@ export class Store extends EventTarget {
   /** Fetches the lines that were logged before the stream opened. Lines that arrive in the meantime are queued behind them. */
   async #catchUp() {
     this.#early = [];
-    const lines = await ask(`reconciles?after=${this.lines.at(-1)?.n ?? 0}`).catch(() => []);
+    const lines = await fetchJson(`reconciles?after=${this.lines.at(-1)?.n ?? 0}`).catch(() => []);
     const early = this.#early ?? [];
     this.#early = null;
     this.#add([...lines, ...early]);
@@ -200,7 +200,7 @@ export class Store extends EventTarget {
     }
     if (fresh.length === 0) return;
     this.lines.push(...fresh);
-    if (this.lines.length > MOST_LINES) this.lines.splice(0, this.lines.length - MOST_LINES);
+    if (this.lines.length > MAX_LINES) this.lines.splice(0, this.lines.length - MAX_LINES);
     this.dispatchEvent(new CustomEvent("lines", { detail: fresh }));
   }
 }

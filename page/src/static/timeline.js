@@ -3,7 +3,7 @@
 
 import { count, h, set } from "./dom.js";
 import { clock, lineItem } from "./lines.js";
-import { ask } from "./store.js";
+import { fetchJson } from "./store.js";
 import { Chart, legend } from "./timeline-chart.js";
 
 /** @import { Line } from "./lines.js" */
@@ -90,7 +90,7 @@ export class TimelineCard {
     if (document.hidden || this.listeners.signal.aborted) return;
     this.#requests += 1;
     const request = this.#requests;
-    const response = await ask(`${this.#path}?${new URLSearchParams(this.#window)}`).catch((error) => error);
+    const response = await fetchJson(`${this.#path}?${new URLSearchParams(this.#window)}`).catch((error) => error);
     if (request !== this.#requests) return;
     if (response instanceof Error) {
       this.note.textContent = `The timeline cannot be loaded: ${response.message}`;
@@ -164,7 +164,7 @@ export class TimelineCard {
     if (selection) {
       const numbers = selection.mark.lines.slice(0, MAX_LINES);
       const query = `after=${Math.min(...numbers) - 1}&through=${Math.max(...numbers)}`;
-      const lines = await ask(`reconciles?${query}`).catch(() => []);
+      const lines = await fetchJson(`reconciles?${query}`).catch(() => []);
       selection.lines = lines.filter((/** @type {Line} */ line) => numbers.includes(line.n));
     }
     this.#draw();

@@ -27,24 +27,24 @@ use crate::{
     Shared,
     history::{self, Window},
     kinds::{self, Kind, SERVICE_LABEL},
-    live::Look,
+    live::Viewer,
     reconciles::{self, Line},
     redact,
-    refusal::refuse,
+    rejection::reject,
     run::Push,
     view,
 };
 
 const JSON: &str = "application/json";
 /// How long log lines are batched before they are sent.
-const GATHER: Duration = Duration::from_millis(100);
+const BATCH_PERIOD: Duration = Duration::from_millis(100);
 /// The size limit of a batch.
-const MOST_LINES: usize = 256;
+const MAX_BATCH_LINES: usize = 256;
 
 /// All rows.
 pub(crate) async fn data(State(shared): State<Shared>) -> Response {
-    let answer = shared.live.glance().all(&shared.about);
-    ([(header::CONTENT_TYPE, JSON)], answer).into_response()
+    let rows = shared.live.touch().all(&shared.about);
+    ([(header::CONTENT_TYPE, JSON)], rows).into_response()
 }
 
 /// A range of line numbers.
@@ -68,10 +68,10 @@ pub(crate) async fn timeline(
     Query(window): Query<Window>,
 ) -> Response {
     if !is_name(&namespace) || !is_name(&name) {
-        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
+        return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     if window.start.zip(window.end).is_some_and(|(start, end)| start > end) {
-        return refuse(StatusCode::BAD_REQUEST, "start must not be after end");
+        return reject(StatusCode::BAD_REQUEST, "start must not be after end");
     }
     let excerpt = shared.reconciles.excerpt(&namespace, &name);
     let now = jiff::Timestamp::now().as_millisecond();
@@ -80,21 +80,25 @@ pub(crate) async fn timeline(
 
 /// Streams `changes` of rows, log lines as `reconciles`, and `anew` when the viewer must reload all rows.
 pub(crate) async fn events(State(shared): State<Shared>) -> Response {
-    let Some(look) = shared.live.look() else {
-        return refuse(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
+    let Some(viewer) = shared.live.add_viewer() else {
+        return reject(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
     };
-    let news =
-        News { pushes: look.run.follow(), lines: shared.reconciles.follow(), _look: look, begun: false };
+    let subscription = Subscription {
+        pushes: viewer.run.follow(),
+        lines: shared.reconciles.follow(),
+        _viewer: viewer,
+        has_started: false,
+    };
     let end = shared.shutdown.clone();
-    let stream = stream::unfold(Some(news), move |news| {
+    let stream = stream::unfold(Some(subscription), move |subscription| {
         let end = end.clone();
         async move {
-            let mut news = news?;
+            let mut subscription = subscription?;
             let event = tokio::select! {
-                event = news.next() => event?,
+                event = subscription.next() => event?,
                 () = end.cancelled() => return None,
             };
-            Some((Ok::<_, Infallible>(event), Some(news)))
+            Some((Ok::<_, Infallible>(event), Some(subscription)))
         }
     });
     sse(stream)
@@ -105,24 +109,24 @@ fn sse(stream: impl Stream<Item = Result<Event, Infallible>> + Send + 'static) -
 }
 
 /// The subscriptions of one viewer.
-struct News {
+struct Subscription {
     pushes: Receiver<Push>,
     lines: Receiver<Line>,
-    begun: bool,
-    _look: Look,
+    has_started: bool,
+    _viewer: Viewer,
 }
 
-impl News {
+impl Subscription {
     /// The next event, or `None` once the watches have stopped.
     async fn next(&mut self) -> Option<Event> {
-        if !std::mem::replace(&mut self.begun, true) {
+        if !std::mem::replace(&mut self.has_started, true) {
             // The subscription exists, so a viewer who loads the rows now misses no change.
             return Some(Event::default().event("anew").data("begin"));
         }
         tokio::select! {
             push = self.pushes.recv() => match push {
                 Ok(Push::Changes(text)) => Some(Event::default().event("changes").data(&*text)),
-                Ok(Push::AllAnew) => Some(Event::default().event("anew").data("too many changes")),
+                Ok(Push::Reload) => Some(Event::default().event("anew").data("too many changes")),
                 Err(RecvError::Lagged(_)) => {
                     // The queued changes are stale too.
                     self.pushes = self.pushes.resubscribe();
@@ -132,8 +136,8 @@ impl News {
             },
             line = self.lines.recv() => {
                 let mut lines: Vec<Line> = line.into_iter().collect();
-                sleep(GATHER).await;
-                while lines.len() < MOST_LINES && let Ok(line) = self.lines.try_recv() {
+                sleep(BATCH_PERIOD).await;
+                while lines.len() < MAX_BATCH_LINES && let Ok(line) = self.lines.try_recv() {
                     lines.push(line);
                 }
                 Some(Event::default().event("reconciles").data(reconciles::list(&lines)))
@@ -148,7 +152,7 @@ pub(crate) async fn service(
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
     if !is_name(&namespace) || !is_name(&name) {
-        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
+        return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let objects: Api<DynamicObject> =
         Api::namespaced_with(shared.client.clone(), &namespace, &Kind::Services.resource());
@@ -171,11 +175,11 @@ pub(crate) async fn object(
     Path((resource, name)): Path<(String, String)>,
 ) -> Response {
     let Some(resource) = resource_of(&resource) else {
-        return refuse(StatusCode::NOT_FOUND, "the web UI does not show this kind");
+        return reject(StatusCode::NOT_FOUND, "the web UI does not show this kind");
     };
     let (namespace, name) = name.split_once('/').unwrap_or(("", &name));
     if !is_name(name) || !(namespace.is_empty() || is_name(namespace)) {
-        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
+        return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let client = shared.client.clone();
     let objects: Api<DynamicObject> = if namespace.is_empty() {
@@ -188,7 +192,7 @@ pub(crate) async fn object(
             let object = serde_json::to_value(object).unwrap_or_default();
             Json(redact::visible(&resource.plural, object)).into_response()
         }
-        Ok(None) => refuse(StatusCode::NOT_FOUND, "object not found"),
+        Ok(None) => reject(StatusCode::NOT_FOUND, "object not found"),
         Err(error) => failed(&error),
     }
 }
@@ -210,28 +214,28 @@ pub(crate) async fn explain(
     Path((kind, name)): Path<(String, String)>,
 ) -> Response {
     let Some(explainer) = &shared.explainer else {
-        return refuse(StatusCode::NOT_FOUND, "explanations are not available");
+        return reject(StatusCode::NOT_FOUND, "explanations are not available");
     };
     if !kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-') || !name.split('/').all(is_name) {
-        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
+        return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let (namespace, name) = name.split_once('/').unwrap_or(("", &name));
     match explainer.explain(&kind, namespace, name).await {
         Ok(explained) => Json(explained).into_response(),
-        Err(refused) => refuse(refused.status, &refused.message),
+        Err(rejection) => reject(rejection.status, &rejection.message),
     }
 }
 
 /// The findings for all Services.
 pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
     let Some(explainer) = shared.explainer.clone() else {
-        return refuse(StatusCode::NOT_FOUND, "findings are not available");
+        return reject(StatusCode::NOT_FOUND, "findings are not available");
     };
     // Use a separate task, so that a viewer who disconnects does not cancel the check and its pause.
     match tokio::spawn(async move { shared.findings.fresh(explainer.check()).await }).await {
         Ok(Ok(report)) => ([(header::CONTENT_TYPE, JSON)], report).into_response(),
-        Ok(Err(refused)) => refuse(refused.status, &refused.message),
-        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        Ok(Err(rejection)) => reject(rejection.status, &rejection.message),
+        Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }
 
@@ -256,9 +260,9 @@ fn failed(error: &kube::Error) -> Response {
     match error {
         kube::Error::Api(status) => {
             let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::BAD_GATEWAY);
-            refuse(code, &status.message)
+            reject(code, &status.message)
         }
-        error => refuse(StatusCode::BAD_GATEWAY, &format!("the API request failed: {error}")),
+        error => reject(StatusCode::BAD_GATEWAY, &format!("the API request failed: {error}")),
     }
 }
 
