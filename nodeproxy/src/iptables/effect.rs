@@ -42,11 +42,13 @@ fn effect(rule: &str) -> Vec<(bool, &str, String)> {
 fn canonical<'a>(name: &'a str, value: &str) -> Option<(&'a str, String)> {
     Some(match name {
         "-m" if value == "comment" => return None,
-        "-s" | "-d" => match value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from)) {
-            Ok(net) if net.prefix_len() == 0 => return None,
-            Ok(net) => (name, net.trunc().to_string()),
-            Err(_) => (name, value.to_owned()),
-        },
+        "-s" | "-d" | "--ctorigsrc" => {
+            match value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from)) {
+                Ok(net) if net.prefix_len() == 0 => return None,
+                Ok(net) => (name, net.trunc().to_string()),
+                Err(_) => (name, value.to_owned()),
+            }
+        }
         "--to-destination" => (name, value.parse().map_or(value.to_owned(), |to: SocketAddr| to.to_string())),
         // The kernel rounds a probability. All of the proxy's have the form 1/n, so n is compared.
         "--probability" => (name, format!("{:.0}", value.parse().map_or(f64::NAN, f64::recip))),
@@ -74,6 +76,7 @@ mod tests {
     #[case("--dport 30080 -j A", "--dport 30090 -j A", false)]
     #[case("-s 192.0.2.3/32 -j A", "-s 192.0.2.4/32 -j A", false)]
     #[case("-s 10.0.0.0/8 -j A", "! -s 10.0.0.0/8 -j A", false)]
+    #[case("! --ctorigsrc 10.0.0.0/8 -j A", "! --ctorigsrc 10.0.0.0/9 -j A", false)]
     #[case("-j A", "-m limit --limit 1/sec -j A", false)]
     fn rules_are_compared_by_their_effect(#[case] written: &str, #[case] saved: &str, #[case] same: bool) {
         assert_eq!(same_effect(written, saved), same);

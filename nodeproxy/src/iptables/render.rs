@@ -97,21 +97,30 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Returns the match for traffic from this node's pods or, with `negated`, for all other traffic.
-    fn pods(&self, negated: bool) -> Option<String> {
-        let not = if negated { "! " } else { "" };
+    /// Returns the matches for traffic from this node's pods. Such traffic meets at least one of them.
+    fn pod_matches(&self) -> Vec<String> {
         match &self.known.settings.local_traffic {
-            LocalTraffic::Unknown => None,
-            LocalTraffic::Bridge(name) => Some(format!("{not}-i {name}")),
-            LocalTraffic::InterfacePrefix(name) => Some(format!("{not}-i {name}+")),
-            _ => {
-                let nets = self.known.node.pod_nets(self.known.settings, self.family);
-                // iptables-nft rejects "not any address", which would match nothing anyway.
-                nets.first()
-                    .filter(|net| !negated || net.prefix_len() > 0)
-                    .map(|net| format!("{not}-s {net}"))
-            }
+            LocalTraffic::Bridge(name) => vec![format!("-i {name}")],
+            LocalTraffic::InterfacePrefix(name) => vec![format!("-i {name}+")],
+            _ => self.pod_nets().iter().map(|net| format!("-s {net}")).collect(),
         }
+    }
+
+    /// Returns the match for all other traffic, or `None` if there is none or it cannot be recognized.
+    fn non_pod_match(&self) -> Option<String> {
+        let nets = self.pod_nets();
+        // iptables-nft rejects "not any address", which would match nothing anyway.
+        if nets.iter().any(|net| net.prefix_len() == 0) {
+            return None;
+        }
+        let mut terms = vec![format!("! {}", self.pod_matches().first()?)];
+        // A rule can have only one `-s`, but any number of conntrack matches.
+        terms.extend(nets.iter().skip(1).map(|net| format!("-m conntrack ! --ctorigsrc {net}")));
+        Some(terms.join(" "))
+    }
+
+    fn pod_nets(&self) -> Vec<IpNet> {
+        self.known.node.pod_nets(self.known.settings, self.family)
     }
 
     fn add(&mut self, chain: &str, rule: impl Into<String>) {
@@ -346,7 +355,8 @@ impl Port<'_> {
 
     fn masquerade(&self, text: &mut Text<'_>, chain: &str) {
         let all = text.known.settings.masquerade_all;
-        let from = if all { Some(String::new()) } else { text.pods(true).map(|from| format!("{from} ")) };
+        let from =
+            if all { Some(String::new()) } else { text.non_pod_match().map(|from| format!("{from} ")) };
         if let Some(from) = from {
             let rule = format!(
                 "{} {} {from}-j KUBE-MARK-MASQ",
@@ -446,7 +456,7 @@ impl Port<'_> {
             text.add(ext, format!("-j {svc}"));
             return;
         }
-        if let Some(pods) = text.pods(false) {
+        for pods in text.pod_matches() {
             text.add(ext, format!("{} {pods} -j {svc}", about("pod traffic")));
         }
         let from_node = "-m addrtype --src-type LOCAL";

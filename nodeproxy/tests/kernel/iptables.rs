@@ -150,6 +150,22 @@ fn intact_rules_are_not_rewritten(#[case] pods: LocalTraffic, #[case] node_ports
 
 #[test]
 #[ignore = "needs root, ip and iptables"]
+fn pods_are_recognized_in_every_range_of_a_family() {
+    let (network, mut scene) = (Network::new(), full());
+    let ranges = ["10.8.0.1/16", "10.7.0.0/24", "10.7.1.2/32"].map(|net| net.parse().unwrap());
+    scene.settings.local_traffic = LocalTraffic::ClusterCidrs(ranges.to_vec());
+    for name in ["plain", "np-local"] {
+        scene.slice(name, "TCP", &json!([ready("10.7.1.2", "two")]));
+    }
+    let report = Iptables::start(&network.node, &scene).resync(&scene);
+    assert_eq!((report.steps, report.put_right), (0, 0));
+    assert_eq!(request(&network.client, "10.96.0.1:80", false), "remote from 10.7.0.9");
+    assert_eq!(request(&network.client, "192.168.7.1:30081", false), "remote from 10.7.0.9");
+    assert_eq!(request(&network.outside, "10.96.0.1:80", false), "remote from 192.168.7.1");
+}
+
+#[test]
+#[ignore = "needs root, ip and iptables"]
 fn the_nodes_tcp_be_liberal_allows_asymmetric_routes() {
     let (network, scene) = (Network::new(), full());
     let Network { node, client, remote, .. } = &network;
