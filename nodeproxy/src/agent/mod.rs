@@ -182,8 +182,7 @@ pub async fn run_with(
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
     let series = Series::new(&mut registry, &settings.families, options.backend);
-    // The proxy becomes unhealthy after this time, which is longer than a sync and its retries should ever take.
-    let health = Health::new(settings.sync_period * 2 + Duration::from_secs(5));
+    let health = Health::for_sync_periods(settings.sync_period, settings.min_sync_period);
     let thread = HealthThread::start().await.map_err(AgentError::Thread)?;
     let routes = Routes::new(
         health.clone(),

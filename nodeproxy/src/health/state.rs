@@ -59,6 +59,11 @@ impl Health {
         })))
     }
 
+    /// Allows more time than a sync and its retries should ever take, even if the minimum sync period delays them.
+    pub(crate) fn for_sync_periods(sync_period: Duration, min_sync_period: Duration) -> Self {
+        Self::new(sync_period.max(min_sync_period) * 2 + Duration::from_secs(5))
+    }
+
     /// Records that changes are pending.
     pub fn queued(&self, now: Instant) {
         self.0.lock().waiting.get_or_insert(now);
@@ -150,6 +155,16 @@ mod tests {
         assert!(!health.is_healthy(start + Duration::from_mins(1)));
         health.updated();
         assert!(health.is_healthy(start + Duration::from_hours(1)));
+    }
+
+    #[test]
+    fn is_healthy_while_a_change_waits_for_the_minimum_sync_period() {
+        let min_sync_period = Duration::from_mins(2);
+        let health = Health::for_sync_periods(Duration::from_secs(30), min_sync_period);
+        let start = Instant::now();
+        health.queued(start);
+        assert!(health.is_healthy(start + min_sync_period));
+        assert!(!health.is_healthy(start + min_sync_period * 3));
     }
 
     #[test]
