@@ -66,7 +66,7 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
     {{- end -}}
   {{- end -}}
   {{- /* On the only node, a new pod can start only after the old one has released the port. */ -}}
-  {{- with .spec.strategy }}{{ $_ := set .rollingUpdate "maxUnavailable" 1 }}{{ end -}}
+  {{- $_ := mergeOverwrite .spec (dict "strategy" (dict "rollingUpdate" (dict "maxUnavailable" 1))) -}}
 {{- end -}}
 {{- $metadata := .spec.template.metadata -}}
 {{- range $key, $_ := .spec.selector.matchLabels -}}

@@ -286,6 +286,7 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[rstest]
 #[case("controllers.replicas=1", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!("50%"))]
 #[case("controllers.hostNetwork=true,controllers.securePort=9", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!(1))]
+#[case("shadow.hostNetwork=true,shadow.securePort=9", "Deployment/service-shadow", "/spec/strategy/rollingUpdate/maxUnavailable", json!(1))]
 #[case("controllers.hostNetwork=true,controllers.securePort=9", CONTROLLERS, "~/hostNetwork", json!(true))]
 #[case("controllers.securePort=9", "NetworkPolicy/service-controller-manager", "/spec/ingress/0/ports/0/port", json!(9))]
 #[case("controllers.extraArgs[0]=--secure-port=9", CONTROLLERS, "~/containers/0/ports/0/containerPort", json!(9))]
