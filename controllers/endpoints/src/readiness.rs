@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use service_controllers_runtime::cache::{AddressType, Endpoint, Pod, Service, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::Index;
+use service_controllers_runtime::index::{Index, NOT_READY};
 use service_controllers_runtime::report::format::{
     Entry, NO_READY_ENDPOINT, Readiness, print_entries, print_newest, print_readiness,
 };
@@ -107,7 +107,10 @@ fn has_ready_endpoint(slices: &[Arc<Slice>]) -> bool {
 }
 
 fn describe_waiting(index: &Index, service: &Service, pod: &Pod, outage: &mut Outage) -> Option<String> {
-    let why = index.why_waiting(service, pod).filter(|why| outage.add_reason(why))?;
+    // Without this reason, an earlier one such as ContainerCreating would seem to last.
+    let awaits_probe = pod.can_be_endpoint() && !pod.ready && !pod.terminating;
+    let why = index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()));
+    let why = why.filter(|why| outage.add_reason(why))?;
     let address = pod.ips.first().map(ToString::to_string);
     Some(Entry::new(&pod.name, Some(&why), address.as_deref(), pod.node.as_deref()).to_string())
 }

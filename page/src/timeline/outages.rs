@@ -127,36 +127,39 @@ impl OpenOutage<'_> {
             _ => format!("for at least {length}"),
         };
         let waiting = self.describe_waiting(end, ending);
-        let then = if waiting.is_empty() { String::new() } else { format!("; then {}", waiting.join(", ")) };
+        let story: Vec<&str> = std::iter::once(&self.cause).chain(&waiting).map(String::as_str).collect();
+        let description = format!("no ready {endpoint}{ports} {period}; {}", story.join("; then "));
         Outage {
             start: self.start,
             end,
             family: family.map(str::to_owned),
             start_is_known: self.start_is_known,
             ending,
-            description: format!("no ready {endpoint}{ports} {period}; {}{then}", self.cause),
+            description,
             cause: self.cause.clone(),
             waiting,
         }
     }
 
-    /// Names the unusual reasons of the waiting pods. If there are none, it names the reason that lasted longest.
+    /// Names the unusual reasons of the waiting pods in order, or else the reason that lasted longest.
     fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
         let mut next_change = BTreeMap::new();
-        let mut ranked: Vec<(Millis, &Entry)> = Vec::new();
-        for &(at, entry) in self.waiting.iter().rev() {
-            ranked.push((next_change.insert(entry.name.as_str(), at).unwrap_or(end) - at, entry));
+        let mut ranked = Vec::new();
+        for (position, &(at, entry)) in self.waiting.iter().enumerate().rev() {
+            let length = next_change.insert(entry.name.as_str(), at).unwrap_or(end) - at;
+            ranked.push((length, position, entry));
         }
-        // A pod's current reason is the one that counts in an outage that has not ended, however new it is.
-        if ending == Ending::Recovered {
-            ranked.sort_by_key(|(length, _)| Reverse(*length));
-        }
+        ranked.sort_by_key(|(length, ..)| Reverse(*length));
+        // The latest reason matters most in an outage that has not ended, however new it is.
+        let latest = self.waiting.iter().enumerate().next_back().filter(|_| ending != Ending::Recovered);
+        let latest = latest.map(|(position, &(_, entry))| (position, entry));
+        let ranked = ranked.iter().map(|&(_, position, entry)| (position, entry));
+        let unusual = ranked.clone().filter(|(_, entry)| !is_routine(why(entry)));
         let mut reasons = BTreeSet::new();
-        let entries = ranked.iter().map(|(_, entry)| *entry);
-        let unusual = entries.clone().filter(|&entry| !is_routine(why(entry)) && reasons.insert(why(entry)));
-        let mut named: Vec<&Entry> = unusual.take(NAMED).collect();
+        let distinct = latest.into_iter().chain(unusual).filter(|&(_, entry)| reasons.insert(why(entry)));
+        let mut named: BTreeMap<usize, &Entry> = distinct.take(NAMED).collect();
         if named.is_empty() {
-            named.extend(entries.take(1));
+            named.extend(ranked.take(1));
         }
         let first_pod = self.waiting.first().map(|(at, _)| *at);
         let empty = self.empty_since.and_then(|since| match (first_pod.unwrap_or(end) - since, first_pod) {
@@ -166,7 +169,7 @@ impl OpenOutage<'_> {
             (_, None) if ending == Ending::Ongoing => Some("it had no pods".to_owned()),
             _ => None,
         });
-        empty.into_iter().chain(named.into_iter().map(|entry| describe_pod(entry, "not ready"))).collect()
+        empty.into_iter().chain(named.into_values().map(|entry| describe_pod(entry, "not ready"))).collect()
     }
 }
 

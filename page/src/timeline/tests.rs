@@ -99,6 +99,13 @@ fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
     "trigger=pod a deleted | endpoints=0 of 0 ready | left=a (deleted) at 10.0.0.1 | transitions=a (ready -> absent) at 10.0.0.1",
     "no ready endpoint for 3 s so far; the last one left: a (deleted); then it had no pods for 3 s"
 )]
+#[case::replacement_fails_its_probe(
+    "endpoints=0 of 0 ready | left=a (deleted) at 10.0.0.1 | transitions=a (ready -> absent) at 10.0.0.1
+    102 no ready endpoint | waiting=b (no address: Unschedulable)
+    103 no ready endpoint | waiting=b (not ready: ContainerCreating)
+    105 no ready endpoint | waiting=b (not ready)",
+    "no ready endpoint for 3 s so far; the last one left: a (deleted); then b (no address: Unschedulable); then b (not ready)"
+)]
 #[case::named_port(
     "trigger=service changed (targetPort http -> htpp) | endpoints=1 of 1 ready (1 without a targetPort)",
     "no ready endpoint with every targetPort for 3 s so far; the Service changed (targetPort http -> htpp); the ready pods lack a named port"

@@ -41,12 +41,13 @@ fn waiting_pods_names_each_reason_once_in_an_outage() {
     }
     for (is_ready, expected) in [(true, None), (false, Some("p3 (no address) on n1")), (true, None)].repeat(2)
     {
+        let logged = ["not ready".to_owned()];
         sim.set_ready("p1", is_ready);
         sim.set_ready("p2", is_ready);
         sim.settle();
         let state = &mut *sim.context.state.lock();
         let slices = state.slices(&key());
-        assert_eq!(state.waiting_pods(&key(), &slices, &[]).as_deref(), expected);
+        assert_eq!(state.waiting_pods(&key(), &slices, &logged).as_deref(), expected);
         assert_eq!(state.waiting_pods(&key(), &slices, &[]), None);
     }
 }
