@@ -151,12 +151,9 @@ async fn changes_and_reconciles_are_streamed_as_they_happen() {
     assert_eq!(all["rows"]["nodes"][0]["zone"], "a");
     let pod = json!({"metadata": {"name": "web-1", "labels": {"app": "web"}}, "spec": {"nodeName": node, "containers": [{"name": "c", "image": "x"}]}});
     lab.client.call("POST", "/api/v1/namespaces/default/pods", &pod).await.unwrap();
-    let told = events
-        .until("reconciles", |lines| {
-            lines.as_array().unwrap().iter().any(|line| line["fields"]["service"] == "web")
-        })
-        .await;
-    assert!(told[0]["fields"]["controller"].is_string(), "{told}");
+    let is_reconcile =
+        |line: &Value| line["fields"]["service"] == "web" && line["fields"]["controller"].is_string();
+    events.until("reconciles", |lines| lines.as_array().unwrap().iter().any(is_reconcile)).await;
     let ready = |told: &Value| {
         told["set"]["endpointslices"]
             .as_array()

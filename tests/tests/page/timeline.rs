@@ -77,7 +77,7 @@ async fn the_chart_keeps_a_short_outage_visible_and_names_as_text() {
          lanes.append(...new module.Chart({timeline}, 600).draw().flat()); \
          return [lanes.querySelector('.zero').offsetWidth >= 4, lanes.querySelector('.endpoint').textContent]; }})"
     );
-    assert_eq!(viewer.value(&script).await, json!([true, markup]));
+    assert_eq!(viewer.value(&script).await, json!([true, markup.repeat(2)]), "the name and the reason");
     viewer.end().await;
 }
 
