@@ -18,6 +18,7 @@ mod paint;
 mod plugin;
 mod progress;
 pub mod shutdown;
+mod wrap;
 
 use std::{
     ffi::OsString,

@@ -7,7 +7,7 @@ use service_allocators::NodePortRange;
 
 use super::check::FailOn;
 use super::{
-    ConnectionFlags, ExplainFormat, LinesFormat, OptionalFlags, OutputFormat, ProxyFlag, UpstreamFlags,
+    ConnectionFlags, ExplainFormat, LogsFlags, OptionalFlags, OutputFormat, ProxyFlag, UpstreamFlags,
     WebhookFlags, output,
 };
 
@@ -39,6 +39,7 @@ pub(crate) struct AddedFlags {
     pub(crate) proxy: Vec<ProxyFlag>,
     pub(crate) explain: ExplainFlags,
     pub(crate) simulate: SimulateFlags,
+    pub(crate) logs: LogsFlags,
     /// The flags with which `run` and `webhook` connect to the API server.
     pub(crate) connection: ConnectionFlags,
     /// The flags of kube-controller-manager that only `run` takes.
@@ -65,8 +66,8 @@ impl AddedFlags {
             "lab" => OptionalFlags::augment_args(subcommand),
             "webhook" => WebhookFlags::augment_args(ConnectionFlags::augment_args(subcommand)),
             "diff" => OptionalFlags::augment_args(output::add_flag(subcommand)),
-            "logs" => output::add_yaml::<LinesFormat>(subcommand),
-            "ranges" => output::add_yaml::<OutputFormat>(subcommand),
+            "logs" => LogsFlags::declare(subcommand),
+            "ranges" => output::add_formats::<OutputFormat>(subcommand, &[output::YAML]),
             _ => subcommand,
         }
     }
@@ -91,6 +92,9 @@ impl AddedFlags {
         }
         if let Some(matches) = matches.subcommand_matches("run") {
             flags.upstream = UpstreamFlags::from_arg_matches(matches)?;
+        }
+        if let Some(matches) = matches.subcommand_matches("logs") {
+            flags.logs = LogsFlags::read(matches)?;
         }
         if let Some(matches) = matches.subcommand_matches("webhook") {
             flags.webhook = WebhookFlags::read(matches)?;

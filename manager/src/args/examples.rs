@@ -9,6 +9,8 @@ Examples:
 
 pub(super) const RUN: &str = "\
 Examples:
+  # Run against a lab or a cluster whose own endpoint controllers are off
+  service-controller-manager run --secure-port 10270 --kubeconfig lab.kubeconfig
   # Run a single replica against the cluster of a kubeconfig
   service-controller-manager run --secure-port 10270 --kubeconfig ~/.kube/config --leader-elect=false
   # Run read-only alongside kube-controller-manager; report differences in the log and metrics
@@ -116,6 +118,9 @@ Examples:
 
 pub(super) const LOGS: &str = "\
 Examples:
+  # Show what happened to a Service, and then draw it
+  service-controller-manager logs --object demo/hello run.log
+  service-controller-manager logs --object demo/hello --timeline run.log
   # Show why the endpoints of a Service changed in the last ten minutes
   kubectl logs -n kube-system -l app.kubernetes.io/name=service-controller-manager --tail=-1 | service-controller-manager logs --object demo/hello --since 10m
   # Show the reconcile behind an Event; the ID is in its annotation service-control-plane.io/reconcile-id

@@ -109,13 +109,14 @@ const SUMMARIES: &[Summary] = &[
     },
     Summary {
         command: "logs",
-        about: "Filter the controllers' log",
+        about: "Show what happened to a Service, from the controllers' log",
         arguments: &[
             ("object", "Only lines about this object or address"),
+            ("timeline", "Draw that Service's endpoints over time"),
             NAMESPACE,
             ("since", "Only recent lines, such as 10m"),
             ("level", "Only lines of at least this level"),
-            OUTPUT,
+            ("output", "Output format, such as wide or json"),
         ],
     },
     Summary {
@@ -244,21 +245,7 @@ fn summarised(argument: &Arg, summary: &Summary) -> Option<(usize, &'static str)
 
 /// Breaks each line of a text at spaces.
 fn wrap(text: &str, width: usize) -> String {
-    let mut lines = Vec::new();
-    for paragraph in text.lines() {
-        let mut line = String::new();
-        for word in paragraph.split(' ') {
-            if !line.is_empty() && line.len() + 1 + word.len() > width {
-                lines.push(std::mem::take(&mut line));
-            }
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-        lines.push(line);
-    }
-    lines.join("\n")
+    text.lines().flat_map(|line| crate::wrap::wrap(line, " ", width, width)).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -284,6 +271,7 @@ mod tests {
             let name = command.get_name();
             let text = help(&[name, "-h"]);
             assert_fits(&text);
+            assert!(text.contains("Examples:\n  ") && text.contains(&format!("manager {name}")), "{text}");
             let summary = SUMMARIES.iter().find(|summary| summary.command == name).unwrap();
             for (flag, description) in summary.arguments {
                 assert!(text.contains(&format!("--{flag}")) && text.contains(description), "{flag}: {text}");

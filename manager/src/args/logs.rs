@@ -1,10 +1,11 @@
 //! The flags of `logs`, which select log lines and their output format.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, str::FromStr};
 
-use clap::{Args, ValueEnum};
+use clap::{ArgMatches, Args, Command, FromArgMatches as _, ValueEnum, error::ErrorKind};
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 
-use super::{GoDuration, PlaceArgs, selector};
+use super::{DurationError, GoDuration, PlaceArgs, output, selector};
 use crate::logs::ObjectName;
 
 /// Arguments of `logs`.
@@ -13,24 +14,24 @@ pub struct LogsArgs {
     /// Logs to merge by time, in any log format and optionally gzipped; `-` is standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
-    /// Show only lines about this object, address or node port, such as `shop/web`, `node/a`, `servicepool/gold`, `10.1.0.5:80` or
-    /// `30080`. A name alone matches in every namespace.
+    /// Show only lines about this object, address or node port, such as `shop/web`, `web.shop.svc`, `node/a`, `servicepool/gold`,
+    /// `10.1.0.5:80` or `30080`. A name alone matches in every namespace.
     #[arg(long, env = "SCM_OBJECT", value_name = "[NAMESPACE/]NAME")]
     pub object: Option<ObjectName>,
     /// Show only lines about Services and pods that match this label selector. Queries the API server.
-    #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = spelt, conflicts_with = "object")]
+    #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = valid_selector, conflicts_with = "object")]
     pub selector: Option<String>,
     /// Show only lines about objects in this namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// The API server, for labels.
+    /// The API server that resolves `--selector`.
     #[command(flatten)]
     pub place: PlaceArgs,
     /// Show only lines from this controller; the suffix `-controller` is optional.
     #[arg(long, env = "SCM_CONTROLLER", value_name = "NAME")]
     pub controller: Option<String>,
-    /// Show only lines newer than this duration.
-    #[arg(long, env = "SCM_SINCE", value_name = "DURATION")]
+    /// Show only lines from this time on: a duration before now, such as `10m`, or a time in UTC, such as `2026-12-28T10:35`.
+    #[arg(long, env = "SCM_SINCE", value_name = "TIME")]
     pub since: Option<GoDuration>,
     /// Show only lines of this severity or higher.
     #[arg(long, env = "SCM_LEVEL", value_name = "LEVEL")]
@@ -43,7 +44,98 @@ pub struct LogsArgs {
     pub output: LinesFormat,
 }
 
-/// How grave a line is.
+// The flags that `LogsArgs` cannot gain. A doc comment would replace the command's description.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct LogsFlags {
+    /// Show only lines up to this time, in the same forms as --since.
+    #[arg(long, env = "SCM_UNTIL", value_name = "TIME")]
+    pub(crate) until: Option<Moment>,
+    /// Draw the endpoints of the Service in --object over time, and list the periods without a ready endpoint. With -o wide,
+    /// no endpoints are grouped.
+    #[arg(long, env = "SCM_TIMELINE")]
+    pub(crate) timeline: bool,
+    /// `--since`, of which the released field holds only a duration.
+    #[arg(skip)]
+    pub(crate) since: Option<Moment>,
+    #[arg(skip)]
+    pub(crate) wide: bool,
+}
+
+impl LogsFlags {
+    pub(super) fn declare(command: Command) -> Command {
+        let duration = |text: &str| {
+            text.parse::<Moment>().map(|moment| match moment {
+                Moment::Ago(duration) => duration,
+                Moment::At(_) => GoDuration(std::time::Duration::ZERO),
+            })
+        };
+        let command = Self::augment_args(command).mut_arg("since", |flag| flag.value_parser(duration));
+        output::add_formats::<LinesFormat>(command, &[output::WIDE, output::YAML])
+    }
+
+    pub(super) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = |id: &str| matches.get_raw(id)?.next()?.to_str();
+        let conflict = |message: &str| Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+        let since = given("since").and_then(|text| text.parse().ok());
+        let flags = Self { since, wide: given("output") == Some("wide"), ..Self::from_arg_matches(matches)? };
+        let now = Timestamp::now();
+        if flags.since.zip(flags.until).is_some_and(|(since, until)| since.at(now) > until.at(now)) {
+            return conflict("--since is later than --until, so no line can match");
+        }
+        // clap's own rules would also apply to SCM_TIMELINE=false.
+        if !flags.timeline {
+            return Ok(flags);
+        }
+        if let Some(flag) =
+            ["selector", "controller", "level", "id"].into_iter().find(|id| given(id).is_some())
+        {
+            return conflict(&format!(
+                "--timeline needs all lines of one Service, so it cannot be used with --{flag}"
+            ));
+        }
+        if let Some(format) = given("output").filter(|format| !["text", "wide"].contains(format)) {
+            return conflict(&format!("--timeline draws text, so it cannot be used with -o {format}"));
+        }
+        if given("object").is_none() {
+            return conflict("--timeline needs a Service, as in --object shop/web");
+        }
+        Ok(flags)
+    }
+}
+
+/// The value of `--since` or `--until`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Moment {
+    Ago(GoDuration),
+    At(Timestamp),
+}
+
+impl Moment {
+    pub(crate) fn at(self, now: Timestamp) -> Timestamp {
+        match self {
+            Self::Ago(duration) => now.checked_sub(duration.0).unwrap_or(Timestamp::MIN),
+            Self::At(time) => time,
+        }
+    }
+}
+
+impl FromStr for Moment {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // The log's times are in UTC, so a time without an offset is too.
+        let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+        if let Some(time) = text.parse::<Timestamp>().ok().or_else(in_utc) {
+            return Ok(Self::At(time));
+        }
+        text.parse().map(Self::Ago).map_err(|error| match error {
+            DurationError::Form => format!("{error}, or a date and time such as 2026-12-28T10:35"),
+            error => error.to_string(),
+        })
+    }
+}
+
+/// The severity of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LineLevel {
     /// Errors only.
@@ -58,10 +150,10 @@ pub enum LineLevel {
     Trace,
 }
 
-/// How lines are shown.
+/// The output format of `logs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LinesFormat {
-    /// Human-readable text.
+    /// The decision, its cause and the pods.
     Text,
     /// One JSON object per line.
     Json,
@@ -70,6 +162,6 @@ pub enum LinesFormat {
 }
 
 /// Validates a label selector, and returns its text unchanged.
-fn spelt(text: &str) -> Result<String, String> {
+fn valid_selector(text: &str) -> Result<String, String> {
     selector(text).map(|_| text.to_owned())
 }

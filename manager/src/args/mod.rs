@@ -35,6 +35,7 @@ pub use controllers::{Controller, ControllerSelection, ControllersArg, Selection
 pub use duration::{DurationError, GoDuration};
 pub use explain::{ColorMode, ExplainArgs, ExplainFormat, SubjectError};
 pub use lab::{AllocationMode, LabArgs, LabError, LabSettings};
+pub(crate) use logs::{LogsFlags, Moment};
 pub use logs::{LineLevel, LinesFormat, LogsArgs};
 pub(crate) use optional::{LoadBalancerFlags, OptionalFlags};
 pub(crate) use place::ConnectionFlags;
@@ -99,7 +100,7 @@ pub enum Command {
     /// Run the admission webhook, which allocates cluster IPs and node ports from ServicePools.
     #[command(after_help = examples::WEBHOOK)]
     Webhook(WebhookArgs),
-    /// Filter the reconciliation log by object, controller or reconcile ID.
+    /// Show what happened to an object, from the controllers' log, as text or as a timeline.
     #[command(after_help = examples::LOGS)]
     Logs(LogsArgs),
     /// Print a shell completion script.

@@ -1,4 +1,4 @@
-//! `-o yaml` for `ranges` and `logs`, and `-o` for `diff`.
+//! `-o yaml` for `ranges` and `logs`, `-o wide` for `logs`, and `-o` for `diff`.
 //!
 //! Their argument types are public and exhaustive, so the binary adds these values and reads them from the matches.
 
@@ -14,12 +14,30 @@ pub(super) fn add_flag(command: Command) -> Command {
     command.arg(flag.default_value("text").value_parser(["text", "json", "yaml"]))
 }
 
-/// Also accepts `yaml`, which a field of type `T` sees as `json`.
-pub(super) fn add_yaml<T: ValueEnum + Send + Sync + 'static>(command: Command) -> Command {
-    let yaml = PossibleValue::new("yaml").help("The same as json, in YAML");
-    let values = T::value_variants().iter().filter_map(T::to_possible_value).chain([yaml]);
-    let parser =
-        PossibleValuesParser::new(values).try_map(|name| T::from_str(&name.replace("yaml", "json"), false));
+/// A format that a released enum lacks.
+pub(super) struct AddedFormat {
+    name: &'static str,
+    help: &'static str,
+    /// The value that the released field gets in its place.
+    released: &'static str,
+}
+
+pub(super) const YAML: AddedFormat =
+    AddedFormat { name: "yaml", help: "The same as json, in YAML", released: "json" };
+pub(super) const WIDE: AddedFormat =
+    AddedFormat { name: "wide", help: "Text with every field, such as timings and IDs", released: "text" };
+
+/// Makes `-o`, whose field has the type `T`, accept more formats.
+pub(super) fn add_formats<T: ValueEnum + Send + Sync + 'static>(
+    command: Command,
+    added: &'static [AddedFormat],
+) -> Command {
+    let released = T::value_variants().iter().filter_map(T::to_possible_value);
+    let values = released.chain(added.iter().map(|format| PossibleValue::new(format.name).help(format.help)));
+    let parser = PossibleValuesParser::new(values).try_map(move |name| {
+        let format = added.iter().find(|format| format.name == name);
+        T::from_str(format.map_or(name.as_str(), |format| format.released), false)
+    });
     command.mut_arg(ID, |flag| flag.value_parser(parser))
 }
 

@@ -3,16 +3,25 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use serde_json::Value;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::{Map, Value};
 use service_lab_apiserver::registry::verbs::Api;
 use service_lab_simulator::demo::{self, Access, DemoError, LoadBalancers};
-use service_page::Reconciles;
+use service_page::{Reconciles, timeline::Builder};
+use tracing::Level;
 
-use crate::args::{Controller, LabArgs};
+use super::logs::{drawing, history::log_line};
+use crate::args::{ColorMode, Controller, LabArgs};
+use crate::logs::Line;
+use crate::paint::Paint;
 
-/// The maximum number of log lines that the replacement of a pod produces.
-const LOG_LINES: usize = 4;
+/// The rows of the timeline: three pods and the replacement of one.
+const TIMELINE_ROWS: usize = 4;
+/// The controller logs a write only after it is stored. This pause lets it do so, and gives the final state a few columns.
+const PAUSE_BEFORE_TIMELINE: Duration = Duration::from_millis(500);
 
 pub(super) struct Demo<'a> {
     pub(super) args: &'a LabArgs,
@@ -28,6 +37,7 @@ impl Demo<'_> {
         let mut out = io::stdout();
         let announced = demo::tour_with(api, self.access, self.load_balancers, &mut out).await?;
         if self.args.controllers.selection.enables(Controller::EndpointSlice) {
+            tokio::time::sleep(PAUSE_BEFORE_TIMELINE).await;
             self.show_log(&mut out)?;
             // One node has no room for that many pods, and with --network each would be a process.
             if self.access.nodes > 1 && !self.args.network {
@@ -37,22 +47,47 @@ impl Demo<'_> {
         demo::suggest_with(&mut out, self.access, &program(), Some(&self.link), announced)
     }
 
-    /// Prints the main fields of the lines that the EndpointSlice controller has logged since a pod left the Service `hello`.
+    /// Prints the line about the pod that left the Service `hello`, and the timeline of all its EndpointSlice writes.
     fn show_log(&self, out: &mut impl Write) -> io::Result<()> {
-        let lines: Vec<Value> = serde_json::from_str(&self.reconciles.since(0))?;
-        let replacement = lines
-            .iter()
-            .map(|line| &line["fields"])
-            .filter(|fields| fields["controller"] == Controller::EndpointSlice.name())
-            .filter(|fields| fields["namespace"] == "demo" && fields["service"] == "hello")
-            .skip_while(|fields| fields["left"].is_null());
-        writeln!(out, "The reconciliation log, which --v 1 prints in full, has each step:\n")?;
-        for fields in replacement.take(LOG_LINES) {
-            let text = |name: &str| fields[name].as_str().unwrap_or_default();
-            writeln!(out, "demo/hello {}: {}", text("message"), text("decision"))?;
-            writeln!(out, "    because: {}", text("trigger"))?;
+        let captured: Vec<CapturedLine> = serde_json::from_str(&self.reconciles.since(0))?;
+        let lines: Vec<Line> = captured
+            .into_iter()
+            .map(Line::from)
+            .filter(|line| line.field("controller") == Some(Controller::EndpointSlice.name()))
+            .filter(|line| line.object().as_deref() == Some("demo/hello"))
+            .collect();
+        let Some(left) = lines.iter().find(|line| line.field("left").is_some()) else { return Ok(()) };
+        let mut builder = Builder::new("demo", "hello");
+        for line in &lines {
+            builder.push(&log_line(line, 0));
         }
-        Ok(())
+        let mut timeline = builder.build(Some(Timestamp::now().as_millisecond())).grouped(TIMELINE_ROWS);
+        // The only mark would be the creation of the Service, which is not worth a row and a legend.
+        timeline.changes.clear();
+        writeln!(out, "The reconciliation log (--v 1) has each step, and logs --timeline draws them:")?;
+        writeln!(out, "demo/hello {}: {}\n", left.message, left.field("decision").unwrap_or_default())?;
+        out.write_all(drawing::chart(&timeline, Paint::of(ColorMode::Auto)).as_bytes())
+    }
+}
+
+/// A log line as [`Reconciles`] keeps it.
+#[derive(Deserialize)]
+struct CapturedLine {
+    /// Milliseconds since 1970.
+    at: i64,
+    level: String,
+    fields: Map<String, Value>,
+}
+
+impl From<CapturedLine> for Line {
+    fn from(mut captured: CapturedLine) -> Self {
+        let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned);
+        Self {
+            time: Timestamp::from_millisecond(captured.at).unwrap_or_default(),
+            level: captured.level.parse().unwrap_or(Level::INFO),
+            message: captured.fields.remove("message").map(text).unwrap_or_default(),
+            fields: captured.fields.into_iter().map(|(name, value)| (name, text(value))).collect(),
+        }
     }
 }
 

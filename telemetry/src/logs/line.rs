@@ -1,6 +1,11 @@
 //! A parsed log line, independent of its original format.
 
+use std::net::IpAddr;
+
 use jiff::Timestamp;
+use service_controllers_runtime::controller::ControllerId;
+
+use super::address;
 
 /// A parsed log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,5 +41,17 @@ impl Line {
         let named = namespaced.map(|(namespace, name)| format!("{namespace}/{name}"));
         let cluster_wide = ["servicecidr", "servicepool", "pool", "nodeportrange"];
         named.or_else(|| cluster_wide.iter().find_map(|kind| self.field(kind)).map(ToOwned::to_owned))
+    }
+
+    /// Whether the line records that its Service got or released this cluster IP or load balancer address.
+    #[must_use]
+    pub fn is_allocation_of(&self, address: IpAddr) -> bool {
+        let written = self.field("objects").into_iter().flat_map(|objects| objects.split([',', ' ']));
+        let cluster_ips =
+            written.filter_map(|object| object.strip_prefix("ipaddresses/")?.parse::<IpAddr>().ok());
+        let is_load_balancer = self.field("controller") == Some(ControllerId::LoadBalancer.name());
+        let decision = self.field("decision").filter(|_| is_load_balancer).unwrap_or_default();
+        self.field("service").is_some()
+            && cluster_ips.chain(address::find_all(decision)).any(|found| found == address)
     }
 }

@@ -5,6 +5,7 @@
 //! ```
 
 mod address;
+mod host;
 mod line;
 mod parse;
 mod reader;

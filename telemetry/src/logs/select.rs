@@ -8,7 +8,7 @@ use std::str::FromStr;
 use jiff::Timestamp;
 use tracing::Level;
 
-use super::{Line, address};
+use super::{Line, address, host};
 
 /// kubectl's names for the resource of Nodes.
 const NODE_KINDS: [&str; 3] = ["no", "node", "nodes"];
@@ -102,6 +102,12 @@ impl ObjectName {
         self.is_node() || self.cluster_kind().is_some()
     }
 
+    /// The IP address, if it has the form `ADDRESS` or `ipaddress/ADDRESS`.
+    #[must_use]
+    pub fn address(&self) -> Option<IpAddr> {
+        self.name.parse().ok().filter(|_| self.namespace.is_none() || self.cluster_kind() == Some(IP_ADDRESS))
+    }
+
     fn cluster_kind(&self) -> Option<ClusterKind> {
         ClusterKind::named(self.namespace.as_deref()?)
     }
@@ -109,7 +115,7 @@ impl ObjectName {
 
 /// An invalid object name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected NAMESPACE/NAME, KIND/NAME or NAME, or an IP address")]
+#[error("expected NAMESPACE/NAME, KIND/NAME or NAME, a DNS name or an IP address")]
 pub struct ObjectNameError;
 
 impl FromStr for ObjectName {
@@ -119,6 +125,9 @@ impl FromStr for ObjectName {
         if let Some(address) = address::parse(text.trim()) {
             return Ok(Self { namespace: None, name: address.to_string() });
         }
+        // An IPv6 address after a kind has no port, although it may seem to end in one.
+        let is_address = text.split_once('/').is_some_and(|(_, name)| name.parse::<IpAddr>().is_ok());
+        let text = if is_address { text } else { host::name_in(text.trim()) };
         let (namespace, name) = match text.split_once('/') {
             Some((namespace, name)) => (Some(namespace.to_owned()), name),
             None => (None, text),
@@ -169,7 +178,9 @@ fn addresses(line: &Line) -> impl Iterator<Item = IpAddr> {
 
 /// The changed endpoints of a line, each as `NAME[ (REASON)][ at ADDRESS][ on NODE]`.
 fn endpoints(line: &Line) -> impl Iterator<Item = &str> {
-    let lists = ["joined", "left", "unready"].into_iter().filter_map(|field| line.field(field));
+    let lists = ["joined", "left", "unready", "waiting", "transitions"]
+        .into_iter()
+        .filter_map(|field| line.field(field));
     lists.flat_map(|list| list.split(", "))
 }
 
@@ -215,12 +226,14 @@ impl FromIterator<ObjectName> for ObjectNames {
     fn from_iter<I: IntoIterator<Item = ObjectName>>(all: I) -> Self {
         let mut names = Self::default();
         for object in all {
-            // A kind is also a valid namespace, and an address is a valid name, so both readings match.
+            // A kind is also a valid namespace, and an address or a DNS name is a valid name, so every reading matches.
             let kind = object.cluster_kind();
-            if let Ok(address) = object.name.parse::<IpAddr>()
-                && (object.namespace.is_none() || kind == Some(IP_ADDRESS))
-            {
+            if let Some(address) = object.address() {
                 names.0.entry(Scope::Addresses).or_default().insert(address.to_string());
+            } else if object.namespace.is_none()
+                && let Some((namespace, service)) = host::service_of(&object.name)
+            {
+                names.0.entry(Scope::Namespace(namespace)).or_default().insert(service);
             }
             let scopes = [
                 kind.map(Scope::Kind),
@@ -236,8 +249,19 @@ impl FromIterator<ObjectName> for ObjectNames {
 }
 
 impl ObjectNames {
+    /// Whether one of them is the name of this Service.
+    #[must_use]
+    pub fn has_service(&self, namespace: &str, service: &str) -> bool {
+        self.0.iter().any(|(scope, names)| match scope {
+            Scope::AllObjects => names.contains(service),
+            Scope::Namespace(wanted) => wanted == namespace && names.contains(service),
+            Scope::Nodes | Scope::Kind(_) | Scope::Addresses => false,
+        })
+    }
+
     /// Whether a line is about one of them. A name without a namespace matches in every namespace.
-    fn are_in(&self, line: &Line) -> bool {
+    #[must_use]
+    pub fn are_in(&self, line: &Line) -> bool {
         self.0.iter().any(|(scope, names)| match scope {
             Scope::AllObjects => cluster_wide(line).chain(namespaced(line)).any(|name| names.contains(name)),
             Scope::Namespace(namespace) => {
@@ -367,6 +391,32 @@ mod tests {
     fn an_object_is_found_in_every_field_that_names_it(#[case] object: &str, #[case] expected: bool) {
         let selection = about(object);
         assert_eq!(selection.takes(&line()), expected);
+    }
+
+    #[rstest]
+    #[case("hello:8080", true)]
+    #[case("hello.demo", true)]
+    #[case("hello.demo.svc", true)]
+    #[case("Hello.Demo.svc.cluster.local.", true)]
+    #[case("hello.demo.svc.cluster.local.:8080:", true)]
+    #[case("hello.demo.svc.example.org:80/healthz", true)]
+    #[case("web-9.hello.demo", true)]
+    #[case("_http._tcp.hello.demo.svc.cluster.local", true)]
+    #[case("http://hello/a/b?c", true)]
+    #[case("postgres://user:password@hello.demo:5432/db", true)]
+    #[case("dns:///hello.demo.svc:50051", true)]
+    #[case("demo/hello:80", true)]
+    #[case("hello.other.svc", false)]
+    #[case("demo.hello", false)]
+    #[case("hello.svc", false)]
+    fn a_service_is_found_by_its_dns_name(#[case] object: &str, #[case] expected: bool) {
+        assert_eq!(about(object).takes(&line()), expected);
+    }
+
+    #[test]
+    fn a_node_with_dots_in_its_name_is_found() {
+        let line = parse(r#"2026-11-30T13:59:57Z  INFO wrote joined="a on ip-1.ec2.internal""#).unwrap();
+        assert!(about("ip-1.ec2.internal").takes(&line));
     }
 
     #[test]

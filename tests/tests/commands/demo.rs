@@ -17,7 +17,7 @@ const PROGRAM: &str = "service-controller-manager";
 async fn finished_demo(command: Command, dir: &Path) -> Process {
     let mut lab = Process::start(command, &dir.join("log")).unwrap();
     let finished = tokio::time::timeout(Duration::from_mins(2), async {
-        while lab.output().matches("Web UI: ").count() < 2 {
+        while !lab.output().contains("will warn about the certificate") {
             lab.check_running().unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -109,6 +109,10 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     for line in excerpt.lines() {
         assert!(guide::shows(&output, line), "the README has {line:?}, but the demo printed: {output}");
     }
+    let pod_rows: Vec<&str> = last.lines().filter(|line| line.starts_with("hello-")).collect();
+    let terminated = pod_rows.iter().filter(|row| row.contains('▒')).count();
+    assert_eq!((pod_rows.len(), terminated), (4, 1), "one of three pods is replaced: {last}");
+    assert!(pod_rows.iter().all(|row| !row.contains('?')), "{last}");
     assert!(last.contains(" verify\n"), "{last}");
     assert!(last.contains(" explain service demo/broken\n") && last.contains("Web UI: https://"), "{last}");
 

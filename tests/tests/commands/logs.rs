@@ -27,6 +27,10 @@ fn command() -> Command {
 
 /// Runs `logs` on files named `0.log`, `1.log` and so on. Returns its standard output and standard error.
 async fn logs(flags: &[&str], files: &[&str]) -> (String, String) {
+    logs_with_status(0, flags, files).await
+}
+
+async fn logs_with_status(status: i32, flags: &[&str], files: &[&str]) -> (String, String) {
     let directory = tempfile::tempdir().unwrap();
     let mut command = command();
     for (number, content) in files.iter().enumerate() {
@@ -35,8 +39,74 @@ async fn logs(flags: &[&str], files: &[&str]) -> (String, String) {
         command.arg(name);
     }
     let output = command.args(flags).current_dir(&directory).output().await.unwrap();
-    assert!(output.status.success(), "{output:?}");
+    assert_eq!(output.status.code(), Some(status), "{flags:?}: {output:?}");
     (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+/// The only pod of `shop/cart` fails while no controller leads.
+const INCIDENT: &str = r#"2026-01-01T14:00:00Z  INFO leading lease="scm" identity="a"
+2026-01-01T14:00:01Z  INFO allocated clusterIP 10.96.0.5 namespace="shop" service="cart" objects="ipaddresses/10.96.0.5"
+2026-01-01T14:00:02Z  INFO wrote slices controller="endpointslice-controller" namespace="shop" service="cart" endpoints="1 of 1 ready" joined="cart-1 at 10.1.0.1 on a" transitions="cart-1 (absent -> ready) at 10.1.0.1" versions="new->2" id=1
+2026-01-01T14:00:03Z  INFO wrote slices controller="endpointslice-controller" namespace="test" service="cart" endpoints="0 of 0 ready" versions="new->3" id=2
+2026-01-01T14:00:04Z ERROR skipping an object kind="pods" object="other/pod"
+2026-01-01T14:01:00Z ERROR the lease kube-system/scm was lost
+2026-01-01T14:02:00Z  INFO leading lease="scm" identity="b"
+2026-01-01T14:02:01Z  INFO wrote slices controller="endpointslice-controller" namespace="shop" service="cart" endpoints="0 of 1 ready" left="cart-1 (not ready: OOMKilled) at 10.1.0.1 on a" transitions="cart-1 (ready -> not ready) at 10.1.0.1" versions="2->4" id=3
+2026-01-01T14:02:22Z  INFO wrote slices controller="endpointslice-controller" namespace="shop" service="cart" endpoints="1 of 1 ready" joined="cart-1 at 10.1.0.1 on a" transitions="cart-1 (not ready -> ready) at 10.1.0.1" versions="4->5" id=4
+"#;
+
+#[tokio::test]
+async fn an_object_is_shown_with_the_downtime_of_its_controller() {
+    for object in ["shop/cart", "cart.shop", "cart.shop.svc.cluster.local.:80", "10.96.0.5:80", "cart-1"] {
+        let (output, _) = logs(&["--object", object], &[INCIDENT]).await;
+        has(&output, &["was lost", "identity=b", "OOMKilled"]);
+        assert!(!output.contains("skipping") && !output.contains("test/cart"), "{object}: {output}");
+    }
+    assert_eq!(logs(&["--object", "cart-1", "-o", "json"], &[INCIDENT]).await.0.lines().count(), 3);
+    let (output, _) = logs(&["--object", "cart-1", "--until", "2026-01-01T14:01"], &[INCIDENT]).await;
+    assert!(output.ends_with("was lost\n"), "{output}");
+    let (output, notes) = logs(&["--object", "absent"], &[INCIDENT]).await;
+    assert_eq!((output.as_str(), notes.as_str()), ("", "note: no lines matched (9 read)\n"));
+}
+
+#[tokio::test]
+async fn a_timeline_shows_the_outage_and_the_time_that_the_log_does_not_cover() {
+    let (output, _) = logs(&["--timeline", "--object", "shop/cart"], &[INCIDENT]).await;
+    has(
+        &output,
+        &["14:02:01 to 14:02:22  no ready endpoint for 21 s", "OOMKilled", "1??", "A allocated clusterIP"],
+    );
+    for object in
+        [&["cart.shop.svc"][..], &["10.96.0.5"], &["svc/cart", "-n", "shop"], &["cart", "-n", "shop"]]
+    {
+        assert_eq!(
+            logs(&[&["--timeline", "--object"], object].concat(), &[INCIDENT]).await.0,
+            output,
+            "{object:?}"
+        );
+    }
+    // No line falls into this window, so its state comes from earlier ones.
+    let window =
+        ["--timeline", "--object=shop/cart", "--since=2026-01-01T14:00:10Z", "--until=2026-01-01 14:00:50"];
+    let (output, _) = logs(&window, &[INCIDENT]).await;
+    has(&output, &["40 s from 2026-01-01 14:00:10", &"1".repeat(50), &"█".repeat(50)]);
+    assert!(!output.contains("OOMKilled"), "{output}");
+}
+
+#[tokio::test]
+async fn a_timeline_that_cannot_be_drawn_says_why() {
+    for (flags, status, expected) in [
+        ("--object=cart", 1, "pass one of them to --object: shop/cart, test/cart"),
+        ("--object=cart-1", 1, "the closest are: shop/cart, test/cart"),
+        ("--object=shop/cart --until=2025-12-31", 1, "only from 2026-01-01 14:00:01 to 2026-01-01 14:02:22"),
+        ("--since=1h", 2, "needs a Service"),
+        ("--object=cart -o json", 2, "cannot be used with -o json"),
+        ("--object=cart --level=warn", 2, "cannot be used with --level"),
+        ("--object=cart --since=1m --until=1h", 2, "--since is later than --until"),
+    ] {
+        let flags: Vec<&str> = flags.split(' ').chain(["--timeline"]).collect();
+        has(&logs_with_status(status, &flags, &[INCIDENT]).await.1, &[expected]);
+    }
 }
 
 #[tokio::test]

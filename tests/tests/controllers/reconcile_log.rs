@@ -237,7 +237,11 @@ async fn logs_shows_what_happened_to_an_object() {
     let (shown, said) = logs(&log, &["--object", &hello, "--since", "1h"]);
     let wrote = format!("{hello} wrote slices: 1 endpoint no longer ready; 1 slice updated");
     assert!(shown.contains(&wrote), "{shown}");
-    assert!(shown.contains("because: pod web-1 not ready; endpointslice-controller; hello-"), "{shown}");
+    assert!(shown.contains("because: pod web-1 not ready; endpoints: 0 of 1 ready"), "{shown}");
+    let (wide, _) = logs(&log, &["--object", &hello, "-o", "wide"]);
+    assert!(wide.contains("because: pod web-1 not ready; endpointslice-controller; hello-"), "{wide}");
+    let (timeline, _) = logs(&log, &["--object", &hello, "--timeline"]);
+    assert!(timeline.contains("\nweb-1 ") && timeline.contains("no ready endpoint"), "{timeline}");
     assert!(!shown.contains(&other), "{shown}");
     assert!(!shown.contains("panicked"), "it is about no object: {shown}");
     assert!(said.contains("skipped 1 unrecognized line"), "{said}");
@@ -307,7 +311,7 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
     assert_eq!(field("id").len(), 16);
     let pools = lines.iter().filter(|line| line.message == "wrote service pool");
     assert!(pools.into_iter().all(|line| line.object().as_deref() == Some("gold")), "{output}");
-    let (shown, _) = logs(&output, &["--object", "default/web"]);
+    let (shown, _) = logs(&output, &["--object", "default/web", "-o", "wide"]);
     for expected in [
         format!("default/web allocated clusterIP {ip} from the upper band of "),
         format!("default/web allocated nodePort {port} from the upper band of 30000-32767"),

@@ -158,11 +158,11 @@ pub fn suggest_with(
         }
         None => ("List the Services and their endpoints", kubectl("get services,endpointslices")),
     };
-    let link = link.map(|link| format!("\nWeb UI: {link}\n")).unwrap_or_default();
+    let warning = "The lab has its own CA, so your browser will warn about the certificate.";
+    let link = link.map(|link| format!("\nWeb UI: {link}\n{warning}\n")).unwrap_or_default();
     let text = format!(
         "
 The lab keeps serving until Ctrl-C. Three things to try in another terminal:
-
   export KUBECONFIG={}
   # 1. Test the allocators and the endpoint controllers
   {program} verify

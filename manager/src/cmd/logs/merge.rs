@@ -44,8 +44,11 @@ impl<'a> Merge<'a> {
         Self { to_read: (0..inputs.len()).collect(), heads: BTreeMap::new(), inputs, errors }
     }
 
-    /// Returns the oldest remaining entry with its file. Calls `before_waiting` before a read that may block.
-    pub(super) fn next_entry(&mut self, mut before_waiting: impl FnMut()) -> Option<(&'a Path, Entry)> {
+    /// Returns the oldest remaining entry with the index and the file of its input. Calls `before_waiting` before a read that may block.
+    pub(super) fn next_entry(
+        &mut self,
+        mut before_waiting: impl FnMut(),
+    ) -> Option<(usize, &'a Path, Entry)> {
         for index in self.to_read.drain(..) {
             let input = &mut self.inputs[index];
             match input.reader.next_entry(&mut before_waiting) {
@@ -58,6 +61,6 @@ impl<'a> Merge<'a> {
         }
         let ((_, index), entry) = self.heads.pop_first()?;
         self.to_read.push(index);
-        Some((self.inputs[index].file, entry))
+        Some((index, self.inputs[index].file, entry))
     }
 }

@@ -1,6 +1,10 @@
-//! `logs`: merges this program's logs from files or a stream, and prints the selected lines as they arrive.
+//! `logs`: merges this program's logs from files or a stream, and prints the selected lines as they arrive, or draws a timeline.
 
+pub(super) mod drawing;
+mod filter;
+pub(super) mod history;
 mod merge;
+mod story;
 mod summary;
 
 use std::{
@@ -14,16 +18,23 @@ use service_client::source::printable;
 use service_controllers::explain::Kind;
 use tracing::Level;
 
-use self::{merge::Merge, summary::Summary};
+use self::{
+    filter::{Filter, Interruptions, Match},
+    history::{History, TimelineError},
+    merge::Merge,
+    story::Story,
+    summary::Summary,
+};
 use super::CommandError;
 use crate::{
-    args::{LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs},
+    args::{ColorMode, LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs, LogsFlags, Moment},
     cluster::{self, Watched},
-    logs::{Form, ObjectName, ObjectNames, Selection, render, unreadable},
+    logs::{Form, Line, ObjectName, ObjectNames, Selection, render, unreadable},
     objects::{
         Item,
         live::{FetchError, Fetched, Want, fetch},
     },
+    paint::Paint,
     progress::Progress,
     trace,
 };
@@ -31,6 +42,9 @@ use crate::{
 /// The namespaced kinds that may precede the name in `--object`, as in kubectl.
 const KINDS: [&str; 10] =
     ["svc", "service", "services", "po", "pod", "pods", "ep", "endpoints", "endpointslice", "endpointslices"];
+
+/// The width of a terminal that does not report its own.
+const DEFAULT_WIDTH: usize = 80;
 
 /// A log that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +54,7 @@ pub struct ReadError {
     source: io::Error,
 }
 
-/// Why `--selector` cannot be resolved.
+/// Why `--selector`, or the Service of `--timeline`, cannot be resolved.
 #[derive(Debug, thiserror::Error)]
 pub enum SelectError {
     /// No object matches.
@@ -62,11 +76,13 @@ pub enum SelectError {
     /// The request failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
+    /// `--timeline` has nothing to draw.
+    #[error(transparent)]
+    Timeline(#[from] TimelineError),
 }
 
-/// Prints the selected lines, and then notes about the input.
-#[allow(clippy::print_stderr)]
-pub(super) async fn run(args: &LogsArgs, yaml: bool) -> Result<(), CommandError> {
+/// Prints the selected lines or the timeline, and then notes about the input.
+pub(super) async fn run(args: &LogsArgs, flags: LogsFlags, yaml: bool) -> Result<(), CommandError> {
     let (namespace, objects) = match &args.selector {
         Some(_) => {
             let (namespace, objects) = selected(args).await?;
@@ -74,55 +90,164 @@ pub(super) async fn run(args: &LogsArgs, yaml: bool) -> Result<(), CommandError>
         }
         None => (args.namespace.clone(), named(args)),
     };
-    let (selection, form) = (selection(args, namespace, objects, Timestamp::now()), form(args.output));
-    // A JSON object is a YAML document.
-    let prefix = if yaml { "--- " } else { "" };
+    let now = Timestamp::now();
+    let since = flags.since.or(args.since.map(Moment::Ago)).map(|since| since.at(now));
+    let until = flags.until.map(|until| until.at(now));
     let mut merge = Merge::open(&args.files);
-    let summary = match print(&mut merge, &selection, form, prefix) {
-        Ok(summary) => summary,
-        // A reader such as `head` has exited.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-        Err(error) => return Err(CommandError::Output(error)),
-    };
-    if let Some(last) = merge.errors.pop() {
-        for error in &merge.errors {
-            eprintln!("error: {}", printable(&error.to_string()));
+    let result = match (args.object.clone(), objects) {
+        (Some(object), Some(names)) if flags.timeline => {
+            draw(&mut merge, History::new(object, names, namespace), since, until, flags.wide)
         }
-        return Err(last.into());
+        (object, objects) => {
+            let address = object.and_then(|object| object.address());
+            let filter = Filter::new(selection(args, namespace, objects, since), until, address);
+            print(&mut merge, filter, Format::new(args.output, flags.wide, yaml), args)
+        }
+    };
+    match result {
+        // A reader such as `head` has exited.
+        Err(CommandError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        result => result,
     }
-    for note in summary.notes(args, &selection) {
-        eprintln!("{}", printable(&note));
-    }
+}
+
+/// Prints the selected lines and the notes.
+fn print(
+    merge: &mut Merge<'_>,
+    mut filter: Filter,
+    format: Format,
+    args: &LogsArgs,
+) -> Result<(), CommandError> {
+    let summary = print_lines(merge, &mut filter, format).map_err(CommandError::Output)?;
+    check_inputs(merge)?;
+    let notes = summary.notes(filter.selection.is_about_something());
+    print_notes(notes.into_iter().chain(summary.no_match_note(args)));
     Ok(())
 }
 
 /// Prints the selected lines of all files. Unrecognized ones, such as a panic, are included unless a subject is selected.
-fn print<'a>(
+fn print_lines<'a>(
     merge: &mut Merge<'a>,
-    selection: &Selection,
-    form: Form,
-    prefix: &str,
+    filter: &mut Filter,
+    mut format: Format,
 ) -> io::Result<Summary<'a>> {
     let mut out = BufWriter::new(io::stdout().lock());
     let (mut summary, progress) = (Summary::default(), Progress::new("lines read"));
+    let has_subject = filter.selection.is_about_something();
+    // A program that parses the output expects only the lines that it selected.
+    let shows_interruptions = matches!(format.form, Form::Text { .. }) && filter.selection.id.is_none();
+    let mut interruptions = Interruptions::default();
     loop {
         let mut flushed = Ok(());
         let next = merge.next_entry(|| flushed = out.flush());
         flushed?;
-        let Some((file, entry)) = next else { break };
-        let text = match &entry {
-            Ok(line) => selection.takes(line).then(|| render(line, form).into_bytes()),
-            Err(record) => (!selection.is_about_something()).then(|| unreadable(record, form)),
-        };
-        summary.count(file, &entry, text.is_some());
+        let Some((_, file, entry)) = next else { break };
+        let found = entry.as_ref().map_or(Match::Excluded, |line| filter.check(line));
+        summary.count(file, &entry, found == Match::Selected);
         progress.set(summary.read);
-        if let Some(text) = text {
-            out.write_all(prefix.as_bytes())?;
-            out.write_all(&text)?;
+        match (entry, found) {
+            (Ok(line), Match::Selected) => {
+                format.write(&mut out, interruptions.before_match().iter().chain([&line]))?;
+            }
+            (Ok(line), Match::OtherSubject) if shows_interruptions => {
+                format.write(&mut out, &interruptions.offer(line))?;
+            }
+            (Err(record), _) if !has_subject => {
+                out.write_all(format.prefix.as_bytes())?;
+                out.write_all(&unreadable(&record, format.form))?;
+            }
+            _ => {}
         }
     }
+    let (last, omitted) = interruptions.finish();
+    format.write(&mut out, &last)?;
+    summary.omitted_interruptions = omitted;
     out.flush()?;
     Ok(summary)
+}
+
+/// Reads all files to their end, and draws the timeline of one Service.
+fn draw(
+    merge: &mut Merge<'_>,
+    mut history: History,
+    since: Option<Timestamp>,
+    until: Option<Timestamp>,
+    is_wide: bool,
+) -> Result<(), CommandError> {
+    let (mut summary, progress) = (Summary::default(), Progress::new("lines read"));
+    while let Some((source, file, entry)) = merge.next_entry(|| ()) {
+        let is_match = entry.as_ref().is_ok_and(|line| history.push(line, source));
+        summary.count(file, &entry, is_match);
+        progress.set(summary.read);
+    }
+    drop(progress);
+    let found = history.finish(since, until);
+    let text = found
+        .map(|(service, timeline)| drawing::draw(&service, timeline, is_wide, Paint::of(ColorMode::Auto)));
+    if let Ok(text) = &text {
+        io::stdout().write_all(text.as_bytes()).map_err(CommandError::Output)?;
+    }
+    // An unreadable or foreign input is the likely reason for a missing Service, so it is reported first.
+    check_inputs(merge)?;
+    print_notes(summary.notes(true));
+    text.map(drop).map_err(|error| SelectError::from(error).into())
+}
+
+/// Returns the last read error, after printing the others.
+fn check_inputs(merge: &mut Merge<'_>) -> Result<(), ReadError> {
+    let Some(last) = merge.errors.pop() else { return Ok(()) };
+    print_notes(merge.errors.iter().map(|error| format!("error: {error}")));
+    Err(last)
+}
+
+#[allow(clippy::print_stderr)]
+fn print_notes(notes: impl IntoIterator<Item = String>) {
+    for note in notes {
+        eprintln!("{}", printable(&note));
+    }
+}
+
+/// The output format of lines.
+struct Format {
+    form: Form,
+    /// The default format, which takes the place of `form` for recognized lines.
+    story: Option<Story>,
+    prefix: &'static str,
+}
+
+impl Format {
+    fn new(output: LinesFormat, is_wide: bool, is_yaml: bool) -> Self {
+        let form = match output {
+            LinesFormat::Text => Form::Text { colours: io::stdout().is_terminal() },
+            LinesFormat::Json => Form::Json,
+            LinesFormat::Logfmt => Form::Logfmt,
+        };
+        let is_story = output == LinesFormat::Text && !is_wide;
+        let story = is_story.then(|| Story::new(Paint::of(ColorMode::Auto), terminal_width()));
+        // A JSON object is a YAML document.
+        Self { form, story, prefix: if is_yaml { "--- " } else { "" } }
+    }
+
+    fn write<'a>(
+        &mut self,
+        out: &mut impl io::Write,
+        lines: impl IntoIterator<Item = &'a Line>,
+    ) -> io::Result<()> {
+        for line in lines {
+            let text = match &mut self.story {
+                Some(story) => story.render(line),
+                None => render(line, self.form),
+            };
+            write!(out, "{}{text}", self.prefix)?;
+        }
+        Ok(())
+    }
+}
+
+/// The number of columns of standard output, or `None` if it is not a terminal.
+fn terminal_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    Some(if size.ws_col == 0 { DEFAULT_WIDTH } else { size.ws_col.into() })
 }
 
 /// The objects that `--object` may refer to.
@@ -180,9 +305,8 @@ fn selection(
     args: &LogsArgs,
     namespace: Option<String>,
     objects: Option<ObjectNames>,
-    now: Timestamp,
+    since: Option<Timestamp>,
 ) -> Selection {
-    let since = args.since.map(|since| now.checked_sub(since.0).unwrap_or(Timestamp::MIN));
     let level = args.level.map(|level| match level {
         LineLevel::Error => Level::ERROR,
         LineLevel::Warn => Level::WARN,
@@ -192,12 +316,4 @@ fn selection(
     });
     let (controller, id) = (args.controller.clone(), args.id.clone());
     Selection { objects, namespace, controller, since, level, id }
-}
-
-fn form(output: LinesFormat) -> Form {
-    match output {
-        LinesFormat::Text => Form::Text { colours: io::stdout().is_terminal() },
-        LinesFormat::Json => Form::Json,
-        LinesFormat::Logfmt => Form::Logfmt,
-    }
 }

@@ -7,10 +7,7 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::{
-    args::LogsArgs,
-    logs::{Entry, Selection},
-};
+use crate::{args::LogsArgs, logs::Entry};
 
 /// The maximum number of controllers that a hint names.
 const HINTED_CONTROLLERS: usize = 20;
@@ -24,6 +21,8 @@ const FORMATS: &str = "expected this program's log in the format text, json or l
 #[derive(Debug, Default)]
 pub(super) struct Summary<'a> {
     pub(super) read: u64,
+    /// The number of repeated lines about starts, stops and failures that were not printed.
+    pub(super) omitted_interruptions: u64,
     unrecognized: u64,
     omitted_by_journal: u64,
     /// Whether a line was recognized, for each file that is not empty.
@@ -34,11 +33,11 @@ pub(super) struct Summary<'a> {
 }
 
 impl<'a> Summary<'a> {
-    pub(super) fn count(&mut self, file: &'a Path, entry: &Entry, is_printed: bool) {
+    pub(super) fn count(&mut self, file: &'a Path, entry: &Entry, is_match: bool) {
         self.read += 1;
         *self.files.entry(file).or_default() |= entry.is_ok();
         match entry {
-            Ok(line) if is_printed => {
+            Ok(line) if is_match => {
                 let previous = self.last_match.replace(line.time);
                 self.out_of_order |=
                     previous.is_some_and(|time| time.duration_since(line.time) > TOLERATED_DISORDER);
@@ -57,8 +56,8 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// The lines to print on standard error.
-    pub(super) fn notes(&self, args: &LogsArgs, selection: &Selection) -> Vec<String> {
+    /// The lines about the input to print on standard error. `has_subject` means that unrecognized lines were skipped.
+    pub(super) fn notes(&self, has_subject: bool) -> Vec<String> {
         let mut notes = Vec::new();
         if self.read == 0 {
             notes.push(format!("warning: the input is empty; {FORMATS}"));
@@ -76,7 +75,7 @@ impl<'a> Summary<'a> {
             return notes;
         }
         if self.unrecognized > 0 {
-            let action = if selection.is_about_something() { "skipped" } else { "passed through" };
+            let action = if has_subject { "skipped" } else { "passed through" };
             let noun = if self.unrecognized == 1 { "line" } else { "lines" };
             notes.push(format!("note: {action} {} unrecognized {noun} of {}", self.unrecognized, self.read));
         }
@@ -85,10 +84,19 @@ impl<'a> Summary<'a> {
                 "note: an input is not in time order; to merge logs, give each as a separate file".to_owned(),
             );
         }
-        if self.last_match.is_none() {
-            notes.push(format!("note: no lines matched ({} read){}", self.read, self.hint(args)));
+        if self.omitted_interruptions > 0 {
+            let count = self.omitted_interruptions;
+            notes.push(format!(
+                "note: omitted {count} of the lines about restarts and failures; see --level warn"
+            ));
         }
         notes
+    }
+
+    /// The note for a log that was recognized but has no matching line.
+    pub(super) fn no_match_note(&self, args: &LogsArgs) -> Option<String> {
+        (self.last_match.is_none() && self.unrecognized < self.read)
+            .then(|| format!("note: no lines matched ({} read){}", self.read, self.hint(args)))
     }
 
     fn hint(&self, args: &LogsArgs) -> String {
@@ -101,6 +109,8 @@ impl<'a> Summary<'a> {
             format!("; controllers in this log: {}", controllers.join(", "))
         } else if has_namespace && args.namespace.is_none() {
             "; give the name alone to search all namespaces".to_owned()
+        } else if args.object.as_ref().is_some_and(|object| object.address().is_some()) {
+            "; a cluster IP is only in the log of the component that allocated or recorded it".to_owned()
         } else {
             String::new()
         }

@@ -1,0 +1,258 @@
+//! Draws a Service's timeline as text of at most 80 columns: a chart, followed by the periods without a ready endpoint.
+
+use std::{fmt::Write as _, ops::RangeInclusive};
+
+use jiff::Timestamp;
+use service_client::source::printable;
+use service_page::timeline::{
+    ChangeKind, Count, Millis, Period, ReadyCount, Row, Span, State, Timeline, describe_length,
+};
+
+use crate::{
+    paint::{Look, Paint},
+    wrap::wrap,
+};
+
+const WIDTH: usize = 80;
+/// The width of the rows' labels.
+const LABEL: usize = 24;
+/// The number of columns of the chart. The last one shows the state at the end.
+const COLUMNS: usize = WIDTH - LABEL - 1;
+/// The maximum number of rows of endpoints, and of entries in each list, unless everything is requested.
+const MAX_ROWS: usize = 16;
+const MAX_ENTRIES: usize = 10;
+/// A ready count that needs more than one digit is drawn as a share of the highest count.
+const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+const UNKNOWN: char = '?';
+const SECOND: Millis = 1000;
+const DAY: Millis = 24 * 60 * 60 * SECOND;
+
+/// One column of one row. Where several fall into a column, the one with the lowest rank is drawn, so rounding hides no outage.
+#[derive(Debug, Clone, Copy)]
+struct Cell {
+    rank: u64,
+    symbol: char,
+    look: Look,
+}
+
+const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', look: Look::Plain };
+
+/// Draws the chart with its heading and its lists. Unless `is_complete`, rows are grouped and lists are shortened.
+pub(super) fn draw(service: &str, timeline: Timeline, is_complete: bool, paint: Paint) -> String {
+    let (timeline, limit) =
+        if is_complete { (timeline, usize::MAX) } else { (timeline.grouped(MAX_ROWS), MAX_ENTRIES) };
+    let (start, length) = (date_and_time(timeline.start), describe_length(timeline.end - timeline.start));
+    let heading = format!("{service}: {length} from {start} UTC");
+    let mut sections = vec![paragraph(&heading, Look::Bold, paint), chart(&timeline, paint)];
+    sections.extend(lists(&timeline, limit, paint));
+    sections.retain(|section| !section.is_empty());
+    sections.join("\n")
+}
+
+/// Draws the time axis, the ready counts, the marks, the endpoints and the legend.
+pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
+    let mut out = format!("{:LABEL$} {}\n", "", paint.text(Look::Faint, &axis(timeline)));
+    let mut legend = "█ ready  ░ not ready  ▒ terminating  ? unknown".to_owned();
+    for counts in &timeline.ready {
+        let highest = counts.spans.iter().filter_map(|span| span.value).map(|count| count.ready).max();
+        let highest = highest.unwrap_or_default();
+        let cells = cells(timeline, &counts.spans, |count| count_cell(*count, highest));
+        out += &row(&count_label(counts, highest), &cells, paint);
+    }
+    let mut marks = [EMPTY; COLUMNS];
+    for change in &timeline.changes {
+        if let Some(mark) = mark(change.kind) {
+            let column = *columns(timeline, change.at, change.at).start();
+            overlay(&mut marks[column], mark);
+        }
+    }
+    if marks.iter().any(|mark| mark.rank != EMPTY.rank) {
+        out += &row("changes", &marks, paint);
+        legend += "\nA allocation  S Service changed  ! problem";
+    }
+    for endpoint in &timeline.rows {
+        let cells = cells(timeline, &endpoint.spans, |state| state_cell(*state));
+        out += &row(&endpoint.name, &cells, paint);
+    }
+    for line in legend.lines() {
+        let _ = writeln!(out, "{:LABEL$} {}", "", paint.text(Look::Faint, line));
+    }
+    out
+}
+
+/// The times of the first, the middle and the last column, each next to a tick.
+fn axis(timeline: &Timeline) -> String {
+    let length = timeline.end - timeline.start;
+    let format = match length {
+        length if length < 10 * SECOND => "%H:%M:%S.%3f",
+        length if length < DAY => "%H:%M:%S",
+        _ => "%b %d %H:%M",
+    };
+    let [first, middle, last] =
+        [timeline.start, timeline.start + length / 2, timeline.end].map(|at| format_time(at, format));
+    let (half, rest) = (COLUMNS / 2 - 1, COLUMNS - COLUMNS / 2 - 2 - middle.len());
+    format!("|{first:half$}|{middle}{last:>rest$}|")
+}
+
+/// The columns that a period touches, which are at least one.
+fn columns(timeline: &Timeline, start: Millis, end: Millis) -> RangeInclusive<usize> {
+    let distance = |at: Millis| usize::try_from(at.min(timeline.end) - timeline.start).unwrap_or_default();
+    let length = distance(timeline.end).max(1);
+    let first = distance(start) * (COLUMNS - 1) / length;
+    let after_last = (distance(end) * (COLUMNS - 1)).div_ceil(length);
+    first..=after_last.saturating_sub(1).max(first)
+}
+
+fn cells<T>(timeline: &Timeline, spans: &[Span<T>], cell: impl Fn(&T) -> Cell) -> [Cell; COLUMNS] {
+    let mut cells = [EMPTY; COLUMNS];
+    for span in spans {
+        for column in columns(timeline, span.start, span.end) {
+            overlay(&mut cells[column], cell(&span.value));
+        }
+    }
+    if let Some(last) = spans.last().filter(|span| span.end >= timeline.end) {
+        overlay(&mut cells[COLUMNS - 1], cell(&last.value));
+    }
+    cells
+}
+
+fn overlay(cell: &mut Cell, other: Cell) {
+    if other.rank < cell.rank {
+        *cell = other;
+    }
+}
+
+fn count_cell(count: Option<Count>, highest: u32) -> Cell {
+    match count.map(|count| count.ready) {
+        Some(0) => Cell { rank: 0, symbol: '0', look: Look::Red },
+        None => Cell { rank: 1, symbol: UNKNOWN, look: Look::Faint },
+        Some(ready) => {
+            // Rounding down keeps the full bar for the highest count.
+            let bar = usize::try_from(u64::from(ready) * 7 / u64::from(highest)).unwrap_or_default();
+            let digit = char::from_digit(ready, 10).filter(|_| highest < 10);
+            Cell { rank: 1 + u64::from(ready), symbol: digit.unwrap_or(BARS[bar]), look: Look::Plain }
+        }
+    }
+}
+
+const fn state_cell(state: State) -> Cell {
+    match state {
+        State::NotReady => Cell { rank: 0, symbol: '░', look: Look::Red },
+        State::Terminating => Cell { rank: 1, symbol: '▒', look: Look::Yellow },
+        State::Ready => Cell { rank: 3, symbol: '█', look: Look::Green },
+        _ => Cell { rank: 2, symbol: UNKNOWN, look: Look::Faint },
+    }
+}
+
+/// The mark of a change. A write of slices has none, because the endpoints' rows show it.
+const fn mark(kind: ChangeKind) -> Option<Cell> {
+    match kind {
+        ChangeKind::Refusal | ChangeKind::Warning => Some(Cell { rank: 0, symbol: '!', look: Look::Yellow }),
+        ChangeKind::Allocation => Some(Cell { rank: 1, symbol: 'A', look: Look::Bold }),
+        ChangeKind::Service => Some(Cell { rank: 2, symbol: 'S', look: Look::Bold }),
+        _ => None,
+    }
+}
+
+fn count_label(counts: &ReadyCount, highest: u32) -> String {
+    let family = counts.family.as_ref().map(|family| format!(" {family}")).unwrap_or_default();
+    if highest < 10 { format!("ready{family}") } else { format!("ready{family} (█ = {highest})") }
+}
+
+fn row(label: &str, cells: &[Cell], paint: Paint) -> String {
+    let mut out = format!("{:LABEL$} ", shorten(label));
+    for run in cells.chunk_by(|left, right| left.look == right.look) {
+        out += &paint.text(run[0].look, &run.iter().map(|cell| cell.symbol).collect::<String>());
+    }
+    format!("{}\n", out.trim_end())
+}
+
+/// Shortens a label in the middle, because the names of pods and their addresses differ at the end.
+fn shorten(label: &str) -> String {
+    let characters: Vec<char> = printable(label).chars().collect();
+    if characters.len() <= LABEL {
+        return characters.into_iter().collect();
+    }
+    let (head, tail) = (LABEL / 2, LABEL - LABEL / 2 - 1);
+    characters[..head].iter().chain(&['…']).chain(&characters[characters.len() - tail..]).collect()
+}
+
+/// The sections below the chart: outages, gaps in the log, unusual endpoints and marked changes.
+fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
+    let first_day = timeline.start.div_euclid(DAY);
+    let time = |at: Millis| {
+        let is_one_day = [at, timeline.end].iter().all(|at| at.div_euclid(DAY) == first_day);
+        format_time(at, if is_one_day { "%H:%M:%S" } else { "%b %d %H:%M:%S" })
+    };
+    let period = |start: Millis, end: Millis, text: &str| {
+        (end - start, format!("{} to {}  {text}", time(start), time(end)))
+    };
+    let outages = timeline.outages.iter().map(|outage| period(outage.start, outage.end, &outage.description));
+    let mut outages = list(outages.collect(), limit, "shorter outages", Look::Red, paint);
+    if outages.is_empty() {
+        let has_counts =
+            timeline.ready.iter().flat_map(|counts| &counts.spans).any(|span| span.value.is_some());
+        let text = if has_counts {
+            "The log shows no period without a ready endpoint."
+        } else {
+            "The log does not say how many endpoints were ready."
+        };
+        outages = paragraph(text, Look::Plain, paint);
+    }
+    let gap = |gap: &Period| {
+        period(gap.start, gap.end, &format!("not covered by the log for {}", describe_length(gap.length())))
+    };
+    // A row keeps its reason even if `--since` or `--until` has excluded the failure.
+    let stays_ready = |row: &Row| {
+        row.spans.last().is_some_and(|span| span.end >= timeline.end)
+            && row.spans.iter().all(|span| matches!(span.value, State::Ready | State::Unknown))
+    };
+    let reasons = timeline
+        .rows
+        .iter()
+        .filter(|row| !stays_ready(row))
+        .filter_map(|row| Some((0, format!("{}  {}", row.name, row.reason.as_ref()?))));
+    let changes = timeline.changes.iter().filter_map(|change| {
+        Some((change.at, format!("{}  {} {}", time(change.at), mark(change.kind)?.symbol, change.summary)))
+    });
+    [
+        outages,
+        list(timeline.unknown.iter().map(gap).collect(), limit, "shorter gaps", Look::Plain, paint),
+        list(reasons.collect(), limit, "other endpoints", Look::Plain, paint),
+        list(changes.collect(), limit, "earlier changes", Look::Plain, paint),
+    ]
+}
+
+/// Formats the `limit` entries with the highest weights in their original order, and counts the others.
+fn list(entries: Vec<(i64, String)>, limit: usize, others: &str, look: Look, paint: Paint) -> String {
+    let omitted = entries.len().saturating_sub(limit);
+    let mut entries: Vec<_> = entries.into_iter().enumerate().collect();
+    entries.sort_by_key(|(_, (weight, _))| std::cmp::Reverse(*weight));
+    entries.truncate(limit);
+    entries.sort_by_key(|(index, _)| *index);
+    let mut out: String = entries.iter().map(|(_, (_, text))| paragraph(text, look, paint)).collect();
+    if omitted > 0 {
+        out += &paragraph(&format!("({others}: {omitted}; -o wide lists all)"), Look::Faint, paint);
+    }
+    out
+}
+
+fn paragraph(text: &str, look: Look, paint: Paint) -> String {
+    const INDENT: &str = "    ";
+    let text = printable(text);
+    let rows = wrap(&text, "; ", WIDTH, WIDTH - INDENT.len());
+    let rows: Vec<String> = rows.into_iter().map(|row| paint.text(look, row)).collect();
+    rows.join(&format!("\n{INDENT}")) + "\n"
+}
+
+/// A time in UTC, in a form that `--since` and `--until` accept.
+pub(super) fn date_and_time(at: Millis) -> String {
+    format_time(at, "%Y-%m-%d %H:%M:%S")
+}
+
+fn format_time(at: Millis, format: &str) -> String {
+    Timestamp::from_millisecond(at).unwrap_or_default().strftime(format).to_string()
+}
+
+#[cfg(test)]
+mod tests;

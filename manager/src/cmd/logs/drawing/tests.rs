@@ -1,0 +1,114 @@
+use rstest::rstest;
+use service_page::timeline::Builder;
+use tracing::Level;
+
+use super::*;
+use crate::{cmd::logs::history::log_line, logs::Line};
+
+/// A write of the Service `shop/web` that changes one pod and leaves `ready` endpoints ready.
+fn write(at: Millis, list: &str, pod: &str, ready: usize, total: usize) -> Line {
+    let name = pod.split(' ').next().unwrap();
+    let transition = match list {
+        "left" => "ready -> not ready",
+        _ if at == 0 => "absent -> ready",
+        _ => "not ready -> ready",
+    };
+    let (endpoints, transition) = (format!("{ready} of {total} ready"), format!("{name} ({transition})"));
+    let fields = [
+        ("controller", "endpointslice-controller"),
+        ("namespace", "shop"),
+        ("service", "web"),
+        ("endpoints", endpoints.as_str()),
+        (list, pod),
+        ("transitions", transition.as_str()),
+        ("versions", "1->1"),
+        ("id", "1"),
+    ];
+    Line {
+        time: Timestamp::from_millisecond(at).unwrap(),
+        level: Level::INFO,
+        message: "wrote slices".to_owned(),
+        fields: fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+    }
+}
+
+/// Draws the lines up to `end`, and checks that the result fits a terminal.
+fn drawn(lines: &[Line], end: Millis, is_complete: bool) -> String {
+    let mut builder = Builder::new("shop", "web");
+    for line in lines {
+        builder.push(&log_line(line, 0));
+    }
+    let text = draw("shop/web", builder.build(Some(end)), is_complete, Paint::plain());
+    assert!(
+        text.lines().all(|line| line.chars().count() <= WIDTH && !line.contains(char::is_control)),
+        "{text}"
+    );
+    text
+}
+
+fn row_of<'a>(text: &'a str, label: &str) -> &'a str {
+    text.lines().find_map(|line| line.strip_prefix(label)).unwrap().trim()
+}
+
+#[rstest]
+#[case::milliseconds(4)]
+#[case::minutes(120 * SECOND)]
+#[case::weeks(30 * DAY)]
+fn an_outage_of_a_millisecond_is_drawn_at_any_scale(#[case] end: Millis) {
+    for start in [1, end / 3, end / 2, end - 1] {
+        let lines = [
+            write(0, "joined", "web-1", 1, 1),
+            write(start, "left", "web-1 (not ready: OOMKilled)", 0, 1),
+            write(start + 1, "joined", "web-1", 1, 1),
+        ];
+        let text = drawn(&lines, end, false);
+        let (ready, pod) = (row_of(&text, "ready"), row_of(&text, "web-1"));
+        assert!(ready.len() == COLUMNS && ready.contains('0') && ready.ends_with('1'), "{text}");
+        assert_eq!(pod, ready.replace('0', "░").replace('1', "█"), "{text}");
+        assert!(text.contains("no ready endpoint for 1 ms") && text.contains("OOMKilled"), "{text}");
+    }
+}
+
+#[test]
+fn a_single_line_is_drawn() {
+    assert_eq!(
+        row_of(&drawn(&[write(0, "joined", "web-1", 1, 1)], 0, false), "ready").chars().next(),
+        Some('1')
+    );
+}
+
+#[test]
+fn long_names_and_control_characters_stay_within_their_row() {
+    let name = format!("{}-end", "w".repeat(240));
+    let lines = [
+        write(0, "joined", &name, 1, 1),
+        write(5, "left", &format!("{name} (not ready: a\n\u{1b}[2J)"), 0, 1),
+    ];
+    assert!(drawn(&lines, 10, false).contains("-end █"));
+}
+
+#[test]
+fn hundreds_of_pods_are_grouped_around_the_unusual_one() {
+    let mut lines: Vec<Line> =
+        (1..=300).map(|pod| write(0, "joined", &format!("web-{pod}"), pod, pod)).collect();
+    lines.push(write(500, "left", "web-150 (not ready: OOMKilled)", 299, 300));
+    let text = drawn(&lines, 1000, false);
+    assert!(text.lines().count() <= 26 && row_of(&text, "web-150").ends_with('░'), "{text}");
+    assert!(row_of(&text, "ready (█ = 300)").ends_with('▇'), "{text}");
+    assert!(drawn(&lines, 1000, true).lines().count() > 300);
+}
+
+#[test]
+fn a_long_list_keeps_the_longest_outages() {
+    let outage = |number: Millis| {
+        let start = number * 100;
+        [write(start, "left", "web-1 (not ready)", 0, 1), write(start + number, "joined", "web-1", 1, 1)]
+    };
+    let lines: Vec<Line> =
+        [write(0, "joined", "web-1", 1, 1)].into_iter().chain((1..=30).flat_map(outage)).collect();
+    let text = drawn(&lines, 4000, false);
+    assert!(
+        text.contains(" 30 ms") && !text.contains(" 20 ms") && text.contains("shorter outages: 20"),
+        "{text}"
+    );
+}

@@ -1,0 +1,193 @@
+//! Selects the lines to print, including those that match only because of an earlier line.
+
+use std::net::IpAddr;
+
+use jiff::Timestamp;
+use tracing::Level;
+
+use crate::logs::{Line, Selection};
+
+/// What a line says about the process that logged it, rather than about an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ProcessEvent {
+    Started,
+    Leading,
+    Stopped,
+    Failed,
+    /// A watch or the Lease fails, so changes are not published.
+    Impaired,
+    Recovered,
+}
+
+impl ProcessEvent {
+    fn of(line: &Line) -> Option<Self> {
+        let has = |names: &[&str]| names.iter().any(|name| line.field(name).is_some());
+        if has(&["namespace", "object", "node"]) || line.object().is_some() {
+            return None;
+        }
+        match (line.level, line.message.as_str()) {
+            (Level::ERROR, _) => Some(Self::Failed),
+            (Level::WARN, _) if has(&["watch", "lease"]) => Some(Self::Impaired),
+            (Level::INFO, _) if has(&["watch", "lease"]) && has(&["lasted"]) => Some(Self::Recovered),
+            (Level::INFO, "caches are filled") => Some(Self::Started),
+            (Level::INFO, "leading") => Some(Self::Leading),
+            (Level::INFO, "stopping") => Some(Self::Stopped),
+            _ => None,
+        }
+    }
+}
+
+/// Chooses the lines that show when the controllers were not working, to be printed among an object's own lines.
+///
+/// Between two lines of the object, each event is printed at most twice, so a crash loop shows its start and its end.
+/// Nothing is printed before the object has a line.
+#[derive(Debug, Default)]
+pub(super) struct Interruptions {
+    has_matched: bool,
+    /// The events that were printed since the object's last line.
+    printed: Vec<ProcessEvent>,
+    /// The latest line of each event that has not been printed, oldest first.
+    held: Vec<(ProcessEvent, Line)>,
+    /// The number of lines that a later one replaced.
+    omitted: u64,
+}
+
+impl Interruptions {
+    /// Takes a line that is not about the object, and returns it if it is to be printed now.
+    pub(super) fn offer(&mut self, line: Line) -> Option<Line> {
+        let event = ProcessEvent::of(&line)?;
+        if self.has_matched && self.held.is_empty() && !self.printed.contains(&event) {
+            self.printed.push(event);
+            return Some(line);
+        }
+        if let Some(index) = self.held.iter().position(|(held, _)| *held == event) {
+            self.held.remove(index);
+            self.omitted += u64::from(self.has_matched);
+        }
+        self.held.push((event, line));
+        None
+    }
+
+    /// Returns the lines to print before a line of the object.
+    pub(super) fn before_match(&mut self) -> Vec<Line> {
+        self.has_matched = true;
+        self.printed.clear();
+        self.held.drain(..).map(|(_, line)| line).collect()
+    }
+
+    /// Returns the lines to print at the end of the input, and the number of lines that were omitted.
+    pub(super) fn finish(mut self) -> (Vec<Line>, u64) {
+        (if self.has_matched { self.before_match() } else { Vec::new() }, self.omitted)
+    }
+}
+
+/// How a line relates to the flags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Match {
+    Selected,
+    /// It has the right time and level, but another subject.
+    OtherSubject,
+    Excluded,
+}
+
+/// A [`Selection`] with an end, which also follows an address to the Service that it was allocated to.
+pub(super) struct Filter {
+    pub(super) selection: Selection,
+    until: Option<Timestamp>,
+    /// The conditions on the time and the level.
+    any_subject: Selection,
+    /// All conditions but `--object`.
+    any_object: Selection,
+    address: Option<IpAddr>,
+    /// The last Service that had `address`. It is still followed after a release, because a client may keep using the old address.
+    holder: Option<String>,
+}
+
+impl Filter {
+    pub(super) fn new(selection: Selection, until: Option<Timestamp>, address: Option<IpAddr>) -> Self {
+        let any_subject =
+            Selection { since: selection.since, level: selection.level, ..Selection::default() };
+        let any_object = Selection { objects: None, ..selection.clone() };
+        Self { selection, until, any_subject, any_object, address, holder: None }
+    }
+
+    /// Classifies the next line of the log.
+    pub(super) fn check(&mut self, line: &Line) -> Match {
+        if self.address.is_some_and(|address| line.is_allocation_of(address)) {
+            self.holder = line.object();
+        }
+        let is_about_holder = self.holder.is_some() && self.holder == line.object();
+        let conditions = if is_about_holder { &self.any_object } else { &self.selection };
+        if self.until.is_some_and(|until| line.time > until) || !self.any_subject.takes(line) {
+            Match::Excluded
+        } else if conditions.takes(line) {
+            Match::Selected
+        } else {
+            Match::OtherSubject
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+
+    use super::*;
+    use crate::logs::{ObjectName, parse};
+
+    fn line(text: &str) -> Line {
+        parse(&format!("2026-01-01T00:00:00Z {text}")).unwrap()
+    }
+
+    #[rstest]
+    #[case("ERROR the lease a/b was lost", Some(ProcessEvent::Failed))]
+    #[case(r#"INFO leading lease="b""#, Some(ProcessEvent::Leading))]
+    #[case(r#"WARN a request failed watch="pods" why="refused""#, Some(ProcessEvent::Impaired))]
+    #[case(r#"INFO requests succeed again watch="pods" lasted=5s"#, Some(ProcessEvent::Recovered))]
+    #[case(r#"ERROR skipping an object kind="pods" object="a/b""#, None)]
+    #[case(r#"ERROR a write failed namespace="a" service="other""#, None)]
+    #[case("WARN a flag has no effect", None)]
+    fn only_lines_about_the_process_are_events(#[case] text: &str, #[case] expected: Option<ProcessEvent>) {
+        assert_eq!(ProcessEvent::of(&line(text)), expected);
+    }
+
+    #[test]
+    fn a_crash_loop_is_reduced_to_its_start_and_its_end() {
+        let mut interruptions = Interruptions::default();
+        let mut printed = interruptions.before_match();
+        for attempt in 1..=100 {
+            printed.extend(interruptions.offer(line(&format!("ERROR failure {attempt}"))));
+            printed.extend(interruptions.offer(line("INFO leading")));
+        }
+        let (last, omitted) = interruptions.finish();
+        let messages: Vec<&str> = printed.iter().chain(&last).map(|line| line.message.as_str()).collect();
+        assert_eq!((messages, omitted), (vec!["failure 1", "leading", "failure 100", "leading"], 196));
+    }
+
+    #[test]
+    fn an_address_selects_the_service_that_last_had_it() {
+        let object: ObjectName = "10.96.0.5:80".parse().unwrap();
+        let address = object.address();
+        let selection = Selection { objects: Some([object].into_iter().collect()), ..Selection::default() };
+        let mut filter = Filter::new(selection, None, address);
+        for (fields, expected) in [
+            (r#"service="a""#, Match::OtherSubject),
+            (r#"service="a" objects="ipaddresses/10.96.0.5""#, Match::Selected),
+            (r#"service="b" joined="10.96.0.5""#, Match::Selected),
+            (r#"service="b""#, Match::OtherSubject),
+            (r#"service="a""#, Match::Selected),
+            (
+                r#"service="b" controller="load-balancer-controller" decision="assigned 10.96.0.5""#,
+                Match::Selected,
+            ),
+            (r#"service="a""#, Match::OtherSubject),
+            (r#"service="b""#, Match::Selected),
+        ] {
+            assert_eq!(
+                filter.check(&line(&format!(r#"INFO wrote namespace="n" {fields}"#))),
+                expected,
+                "{fields}"
+            );
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Finds the one Service that `--timeline --object` refers to, and collects its history in a single pass over the log.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use jiff::Timestamp;
+use service_client::source::printable;
+use service_page::timeline::{Builder, LogLine, Timeline};
+
+use super::drawing::date_and_time;
+use crate::logs::{Line, ObjectName, ObjectNames};
+
+/// The maximum number of Services that an error lists.
+const MAX_CANDIDATES: usize = 8;
+
+/// Why `--timeline` has nothing to draw.
+#[derive(Debug, thiserror::Error)]
+pub enum TimelineError {
+    /// The log has no line about any Service.
+    #[error("the log has no line about a Service; pass the log of the replica that leads")]
+    NoServices,
+    /// No Service matches.
+    #[error("no Service in the log matches {object}; the closest are: {candidates}")]
+    NoMatch {
+        /// The value of `--object`.
+        object: String,
+        /// Other Services of the log.
+        candidates: String,
+    },
+    /// Several Services match.
+    #[error("several Services in the log match {object}; pass one of them to --object: {candidates}")]
+    Ambiguous {
+        /// The value of `--object`.
+        object: String,
+        /// The matching Services.
+        candidates: String,
+    },
+    /// `--since` and `--until` exclude the whole history.
+    #[error("the log covers {service} only from {start} to {end} UTC, which --since or --until excludes")]
+    OutOfRange {
+        /// The Service.
+        service: String,
+        /// The start of its history.
+        start: String,
+        /// The end of its history.
+        end: String,
+    },
+}
+
+/// The Services with the lowest distance from the requested name.
+#[derive(Debug, Default)]
+struct Candidates {
+    closest: BTreeSet<(usize, String)>,
+    has_more: bool,
+}
+
+impl Candidates {
+    fn add(&mut self, distance: usize, service: String) {
+        if self.closest.iter().any(|(known, name)| *name == service && *known <= distance) {
+            return;
+        }
+        self.closest.retain(|(_, name)| *name != service);
+        self.closest.insert((distance, service));
+        if self.closest.len() > MAX_CANDIDATES {
+            self.closest.pop_last();
+            self.has_more = true;
+        }
+    }
+
+    fn list(&self) -> String {
+        let names: Vec<_> = self.closest.iter().map(|(_, name)| printable(name)).collect();
+        names.join(", ") + if self.has_more { " and more" } else { "" }
+    }
+}
+
+/// The history of the Service that `--object` refers to.
+pub(super) struct History {
+    object: ObjectName,
+    names: ObjectNames,
+    address: Option<IpAddr>,
+    namespace: Option<String>,
+    /// Until a Service matches, it only records when the controllers were running.
+    builder: Builder,
+    /// The first Service that matched, as `NAMESPACE/NAME`.
+    service: Option<String>,
+    matches: Candidates,
+    others: Candidates,
+}
+
+impl History {
+    pub(super) fn new(object: ObjectName, names: ObjectNames, namespace: Option<String>) -> Self {
+        Self {
+            address: object.address(),
+            object,
+            names,
+            namespace,
+            builder: Builder::new("", ""),
+            service: None,
+            matches: Candidates::default(),
+            others: Candidates::default(),
+        }
+    }
+
+    /// Adds the next line of the input with the index `source`. Returns whether it matches `--object`.
+    pub(super) fn push(&mut self, line: &Line, source: usize) -> bool {
+        let is_match = self.record_service(line);
+        self.builder.push(&log_line(line, source));
+        is_match
+    }
+
+    /// Records the line's Service as a match or as a candidate, and returns whether it matches.
+    fn record_service(&mut self, line: &Line) -> bool {
+        let (Some(namespace), Some(name)) = (line.field("namespace"), line.field("service")) else {
+            return false;
+        };
+        let is_match = self.namespace.as_deref().is_none_or(|wanted| wanted == namespace)
+            && (self.names.has_service(namespace, name)
+                || self.address.is_some_and(|address| line.is_allocation_of(address)));
+        if is_match {
+            let service = format!("{namespace}/{name}");
+            if self.service.is_none() {
+                self.builder = self.builder.for_service(namespace, name);
+                self.service = Some(service.clone());
+            }
+            self.matches.add(0, service);
+        } else if self.service.is_none() {
+            // If the user named a pod, a slice or a port, its Service is the best candidate.
+            let distance =
+                if self.names.are_in(line) { 0 } else { 1 + strsim::levenshtein(&self.object.name, name) };
+            self.others.add(distance, format!("{namespace}/{name}"));
+        }
+        is_match
+    }
+
+    /// Returns the Service's name and the part of its timeline between two times.
+    pub(super) fn finish(
+        self,
+        since: Option<Timestamp>,
+        until: Option<Timestamp>,
+    ) -> Result<(String, Timeline), TimelineError> {
+        let object = printable(&self.object.to_string()).into_owned();
+        let service = match self.service {
+            None if self.others.closest.is_empty() => return Err(TimelineError::NoServices),
+            None => return Err(TimelineError::NoMatch { object, candidates: self.others.list() }),
+            Some(_) if self.matches.closest.len() > 1 => {
+                return Err(TimelineError::Ambiguous { object, candidates: self.matches.list() });
+            }
+            Some(service) => service,
+        };
+        let timeline = self.builder.build(None);
+        let (since, until) = (since.map(Timestamp::as_millisecond), until.map(Timestamp::as_millisecond));
+        if since.is_some_and(|since| since > timeline.end)
+            || until.is_some_and(|until| until < timeline.start)
+        {
+            let (start, end) = (date_and_time(timeline.start), date_and_time(timeline.end));
+            return Err(TimelineError::OutOfRange { service: printable(&service).into_owned(), start, end });
+        }
+        Ok((service, timeline.between(since, until)))
+    }
+}
+
+/// A line as the timeline reads it.
+pub(in crate::cmd) fn log_line(line: &Line, source: usize) -> LogLine<'_> {
+    let Line { time, level, message, fields } = line;
+    LogLine { at: time.as_millisecond(), level: *level, message, fields, source, number: 0 }
+}

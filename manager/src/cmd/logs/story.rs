@@ -1,0 +1,207 @@
+//! The default output of `logs`: the time, the object and the decision, followed by the cause and the pods.
+
+use std::fmt::Write as _;
+
+use jiff::{civil::Date, tz::TimeZone};
+use service_client::source::printable;
+use tracing::Level;
+
+use crate::{
+    logfmt,
+    logs::Line,
+    paint::{Look, Paint},
+    wrap::wrap,
+};
+
+/// The fields that list pods. Each pod gets a row.
+const POD_LISTS: [(&str, Look); 4] =
+    [("left", Look::Red), ("unready", Look::Yellow), ("waiting", Look::Yellow), ("joined", Look::Green)];
+/// The fields that say why something failed. They follow the message of a warning or an error.
+const ERRORS: [&str; 2] = ["error", "why"];
+/// The fields that name a line's object.
+const OBJECT: [&str; 6] = ["namespace", "service", "servicecidr", "servicepool", "pool", "nodeportrange"];
+/// The fields that only `-o wide` shows.
+const WIDE: [&str; 11] = [
+    "writes",
+    "versions",
+    "gathering",
+    "queued",
+    "planning",
+    "writing",
+    "id",
+    "key",
+    "transitions",
+    "newest",
+    "unconfirmed_ms",
+];
+/// The fields that are also left out of a routine line about an object. A warning needs them to say where the problem is.
+const WIDE_IF_ROUTINE: [&str; 4] = ["controller", "slices", "objects", "rule"];
+const INDENT: &str = "    ";
+const CONTINUATION_INDENT: &str = "      ";
+
+/// Formats the lines of one log for a person.
+pub(super) struct Story {
+    paint: Paint,
+    /// The width of the terminal. In a pipe, nothing is wrapped and every entry has its date and level, for `grep` and `sort`.
+    width: Option<usize>,
+    /// The date that a terminal was last given as a heading.
+    date: Option<Date>,
+}
+
+impl Story {
+    pub(super) const fn new(paint: Paint, width: Option<usize>) -> Self {
+        Self { paint, width, date: None }
+    }
+
+    /// Formats a line, including the trailing newline.
+    pub(super) fn render(&mut self, line: &Line) -> String {
+        let mut out = String::new();
+        let date = TimeZone::UTC.to_datetime(line.time).date();
+        if self.width.is_some() && self.date.replace(date) != Some(date) {
+            let _ = writeln!(out, "{}", self.paint.text(Look::Faint, &format!("{date} (UTC)")));
+        }
+        let (mut headline, mut others) = (headline(line), other_fields(line));
+        // A routine line about the process, such as `leading`, is short enough for one row.
+        if line.object().is_none() && !is_problem(line) {
+            headline += &std::mem::take(&mut others);
+        }
+        out += &self.paragraph("", &self.labels(line), &headline, "; ");
+        let cause = [("because", line.field("trigger")), ("endpoints", line.field("endpoints"))];
+        let cause: Vec<String> =
+            cause.into_iter().filter_map(|(label, text)| Some(format!("{label}: {}", text?))).collect();
+        if !cause.is_empty() {
+            out += &self.paragraph(INDENT, &[], &cause.join("; "), "; ");
+        }
+        for (name, look) in POD_LISTS {
+            for pod in line.field(name).into_iter().flat_map(|pods| pods.split(", ")) {
+                out += &self.paragraph(INDENT, &[(look, format!("{name}:"))], pod, ") ");
+            }
+        }
+        if !others.is_empty() {
+            out += &self.paragraph(INDENT, &[], others.trim_start(), " ");
+        }
+        out
+    }
+
+    /// The time, the level and the object.
+    fn labels(&self, line: &Line) -> Vec<(Look, String)> {
+        let look = match line.level {
+            Level::ERROR => Look::Red,
+            Level::WARN => Look::Yellow,
+            _ => Look::Faint,
+        };
+        let (format, level) = match self.width {
+            Some(_) => ("%H:%M:%S.%3f", (line.level != Level::INFO).then(|| line.level.to_string())),
+            None => ("%Y-%m-%dT%H:%M:%S.%3fZ", Some(format!("{:>5}", line.level.as_str()))),
+        };
+        let time = Some(line.time.strftime(format).to_string());
+        let labels = [(Look::Faint, time), (look, level), (Look::Bold, line.object())];
+        labels.into_iter().filter_map(|(look, text)| Some((look, text?))).collect()
+    }
+
+    /// Formats styled labels followed by a text, which is wrapped after `separator` where possible.
+    fn paragraph(&self, indent: &str, labels: &[(Look, String)], text: &str, separator: &str) -> String {
+        let mut out = indent.to_owned();
+        let mut used = indent.len();
+        for (look, label) in labels {
+            let _ = write!(out, "{} ", self.paint.text(*look, label));
+            used += printable(label).chars().count() + 1;
+        }
+        let text = printable(text);
+        let Some(width) = self.width else { return format!("{out}{text}\n") };
+        let full_row = width.saturating_sub(CONTINUATION_INDENT.len());
+        let mut room = width.saturating_sub(used);
+        // A long object name can leave no room for the first word.
+        if !labels.is_empty() && text.split(' ').next().is_some_and(|word| word.chars().count() > room) {
+            out = format!("{}\n{CONTINUATION_INDENT}", out.trim_end());
+            room = full_row;
+        }
+        let rows = wrap(&text, separator, room, full_row);
+        format!("{out}{}\n", rows.join(&format!("\n{CONTINUATION_INDENT}")))
+    }
+}
+
+fn is_problem(line: &Line) -> bool {
+    // A more severe level compares as less.
+    line.level <= Level::WARN
+}
+
+/// The message with the decision, and with the error of a problem.
+fn headline(line: &Line) -> String {
+    let errors = ERRORS.into_iter().filter(|_| is_problem(line));
+    let details = ["decision"].into_iter().chain(errors).filter_map(|name| line.field(name));
+    [line.message.as_str()].into_iter().chain(details).collect::<Vec<_>>().join(": ")
+}
+
+/// The fields that have no place of their own and are worth showing, each as ` key=value`.
+fn other_fields(line: &Line) -> String {
+    let (has_object, is_problem) = (line.object().is_some(), is_problem(line));
+    let is_omitted = |name: &str| {
+        ["decision", "trigger", "endpoints"].contains(&name)
+            || POD_LISTS.iter().any(|(list, _)| *list == name)
+            || WIDE.contains(&name)
+            || (is_problem && ERRORS.contains(&name))
+            || (has_object && OBJECT.contains(&name))
+            || (has_object && !is_problem && WIDE_IF_ROUTINE.contains(&name))
+    };
+    let mut out = String::new();
+    for (name, value) in line.fields.iter().filter(|(name, _)| !is_omitted(name)) {
+        let _ = logfmt::pair(&mut out, name, value);
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logs::parse;
+
+    const WROTE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="2 endpoints no longer ready; 1 slice updated, 3/100 full" endpoints="1 of 3 ready" left="web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a, web-2 (terminating) at 10.0.0.2 on node-b" writes=1 slices="hello-x" versions="7->9" queued=87µs id=00c0ffee00c0ffee"#;
+
+    fn render(width: Option<usize>, lines: &[&str]) -> String {
+        let mut story = Story::new(Paint::plain(), width);
+        lines.iter().map(|line| story.render(&parse(line).unwrap())).collect()
+    }
+
+    #[test]
+    fn a_pipe_gets_whole_lines_with_the_date_and_level() {
+        let expected = "\
+2026-11-30T13:59:57.903Z  INFO demo/hello wrote slices: 2 endpoints no longer ready; 1 slice updated, 3/100 full
+    because: pod web-1 not ready; endpoints: 1 of 3 ready
+    left: web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a
+    left: web-2 (terminating) at 10.0.0.2 on node-b
+";
+        assert_eq!(render(None, &[WROTE]), expected);
+    }
+
+    #[test]
+    fn a_terminal_gets_wrapped_rows_and_each_date_once() {
+        let later = ["2026-11-30T14:00:00Z  INFO stopping", "2026-12-01T00:00:00Z  INFO leading"];
+        let expected = "\
+2026-11-30 (UTC)
+13:59:57.903 demo/hello wrote slices: 2 endpoints no longer ready;
+      1 slice updated, 3/100 full
+    because: pod web-1 not ready; endpoints: 1 of 3 ready
+    left: web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a
+    left: web-2 (terminating) at 10.0.0.2 on node-b
+14:00:00.000 stopping
+2026-12-01 (UTC)
+00:00:00.000 leading
+";
+        assert_eq!(render(Some(80), &[WROTE, later[0], later[1]]), expected);
+    }
+
+    #[test]
+    fn a_warning_keeps_its_error_and_its_other_fields() {
+        let line = r#"2026-11-30T13:59:57Z  WARN a write failed controller="c" namespace="a" service="b" why="denied\n" again=1s"#;
+        let expected =
+            "2026-11-30T13:59:57.000Z  WARN a/b a write failed: denied\\n\n    controller=c again=1s\n";
+        assert_eq!(render(None, &[line]), expected);
+    }
+
+    #[test]
+    fn a_long_object_name_does_not_split_the_first_word() {
+        let text = render(Some(80), &[&WROTE.replace("demo", &"n".repeat(58))]);
+        assert!(text.contains("/hello\n      wrote slices: "), "{text}");
+    }
+}
