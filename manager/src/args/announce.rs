@@ -25,13 +25,13 @@ pub(crate) struct AnnounceArgs {
     /// Also announce from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers.
     #[arg(long, env = "SCM_IGNORE_EXCLUDE_LB")]
     pub(crate) ignore_exclude_lb: bool,
-    /// Address of /healthz of this node's proxy, usually 127.0.0.1:10256. Nodes whose proxy is healthy are preferred.
+    /// Address at which this node's proxy serves /healthz, usually 127.0.0.1:10256. Nodes whose proxy is healthy are preferred.
     #[arg(long, env = "SCM_PROXY_HEALTHZ_ADDRESS", value_name = "IP:PORT")]
     pub(crate) proxy_healthz_address: Option<SocketAddr>,
-    /// Time between the heartbeats of a node that announces an address.
+    /// Interval between the heartbeats of a node that announces an address.
     #[arg(long, env = "SCM_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms")]
     pub(crate) heartbeat_interval: GoDuration,
-    /// Silence after which other nodes take over this node's addresses; at least twice --heartbeat-interval.
+    /// Time without a heartbeat after which other nodes take over this node's addresses. Must be at least twice --heartbeat-interval.
     #[arg(long, env = "SCM_FAILOVER_TIMEOUT", value_name = "DURATION", default_value = "300ms")]
     pub(crate) failover_timeout: GoDuration,
     #[command(flatten)]

@@ -30,10 +30,10 @@ pub(crate) struct CheckArgs {
     /// Let kustomizations render their `helmCharts`. This runs `helm`, which may download charts into their directories.
     #[arg(long, env = "SCM_ENABLE_HELM")]
     pub(crate) enable_helm: bool,
-    /// Leave out the files and directories whose path ends with this pattern, such as `tests` or `patches/*.yaml`.
+    /// Exclude the files and directories whose path ends with this pattern, such as `tests` or `patches/*.yaml`.
     #[arg(long, env = "SCM_EXCLUDE", value_name = "GLOB[,GLOB]", value_delimiter = ',', value_parser = pattern)]
     pub(crate) exclude: Vec<glob::Pattern>,
-    /// Silence a finding code, everywhere or for one object. The namespace or the name may be `*`.
+    /// Suppress a finding code, everywhere or for one object. The namespace or the name may be `*`.
     #[arg(long, env = "SCM_IGNORE", value_name = "CODE[:NAMESPACE/NAME]", value_delimiter = ',')]
     pub(crate) ignore: Vec<Ignore>,
     /// Exit with status 0, not 2, if there are no Services to check.

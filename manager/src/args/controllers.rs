@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, str::FromStr};
 use clap::Args;
 use service_controllers::controller::ControllerId;
 
-/// The flag of `lab` and `run`.
+/// The `--controllers` flag of `lab` and `run`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ControllersArg {
     /// Controllers to run: `*`, `name`, `-name`, or `none`. `*` stands for endpointslice-controller, endpoints-controller,

@@ -22,7 +22,7 @@ pub struct ExplainArgs {
     /// Explain all Services or pods that match this label selector, such as `app=web,tier!=db`.
     #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = selector)]
     pub selector: Option<Selector>,
-    /// The API server.
+    /// The connection to the API server.
     #[command(flatten)]
     pub place: PlaceArgs,
     /// Read manifests or a dump instead of the cluster: files, directories or archives; `-` is standard input.
@@ -47,12 +47,12 @@ pub struct ExplainArgs {
     /// When to use color.
     #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
     pub color: ColorMode,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// How an explanation is printed.
+/// The output format of an explanation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ExplainFormat {
     /// Human-readable text.
@@ -63,7 +63,7 @@ pub enum ExplainFormat {
     Yaml,
 }
 
-/// When text has colours.
+/// When to use color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ColorMode {
     /// On terminals, unless `NO_COLOR` is set.

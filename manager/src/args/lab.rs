@@ -63,7 +63,7 @@ pub struct LabArgs {
     /// How long to retain an Event after its last update; 0 retains all Events.
     #[arg(long, env = "SCM_EVENT_TTL", value_name = "DURATION", default_value = "1h0m0s")]
     pub event_ttl: GoDuration,
-    /// Which controllers run in the server.
+    /// The controllers to run in the server.
     #[command(flatten)]
     pub controllers: ControllersArg,
     /// Create example Services of every type, with endpoints, in the namespace `demo`, and a LoadBalancerPool. Logs only
@@ -84,15 +84,15 @@ pub struct LabArgs {
     /// each node's network namespace with --config FILE.
     #[arg(long, env = "SCM_PROXY_COMMAND", value_name = "COMMAND", requires = "network")]
     pub proxy_command: Option<String>,
-    /// How the controllers work.
+    /// Concurrency and batching.
     #[command(flatten)]
     pub sync: SyncArgs,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// Who may share a node port.
+/// The policy for sharing node ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum NodePortSharing {
     /// Only ports of the same Service can share a number.
@@ -101,7 +101,7 @@ pub enum NodePortSharing {
     Protocol,
 }
 
-/// Who gives Services their addresses and ports.
+/// The component that allocates cluster IPs and node ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum AllocationMode {
     /// The API server allocates while it stores the Service.

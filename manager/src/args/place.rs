@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use service_client::protobuf::ContentType;
 
-/// Flags of commands that read from the server that kubectl would talk to.
+/// Flags that select the API server, as in kubectl.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct PlaceArgs {
     /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then `~/.kube/config`, then the pod's service account.

@@ -13,10 +13,10 @@ pub struct RunArgs {
     /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Which controllers run.
+    /// The controllers to run.
     #[command(flatten)]
     pub controllers: ControllersArg,
-    /// The port for people and scrapers.
+    /// The HTTPS port for metrics, health checks and the web UI.
     #[command(flatten)]
     pub serving: ServingArgs,
     /// Serve the web UI at /page/ on the secure port. Viewers need permission to get the path /page/.
@@ -26,10 +26,10 @@ pub struct RunArgs {
     /// always allowed.
     #[arg(long, env = "SCM_PAGE_HOSTS", value_name = "HOST[,HOST]", value_delimiter = ',', requires = "page", value_parser = host_name)]
     pub page_hosts: Vec<String>,
-    /// How much is done at once.
+    /// Concurrency and batching.
     #[command(flatten)]
     pub sync: SyncArgs,
-    /// How fast requests go out.
+    /// The client's rate limit.
     #[command(flatten)]
     pub rate: RateArgs,
     /// Write nothing; log and count each difference that lasts longer than --shadow-grace. Runs alongside the active
@@ -39,16 +39,16 @@ pub struct RunArgs {
     /// How long a difference must last before it is reported.
     #[arg(long, env = "SCM_SHADOW_GRACE", value_name = "DURATION", default_value = "30s")]
     pub shadow_grace: GoDuration,
-    /// Addresses and node ports.
+    /// Allocation and audits.
     #[command(flatten)]
     pub ledger: LedgerArgs,
-    /// One of several replicas.
+    /// Leader election.
     #[command(flatten)]
     pub lease: LeaseArgs,
     /// File with a TracingConfiguration, in kube-apiserver's format, for exporting reconcile traces over OTLP.
     #[arg(long, env = "SCM_TRACING_CONFIG_FILE", value_name = "FILE", help_heading = "Logging")]
     pub tracing_config_file: Option<PathBuf>,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
@@ -56,16 +56,16 @@ pub struct RunArgs {
 /// Flags of `diff`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct DiffArgs {
-    /// The API server.
+    /// The connection to the API server.
     #[command(flatten)]
     pub place: PlaceArgs,
     /// Report only differences in this namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// Which controllers plan.
+    /// The controllers to compare.
     #[command(flatten)]
     pub controllers: ControllersArg,
-    /// How much is done at once.
+    /// Concurrency and batching.
     #[command(flatten)]
     pub sync: SyncArgs,
     /// How long a difference must last before it is reported.
@@ -79,12 +79,12 @@ pub struct DiffArgs {
         default_value = "30000-32767"
     )]
     pub service_node_port_range: NodePortRange,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// The port for people and scrapers.
+/// The HTTPS port for metrics, health checks and the web UI.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Secure port")]
 pub struct ServingArgs {
@@ -112,7 +112,7 @@ pub struct ServingArgs {
     pub authorization_always_allow_paths: Vec<OpenPath>,
 }
 
-/// How the controllers work; the lab's controllers take the same.
+/// Flags for the controllers' concurrency and batching, which `lab` shares.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Controllers")]
 pub struct SyncArgs {
@@ -164,11 +164,11 @@ fn up_to_a_thousand(text: &str) -> Result<NonZeroU16, String> {
         .ok_or_else(|| "expected an integer from 1 to 1000".to_owned())
 }
 
-/// What the controllers of addresses and node ports go by.
+/// Flags of the allocation and audit controllers.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Addresses and node ports")]
 pub struct LedgerArgs {
-    /// Action on audit findings.
+    /// What to do when an audit finds an inconsistency.
     #[arg(long, env = "SCM_REPAIR", value_name = "HOW", default_value = "safe")]
     pub repair: RepairMode,
     /// Add a finalizer to IPAddresses that are in use, so that deleting one does not free it (needs --repair=safe). Before
@@ -185,7 +185,7 @@ pub struct LedgerArgs {
     pub service_node_port_range: NodePortRange,
 }
 
-/// What the audits do about what they find.
+/// The action that an audit takes on an inconsistency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RepairMode {
     /// Only update metrics.
@@ -196,7 +196,7 @@ pub enum RepairMode {
     Safe,
 }
 
-/// How fast requests go to the API server.
+/// Flags that limit the rate of requests to the API server.
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Requests")]
 pub struct RateArgs {
@@ -224,7 +224,7 @@ fn rate(text: &str) -> Result<f64, String> {
     number.filter(|number| number.is_finite()).ok_or_else(|| "expected a number".to_owned())
 }
 
-/// How replicas agree which of them works.
+/// Flags for leader election.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Leader election")]
 pub struct LeaseArgs {
@@ -235,7 +235,7 @@ pub struct LeaseArgs {
     /// How long standbys wait after the last renewal before taking over; rounded up to whole seconds.
     #[arg(long, env = "SCM_LEADER_ELECT_LEASE_DURATION", value_name = "DURATION", default_value = "15s")]
     pub leader_elect_lease_duration: GoDuration,
-    /// How long the leader writes after its last renewal. It exits one retry period later unless it can renew the Lease.
+    /// How long the leader keeps writing after its last renewal. It exits one retry period later unless it can renew the Lease.
     #[arg(long, env = "SCM_LEADER_ELECT_RENEW_DEADLINE", value_name = "DURATION", default_value = "10s")]
     pub leader_elect_renew_deadline: GoDuration,
     /// Interval between attempts to acquire or renew the Lease.

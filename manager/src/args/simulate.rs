@@ -32,7 +32,7 @@ pub struct SimulateArgs {
     /// `service.NAMESPACE/NAME.trafficDistribution=PreferSameZone` (or any other field). May be repeated.
     #[arg(long, env = "SCM_SET", value_name = "KEY=VALUE")]
     pub set: Vec<Edit>,
-    /// The API server.
+    /// The connection to the API server.
     #[command(flatten)]
     pub place: PlaceArgs,
     /// Only show Services of this namespace. Manifests without a namespace are put in it.
@@ -53,7 +53,7 @@ pub struct SimulateArgs {
     /// When to use color.
     #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
     pub color: ColorMode,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }

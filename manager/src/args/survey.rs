@@ -11,7 +11,7 @@ use super::{LoggingArgs, PlaceArgs};
 /// Flags of `ranges`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct RangesArgs {
-    /// The API server.
+    /// The connection to the API server.
     #[command(flatten)]
     pub place: PlaceArgs,
     /// List only Services in this namespace, and use it for manifests that have none. Usage counts all namespaces.
@@ -50,15 +50,15 @@ pub struct RangesArgs {
     /// Maximum number of entries in each list.
     #[arg(long, env = "SCM_SHOW", value_name = "N", default_value = "5")]
     pub show: NonZeroUsize,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// How a report is printed.
+/// The output format of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// Tables and sentences.
+    /// Human-readable text.
     Text,
     /// One JSON object.
     Json,

@@ -37,12 +37,12 @@ pub(crate) struct VerifyArgs {
     /// Maximum time to wait for each change, such as the start of a pod or the update of a slice.
     #[arg(long, env = "SCM_TIMEOUT", value_name = "DURATION", default_value = "30s", value_parser = timeout)]
     pub(crate) timeout: Duration,
-    /// Run no steps, and remove what killed runs left behind. Runs in progress are not affected.
+    /// Run no steps, and remove the objects that killed runs left behind. Runs in progress are not affected.
     #[arg(long, env = "SCM_CLEANUP", conflicts_with_all = ["steps", "skip", "pools", "service_cidrs", "slice_split"])]
     pub(crate) cleanup: bool,
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
-    /// Output format. With any other than text, progress goes to standard error.
+    /// Output format. With any format other than text, progress goes to standard error.
     #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
     pub(crate) output: VerifyFormat,
     /// When to use color.

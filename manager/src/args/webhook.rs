@@ -51,10 +51,10 @@ pub struct WebhookArgs {
         default_value = "service-control-plane"
     )]
     pub webhook_configuration: String,
-    /// The port for metrics and readiness. Its address and its certificate are those of the webhook's port too.
+    /// The port for metrics and readiness. The webhook's port uses the same address and certificate.
     #[command(flatten)]
     pub serving: ServingArgs,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }

@@ -4,7 +4,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 
 use crate::levels::{ControllerLevel, Level};
 
-/// Flags about the log.
+/// Logging flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggingArgs {
     /// `-v`
@@ -15,7 +15,7 @@ pub struct LoggingArgs {
     pub log_format: LogFormat,
 }
 
-/// Flags about the log.
+/// Logging flags.
 #[derive(Args)]
 #[command(next_help_heading = "Logging")]
 struct Declared {

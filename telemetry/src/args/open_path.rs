@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-/// A path that is open to everyone. It matches exactly, or as a prefix if it ends with `*`.
+/// A path that needs no authorization. It matches exactly, or as a prefix if it ends with `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenPath {
     text: String,
@@ -27,7 +27,7 @@ impl FromStr for OpenPath {
 }
 
 impl OpenPath {
-    /// Whether requests for this path are open to all.
+    /// Whether requests for this path need no authorization.
     pub fn includes(&self, path: &str) -> bool {
         if self.prefix { path.starts_with(&self.text) } else { path == self.text }
     }

@@ -41,11 +41,11 @@ fn any_vmodule(arg: Arg) -> Arg {
     arg.value_name("LIST").help("Has no effect").value_parser(move |_: &str| Ok::<_, String>(given))
 }
 
-/// Flags of `proxy`. What is not given comes from the file of `--config`, then from the defaults.
+/// Flags of `proxy`. A flag that is not set takes its value from the file in `--config`, or else its default.
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(args = table::definitions(), args_override_self = true, mut_arg("vmodule", any_vmodule))]
 pub struct ProxyArgs {
-    /// Path to a KubeProxyConfiguration; flags override it, and the proxy exits after an edit that passes the preflight.
+    /// Path to a KubeProxyConfiguration, which flags override. If the file changes and passes the preflight check, the proxy exits.
     #[arg(long, env = "SCM_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Path to a kubeconfig; defaults to $KUBECONFIG, then the pod's service account.
@@ -54,21 +54,21 @@ pub struct ProxyArgs {
     /// Name of this Node; defaults to the host name.
     #[arg(long, env = "SCM_HOSTNAME_OVERRIDE", value_name = "NODE")]
     pub hostname_override: Option<String>,
-    /// The rules.
+    /// Settings of the packet rules.
     #[command(flatten)]
     pub rules: RuleArgs,
-    /// Ports and times.
+    /// Listen addresses and sync intervals.
     #[command(flatten)]
     pub running: RunningArgs,
     /// One-off actions.
     #[command(flatten)]
     pub instead: InsteadArgs,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// What the rules depend on.
+/// Flags that affect the packet rules.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Rules")]
 pub struct RuleArgs {
@@ -93,12 +93,12 @@ pub struct RuleArgs {
     /// The fwmark bit that marks packets for masquerading (default 14).
     #[arg(long, env = "SCM_MASQUERADE_BIT", value_name = "BIT", value_parser = clap::value_parser!(u8).range(0..=31))]
     pub masquerade_bit: Option<u8>,
-    /// Serve only Services whose label service.kubernetes.io/service-proxy-name has this value, beside the main proxy.
+    /// Serve only Services whose label service.kubernetes.io/service-proxy-name has this value, alongside the main proxy.
     #[arg(long, env = "SCM_SERVICE_PROXY_NAME", value_name = "NAME")]
     pub service_proxy_name: Option<String>,
 }
 
-/// Ports and times.
+/// Listen addresses and sync intervals.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Running")]
 pub struct RunningArgs {
@@ -151,13 +151,13 @@ pub struct InsteadArgs {
     pub dump: Option<PathBuf>,
 }
 
-/// How traffic of this node's pods is known.
+/// How to recognize traffic from this node's pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DetectLocalMode {
-    /// By the cluster's pod networks.
+    /// By a source address in --cluster-cidr.
     #[value(name = "ClusterCIDR")]
     ClusterCidr,
-    /// By the Node's pod network.
+    /// By a source address in the Node's pod CIDRs.
     #[value(name = "NodeCIDR")]
     NodeCidr,
     /// By the incoming bridge.
@@ -168,7 +168,7 @@ pub enum DetectLocalMode {
     InterfaceNamePrefix,
 }
 
-/// The form of printed rules.
+/// The output format of `--dry-run`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RuleFormat {
     /// Input for `nft -f`.
