@@ -194,7 +194,7 @@ async fn the_default_log_follows_a_pod_through_a_rollout() {
         beside.until_logged(&[expected]).await.unwrap();
     }
     let (shown, _) = logs(&beside.output(), &["--object", "web-2"]);
-    for expected in ["unready=\"web-2", "joined=\"web-2", "0 of 1 ready"] {
+    for expected in ["unready: web-2", "joined: web-2", "0 of 1 ready"] {
         assert!(shown.contains(expected), "{expected}: {shown}");
     }
 

@@ -36,13 +36,17 @@ async fn create(lab: &Lab, path: &str, object: &Value) -> Vec<String> {
     response.warnings()
 }
 
-/// The output of `logs --object` for the lab's log.
+/// The output of `logs -o wide --object` for the lab's log.
 async fn logged(lab: &Lab, object: &str) -> String {
     let log = lab.server.dir.path().join("copy.log");
     std::fs::write(&log, lab.server.process.output()).unwrap();
     let mut logs = Command::new(BINARY);
-    let output =
-        clear_settings(&mut logs).args(["logs", "--object", object]).arg(&log).output().await.unwrap();
+    let output = clear_settings(&mut logs)
+        .args(["logs", "-o", "wide", "--object", object])
+        .arg(&log)
+        .output()
+        .await
+        .unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
