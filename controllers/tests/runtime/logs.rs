@@ -369,8 +369,8 @@ async fn a_successful_reconnect_is_not_logged() {
 async fn a_rejected_write_is_logged_in_one_line() {
     let run = Running::start(Server { refuses: true.into(), ..Server::default() }, None);
     let lines = run.lines_of(100).await;
-    let lines: Vec<_> =
-        lines.iter().filter(|line| line.contains("slice") && !line.contains("caches")).collect();
+    let is_of_start = |line: &str| line.contains("caches") || line.contains("started to publish pods");
+    let lines: Vec<_> = lines.iter().filter(|line| line.contains("slice") && !is_of_start(line)).collect();
     assert_eq!(lines.len(), 1, "{lines:#?}");
     for part in [
         "WARN missing RBAC permission",
@@ -423,7 +423,8 @@ async fn a_replica_with_unfilled_caches_does_not_take_the_lease() {
     assert!(lines[0].contains("watch=\"services\""), "the lease is not asked for: {lines:?}");
     run.server.away.store(false, Ordering::Relaxed);
     let lines = run.lines_of(100).await;
-    let parts = ["can be reached again", "caches are filled", "leading", "wrote slice"];
+    let parts =
+        ["can be reached again", "caches are filled", "leading", "started to publish pods", "wrote slice"];
     for (line, part) in lines.iter().zip(parts) {
         assert!(line.contains(part), "{part}: {lines:#?}");
     }

@@ -42,7 +42,7 @@ pub(super) struct Outages<'a> {
 }
 
 impl<'a> Outages<'a> {
-    /// Applies the count of one family. `was_known` is whether its previous count was known.
+    /// Applies the count of one family. `was_known` is whether the previous counts were known.
     pub(super) fn update(
         &mut self,
         family: Family<'a>,

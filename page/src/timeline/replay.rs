@@ -233,6 +233,7 @@ impl<'a> Replay<'a> {
             return;
         }
         self.counted = Some(report.source);
+        let was_known = self.counts.values().any(|track| track.current().flatten().is_some());
         let primary = self.primary_family;
         let family = |readiness: &'a Readiness| readiness.family.as_deref().or(primary);
         let families: BTreeMap<Family<'a>, &Readiness> =
@@ -244,7 +245,6 @@ impl<'a> Replay<'a> {
         }
         for (family, readiness) in families {
             let track = self.counts.entry(family).or_default();
-            let was_known = track.current().flatten().is_some();
             if self.last_write.is_none() && !report.is_creation() {
                 track.set(self.origin, Some(None));
             }

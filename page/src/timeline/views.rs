@@ -50,8 +50,8 @@ impl Timeline {
             unusual.push(group(&rest));
         }
         let groups = (limit - unusual.len()).clamp(1, GROUPS);
-        self.rows =
-            ordinary.chunks(ordinary.len().div_ceil(groups).max(1)).map(group).chain(unusual).collect();
+        self.rows = unusual;
+        self.rows.extend(ordinary.chunks(ordinary.len().div_ceil(groups).max(1)).map(group));
         self.rows.sort_by_key(|row| row.spans.first().map(|span| span.start));
         self
     }

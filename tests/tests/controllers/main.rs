@@ -15,4 +15,5 @@ mod readers;
 mod reconcile_log;
 mod replicas;
 mod shadow;
+mod timeline;
 mod traces;

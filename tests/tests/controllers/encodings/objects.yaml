@@ -45,6 +45,18 @@ pods:
         - {type: Timeless, status: Unknown}
         - {type: Epoch, status: "False", lastTransitionTime: "1970-01-01T00:00:00Z"}
         - {type: Earlier, status: "False", lastTransitionTime: "1960-01-01T00:00:00Z"}
+  - metadata: {name: restarted}
+    spec: {containers: [{name: c, image: x}]}
+    status:
+      conditions: [{type: Ready, status: "False", lastTransitionTime: "2026-01-01T00:00:00Z"}]
+      containerStatuses:
+        - {name: c, state: {running: {startedAt: "2026-01-01T00:00:01Z"}}, lastState: {terminated: {exitCode: 137, reason: OOMKilled}}}
+  - metadata: {name: initializing}
+    spec: {initContainers: [{name: done, image: x}, {name: i, image: x}], containers: [{name: c, image: x}]}
+    status:
+      initContainerStatuses:
+        - {name: done, ready: true, state: {waiting: {reason: Ignored}}}
+        - {name: i, state: {waiting: {reason: ErrImagePull}}}
 services:
   - {metadata: {name: bare}, spec: {ports: [{port: 80}]}}
   - {metadata: {name: headless}, spec: {clusterIP: None, selector: {}}}
