@@ -1,6 +1,6 @@
 //! Finds the credentials of a client that expire, and notices when their files have been renewed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jiff::Timestamp;
@@ -21,8 +21,8 @@ use super::{kubeconfig::Origins, tls, token_file};
 pub(super) struct Expiring {
     /// Those that only a new session replaces.
     fixed: Vec<Credential>,
-    /// Those in the CA file and the token file, which a session rereads by itself.
-    reread: Vec<Credential>,
+    /// The CA file and the token file, which a session rereads by itself.
+    reread: Vec<RereadFile>,
     /// The certificate from a credential plugin. A plugin's token is renewed before each request that needs it.
     pub(super) of_plugin: Option<Credential>,
 }
@@ -40,37 +40,66 @@ impl Expiring {
         }
         let bundle = config.root_cert.as_deref().filter(|_| !config.accept_invalid_certs);
         if let Some(validity) = bundle.and_then(Validity::of_bundle) {
-            let ca = |file: &Path, renewal| Credential::new(Usage::Ca, file.display(), validity, renewal);
-            match &config.root_cert_file {
-                Some(file) => found.reread.push(ca(file, Renewal::Unknown)),
-                None => found.fixed.push(ca(&origins.cluster, Renewal::Manual)),
+            if let Some(path) = config.root_cert_file.clone() {
+                found.reread.push(RereadFile { usage: Usage::Ca, path, validity: Some(validity) });
+            } else {
+                let file = origins.cluster.display();
+                found.fixed.push(Credential::new(Usage::Ca, file, validity, Renewal::Manual));
             }
         }
-        let token =
-            |file: &Path, validity| Credential::new(Usage::Token, file.display(), validity, Renewal::Unknown);
-        match user.token_file.as_deref().map(Path::new) {
-            Some(file) => {
-                found.reread.extend(token_file_validity(file).map(|validity| token(file, validity)))
-            }
-            None => found.fixed.extend(
-                inline_token(user).and_then(token_validity).map(|validity| token(&origins.user, validity)),
-            ),
+        if let Some(path) = &user.token_file {
+            let mut file = RereadFile { usage: Usage::Token, path: path.into(), validity: None };
+            file.reread();
+            found.reread.push(file);
+        } else if let Some(validity) = inline_token(user).and_then(token_validity) {
+            found.fixed.push(Credential::new(
+                Usage::Token,
+                origins.user.display(),
+                validity,
+                Renewal::Unknown,
+            ));
         }
         found
     }
 
-    fn iter(&self) -> impl Iterator<Item = &Credential> {
-        self.fixed.iter().chain(&self.reread).chain(&self.of_plugin)
+    fn all(&self) -> Vec<Credential> {
+        let reread = self.reread.iter().filter_map(RereadFile::credential);
+        self.fixed.iter().cloned().chain(reread).chain(self.of_plugin.clone()).collect()
+    }
+}
+
+/// A file that a session rereads, and the validity of what it last contained.
+#[derive(Debug)]
+struct RereadFile {
+    usage: Usage,
+    path: PathBuf,
+    /// `None` for a token that does not reveal its end.
+    validity: Option<Validity>,
+}
+
+impl RereadFile {
+    /// Like the session, this keeps the previous contents while the file is unusable.
+    fn reread(&mut self) {
+        if self.usage == Usage::Ca {
+            self.validity = ca_file_validity(&self.path).or(self.validity);
+        } else if let Ok(header) = token_file::read(&self.path) {
+            self.validity = header.to_str().ok().and_then(token_validity);
+        }
     }
 
-    /// Whether a new session would have better credentials, given those that the files contain now. A replacement that is not valid
-    /// at `now` is ignored, because the current session may still work.
-    fn is_outdated(&self, in_files: &Self, now: Timestamp) -> bool {
-        let is_renewal = |new: &Credential| !self.fixed.contains(new) && new.validity.contains(now);
-        let next_check = now.saturating_add(FILE_PERIOD).unwrap_or(now);
-        in_files.fixed.iter().any(is_renewal)
-            || self.of_plugin.as_ref().is_some_and(|certificate| certificate.validity.not_after < next_check)
+    fn credential(&self) -> Option<Credential> {
+        Some(Credential::new(self.usage, self.path.display(), self.validity?, Renewal::Unknown))
     }
+}
+
+fn ca_file_validity(file: &Path) -> Option<Validity> {
+    // Reading a pipe could block.
+    if !file.is_file() {
+        return None;
+    }
+    let blocks = pem::parse_many(std::fs::read(file).ok()?).ok()?;
+    let bundle: Vec<&[u8]> = blocks.iter().map(pem::Pem::contents).collect();
+    Validity::of_bundle(&bundle)
 }
 
 fn inline_token(user: &AuthInfo) -> Option<&str> {
@@ -78,10 +107,6 @@ fn inline_token(user: &AuthInfo) -> Option<&str> {
         Some(provider) => provider.config.get("id-token").map(String::as_str),
         None => Some(user.token.as_ref()?.expose_secret()),
     }
-}
-
-fn token_file_validity(file: &Path) -> Option<Validity> {
-    token_validity(token_file::read(file).ok()?.to_str().ok()?)
 }
 
 /// The validity of a JSON Web Token, such as a service account's. Other tokens do not reveal their end.
@@ -121,25 +146,35 @@ impl InUse {
         *self.credentials.lock() = credentials;
     }
 
-    /// Records the current contents of the files, and returns whether the client needs a new session.
-    pub(super) fn refresh(&self, in_files: Expiring, now: Timestamp) -> bool {
-        let mut credentials = self.credentials.lock();
-        let is_outdated = credentials.is_outdated(&in_files, now);
-        credentials.reread = in_files.reread;
-        is_outdated
+    /// Records the current contents of the files that the session rereads by itself.
+    pub(super) fn reread_files(&self) {
+        self.credentials.lock().reread.iter_mut().for_each(RereadFile::reread);
+    }
+
+    /// Whether `in_files` has a credential that the session lacks, and that is valid at `now`.
+    pub(super) fn is_replaced_by(&self, in_files: &Expiring, now: Timestamp) -> bool {
+        let in_use = self.credentials.lock();
+        in_files.fixed.iter().any(|new| !in_use.fixed.contains(new) && new.validity.contains(now))
+    }
+
+    /// Whether the certificate from a plugin ends before the next check.
+    pub(super) fn is_plugin_due(&self, now: Timestamp) -> bool {
+        let next_check = now.saturating_add(FILE_PERIOD).unwrap_or(now);
+        let in_use = self.credentials.lock();
+        in_use.of_plugin.as_ref().is_some_and(|certificate| certificate.validity.not_after < next_check)
     }
 
     /// Updates the metrics, and logs the credentials that have expired or expire soon.
     pub(super) fn report(&self, now: Timestamp) {
         if let Some(monitor) = &self.monitor {
-            monitor.set(self.credentials.lock().iter().cloned());
+            monitor.set(self.credentials.lock().all());
             monitor.log(now);
         }
     }
 
     /// Describes each credential that is not valid at `now`.
     pub(super) fn faults(&self, now: Timestamp) -> Vec<String> {
-        self.credentials.lock().iter().filter_map(|credential| credential.fault(now)).collect()
+        self.credentials.lock().all().iter().filter_map(|credential| credential.fault(now)).collect()
     }
 }
 
@@ -155,27 +190,52 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
+    fn using(credentials: Expiring) -> InUse {
+        InUse { credentials: Mutex::new(credentials), monitor: None }
+    }
+
+    fn token(claims: &str) -> String {
+        format!("header.{}.signature", URL_SAFE_NO_PAD.encode(claims))
+    }
+
     #[test]
-    fn is_outdated_only_if_the_files_have_another_valid_credential() {
+    fn is_replaced_by_requires_another_valid_credential() {
         let with =
             |start, end| Expiring { fixed: vec![client_certificate(start, end)], ..Expiring::default() };
-        let in_use = with(0, 1000);
-        assert!(in_use.is_outdated(&with(400, 2000), at(500)));
+        let in_use = using(with(0, 1000));
+        assert!(in_use.is_replaced_by(&with(400, 2000), at(500)));
         for in_files in [with(0, 1000), with(600, 2000), with(0, 400), Expiring::default()] {
-            assert!(!in_use.is_outdated(&in_files, at(500)), "{in_files:?}");
+            assert!(!in_use.is_replaced_by(&in_files, at(500)), "{in_files:?}");
         }
     }
 
     #[test]
-    fn is_outdated_at_the_last_check_before_the_certificate_of_a_plugin_ends() {
-        let in_use = Expiring { of_plugin: Some(client_certificate(0, 1000)), ..Expiring::default() };
-        let outdated = [930, 950, 90_000].map(|now| in_use.is_outdated(&Expiring::default(), at(now)));
-        assert_eq!(outdated, [false, true, true]);
+    fn is_plugin_due_at_the_last_check_before_its_certificate_ends() {
+        let in_use = using(Expiring { of_plugin: Some(client_certificate(0, 1000)), ..Expiring::default() });
+        assert_eq!([930, 950, 90_000].map(|now| in_use.is_plugin_due(at(now))), [false, true, true]);
+    }
+
+    #[test]
+    fn reread_files_follows_a_token_file_and_keeps_the_token_of_a_removed_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        let mut config = Config::new("https://server".parse().unwrap());
+        config.auth_info.token_file = Some(file.display().to_string());
+        std::fs::write(&file, token(r#"{"exp": 20}"#)).unwrap();
+        let in_use = using(Expiring::of(&config, &Origins::default()));
+        let faults_at = |second| {
+            in_use.reread_files();
+            in_use.faults(at(second)).len()
+        };
+        assert_eq!(faults_at(30), 1);
+        std::fs::write(&file, token(r#"{"exp": 40}"#)).unwrap();
+        assert_eq!(faults_at(30), 0);
+        std::fs::remove_file(&file).unwrap();
+        assert_eq!(faults_at(50), 1);
     }
 
     #[test]
     fn token_validity_reads_only_a_json_web_token_with_an_expiry() {
-        let token = |claims: &str| format!("header.{}.signature", URL_SAFE_NO_PAD.encode(claims));
         assert_eq!(token_validity(&token(r#"{"iat": 10, "exp": 20}"#)), Some(Validity::from_seconds(10, 20)));
         for other in [token(r#"{"iat": 10}"#).as_str(), "abcdef.0123456789abcdef", "static"] {
             assert_eq!(token_validity(other), None);

@@ -5,6 +5,7 @@
 mod connection;
 mod error;
 mod expiry;
+mod follow;
 mod kubeconfig;
 mod lenient;
 mod plain_http;
@@ -34,7 +35,6 @@ use kube::{Client, Config, client::Body, config::AuthInfo};
 use service_tls::{
     Validity,
     expiry::{Credential, Renewal, Usage},
-    reload::FILE_PERIOD,
 };
 use tokio::{
     sync::{Notify, watch},
@@ -47,7 +47,7 @@ use crate::{
     protobuf::{ContentType, accept_json_only},
     retry::retrying,
 };
-use connection::{Connection, Reloader, Session};
+use connection::{Connection, Session};
 use error::{PLACEHOLDER, REACHABLE_WITHIN};
 use expiry::{Expiring, InUse};
 use kubeconfig::Origins;
@@ -109,13 +109,12 @@ impl Source {
         Ok(config)
     }
 
-    /// Returns the credentials that the files contain now. A pipe cannot be read again, and trying could block.
-    fn reread(&mut self) -> Option<Expiring> {
+    /// Returns the settings that the files contain now. A pipe cannot be read again, and trying could block.
+    fn reread(&mut self) -> Option<Config> {
         if !self.files.iter().all(|file| file.is_file()) {
             return None;
         }
-        let config = self.read().ok()?;
-        Some(Expiring::of(&config, &self.origins))
+        self.read().ok()
     }
 }
 
@@ -318,7 +317,7 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
     };
     let connection = Connection::new(first, Box::new(reload), watched);
     if source.in_use.is_monitored() {
-        tokio::spawn(follow_files(source, connection.reloader()));
+        tokio::spawn(follow::files(source, connection.reloader()));
     }
     let connection = connection.map_request(move |mut request: Request<Body>| {
         if content_type == ContentType::Json {
@@ -327,22 +326,6 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
         request
     });
     Ok(Client::new(connection, namespace))
-}
-
-/// Switches to renewed credentials before the old ones expire, and warns while there are none. Ends with the client.
-async fn follow_files(mut source: Source, reloader: Reloader) {
-    loop {
-        sleep(FILE_PERIOD).await;
-        if !reloader.is_connected() {
-            return;
-        }
-        let now = Timestamp::now();
-        if source.reread().is_some_and(|in_files| source.in_use.refresh(in_files, now)) {
-            reloader.reload();
-        } else {
-            source.in_use.report(now);
-        }
-    }
 }
 
 /// Builds a session from the files as they are now. The credentials that are in use afterwards are reported even if that fails, so

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use kube::config::{ExecConfig, InClusterError};
 use rstest::rstest;
+use service_tls::reload::FILE_PERIOD;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,
@@ -405,4 +406,25 @@ async fn an_expired_certificate_is_logged_and_its_renewal_is_loaded_without_a_re
     let line =
         format!("the client certificate has expired; renew it file={file:?} not_after=2020-01-01T00:00:00Z");
     assert_eq!((text.matches(&line).count(), text.matches("reloaded").count()), (1, 1), "{text}");
+}
+
+#[tokio::test]
+async fn valid_credentials_are_replaced_only_by_ones_that_the_server_accepts() {
+    use base64::prelude::*;
+
+    let dir = tempfile::tempdir().unwrap();
+    let [wanted, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
+    let [old, new] = [r#"{"exp": 8000000000}"#, r#"{"exp": 9000000000}"#]
+        .map(|claims| format!("header.{}.signature", BASE64_URL_SAFE_NO_PAD.encode(claims)));
+    std::fs::write(&wanted, &old).unwrap();
+    let url = server_with_token(wanted.clone()).await;
+    write_kubeconfig(&file, &url, &user(dir.path(), false, &old), "c");
+    let mut source = Source { files: vec![file.clone()], ..Source::default() };
+    let _client = build(source.clone(), Watched::default()).await.unwrap();
+
+    write_kubeconfig(&file, &url, &user(dir.path(), false, &new), "c");
+    let too_early = follow::needs_new_session(&mut source, Timestamp::now()).await;
+    assert!(matches!(too_early, Err(ClusterError::Refused { .. })), "{too_early:?}");
+    std::fs::write(&wanted, &new).unwrap();
+    assert!(follow::needs_new_session(&mut source, Timestamp::now()).await.unwrap());
 }

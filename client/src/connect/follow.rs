@@ -1,0 +1,82 @@
+//! Switches a long-running client to renewed credentials before its old ones expire, and warns while there are none.
+
+use http::{HeaderValue, Request, StatusCode, Uri, header};
+use jiff::Timestamp;
+use kube::{Client, Config, client::Body};
+use service_tls::reload::FILE_PERIOD;
+use tokio::{sync::watch, time::sleep};
+
+use super::{
+    ClusterError, Source,
+    connection::{Reloader, Session, USER_AGENT},
+    expiry::Expiring,
+    session,
+};
+
+/// Checks the files of `source` every minute. Ends with the client.
+pub(super) async fn files(mut source: Source, reloader: Reloader) {
+    let mut logged = None;
+    loop {
+        sleep(FILE_PERIOD).await;
+        if !reloader.is_connected() {
+            return;
+        }
+        source.in_use.reread_files();
+        let needed = needs_new_session(&mut source, Timestamp::now()).await;
+        let failure = needed.as_ref().err().map(ToString::to_string);
+        if failure != logged
+            && let Some(error) = &failure
+        {
+            tracing::warn!(
+                error,
+                "the new credentials or CA certificates do not work; keeping the current ones"
+            );
+        }
+        logged = failure;
+        if matches!(needed, Ok(true)) {
+            reloader.reload();
+        } else {
+            source.in_use.report(Timestamp::now());
+        }
+    }
+}
+
+/// Whether a new session would have better credentials. Fails if the files have new ones that do not work.
+///
+/// While a cluster's CA is being replaced, the files can be ahead of the server. So valid credentials are given up only for ones
+/// that the server has accepted.
+pub(super) async fn needs_new_session(source: &mut Source, now: Timestamp) -> Result<bool, ClusterError> {
+    if source.in_use.is_plugin_due(now) {
+        return Ok(true);
+    }
+    let Some(config) = source.reread() else { return Ok(false) };
+    if !source.in_use.is_replaced_by(&Expiring::of(&config, &source.origins), now) {
+        return Ok(false);
+    }
+    let are_current_ones_valid = source.in_use.faults(now).is_empty();
+    if are_current_ones_valid {
+        authenticate(config).await?;
+    }
+    Ok(true)
+}
+
+/// Sends one request on a connection of its own. Any response but 401 shows that both sides accept each other.
+async fn authenticate(config: Config) -> Result<(), ClusterError> {
+    let url = config.cluster_url.to_string();
+    let unmonitored = Source::default();
+    let Session { transport, token } = session(config, &unmonitored, watch::Sender::new(0)).await?;
+    let mut request = Request::new(Body::empty());
+    *request.uri_mut() = Uri::from_static("/version");
+    request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
+    if let Some(token) = token {
+        request.headers_mut().insert(header::AUTHORIZATION, token.authorization(std::time::Instant::now()));
+    }
+    let client = Client::new(transport, "default");
+    match client.send(request).await.map(|response| response.status()) {
+        Ok(StatusCode::UNAUTHORIZED) => {
+            Err(ClusterError::Refused { url, message: "Unauthorized".to_owned() })
+        }
+        Ok(_) => Ok(()),
+        Err(error) => Err(ClusterError::Unreachable { url, source: Box::new(error) }),
+    }
+}
