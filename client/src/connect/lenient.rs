@@ -45,9 +45,14 @@ fn complete_user(user: &mut Value) {
     if let Some(provider) = user.get_mut("auth-provider") {
         default_to_empty(provider, "name");
     }
-    fill_null_strings(user, "as-groups");
+    fill_null_strings(items(user, "as-groups"));
+    if let Some(Value::Object(extra)) = user.get_mut("as-user-extra") {
+        for values in extra.values_mut().filter_map(Value::as_array_mut) {
+            fill_null_strings(values);
+        }
+    }
     let Some(exec) = user.get_mut("exec") else { return };
-    fill_null_strings(exec, "args");
+    fill_null_strings(items(exec, "args"));
     for variable in items(exec, "env") {
         default_to_empty(variable, "value");
         if let Some(fields) = variable.as_object_mut() {
@@ -84,8 +89,8 @@ fn items<'a>(section: &'a mut Value, list: &str) -> &'a mut [Value] {
     section.get_mut(list).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
 }
 
-fn fill_null_strings(section: &mut Value, list: &str) {
-    for item in items(section, list).iter_mut().filter(|item| item.is_null()) {
+fn fill_null_strings(list: &mut [Value]) {
+    for item in list.iter_mut().filter(|item| item.is_null()) {
         *item = "".into();
     }
 }
@@ -116,6 +121,7 @@ mod tests {
         "users: [{name: a, user: {exec: {interactiveMode: '', provideClusterInfo: null}}}]"
     )]
     #[case::null_argument("users: [{name: a, user: {exec: {args: [null]}, as-user-extra: {a: null}}}]")]
+    #[case::null_extra_value("users: [{name: a, user: {as-user-extra: {a: [null]}}}]")]
     #[case::unknown_field_of_a_variable(
         "users: [{name: a, user: {exec: {env: [{name: A, valueFrom: {a: b}}]}}}]"
     )]
