@@ -9,6 +9,9 @@ use super::config;
 /// In both lists, the first variable that is set takes precedence.
 const ENDPOINT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
 const TIMEOUT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT"];
+/// The SDK allocates its whole queue at the start, with several hundred bytes for each span. Go's needs only a pointer for each, so
+/// a size that suits kube-apiserver could exceed our memory limit.
+const MAX_QUEUE_SIZE: usize = 65_536;
 
 /// Looks variables up with a function, so that tests need not change those of the process.
 pub(super) struct Environment(fn(&str) -> Option<String>);
@@ -21,7 +24,8 @@ impl Environment {
     /// The URL of the collector.
     pub(super) fn endpoint(&self) -> Option<String> {
         ENDPOINT_VARIABLES.into_iter().find_map(|variable| {
-            let url = config::url(&self.text(variable)?).ok();
+            // A password would not be sent, and the endpoint appears in the log.
+            let url = config::url(&self.text(variable)?).ok().filter(|url| !url.contains('@'));
             if url.is_none() {
                 // The value is not logged, because a URL can contain a password.
                 tracing::warn!(
@@ -44,7 +48,8 @@ impl Environment {
 
     /// The maximum number of queued spans.
     pub(super) fn queue_size(&self) -> Option<usize> {
-        self.positive("OTEL_BSP_MAX_QUEUE_SIZE")?.try_into().ok()
+        let size = usize::try_from(self.positive("OTEL_BSP_MAX_QUEUE_SIZE")?).ok()?;
+        Some(size.min(MAX_QUEUE_SIZE))
     }
 
     fn text(&self, variable: &str) -> Option<String> {
@@ -74,6 +79,16 @@ mod tests {
             (environment.batch_delay(), environment.queue_size()),
             (Some(Duration::from_millis(7)), Some(7))
         );
+    }
+
+    #[test]
+    fn queue_size_is_capped() {
+        assert_eq!(Environment(|_| Some("2147483647".to_owned())).queue_size(), Some(MAX_QUEUE_SIZE));
+    }
+
+    #[test]
+    fn endpoint_ignores_a_url_with_a_password() {
+        assert_eq!(Environment(|_| Some("http://user:secret@collector:4317".to_owned())).endpoint(), None);
     }
 
     #[test]
