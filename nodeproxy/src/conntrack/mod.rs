@@ -20,6 +20,7 @@ pub use services::UdpServices;
 pub use worker::Cleaner;
 
 use crate::{
+    config::Mode,
     endpoint::{Place, Protocol},
     nft::model::Key,
     plan::of_port,
@@ -75,21 +76,37 @@ pub struct Flow {
 /// Returns the UDP frontends of a Service with their serving endpoints. Traffic policies are ignored, so a change of policy does not affect
 /// existing flows, just as with TCP.
 pub fn fronts(service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
+    fronts_in(Mode::Nftables, service, slices)
+}
+
+/// [`fronts`] for any mode.
+///
+/// In mode `ipvs`, a `Local` policy uses other nodes while this node has no endpoint. Those flows must move once it has one again, as they
+/// do with IPVS, because the replies from another node do not reach an external client.
+fn fronts_in(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
     let mut fronts = Fronts::new();
     for port in service.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
         for ip in &service.cluster_ips {
             let family = Family::of(*ip);
-            let serving: BTreeSet<Place> = (of_port(slices, port, family).into_iter())
-                .filter(|(_, endpoint)| endpoint.serving)
-                .map(|(place, _)| place)
-                .collect();
+            let mut serving = of_port(slices, port, family);
+            serving.retain(|_, endpoint| endpoint.serving);
+            let prefers_local = mode == Mode::Ipvs && serving.values().any(|endpoint| endpoint.local);
+            let under_policy = |is_local: bool| -> BTreeSet<Place> {
+                let only_local = is_local && prefers_local;
+                serving
+                    .iter()
+                    .filter(|(_, endpoint)| endpoint.local || !only_local)
+                    .map(|(place, _)| *place)
+                    .collect()
+            };
             let outside = service.external_ips.iter().chain(&service.vips);
-            for ip in outside.filter(|ip| Family::of(**ip) == family).chain([ip]) {
-                fronts.insert(Front::Address(*ip, port.port), serving.clone());
+            for ip in outside.filter(|ip| Family::of(**ip) == family) {
+                fronts.insert(Front::Address(*ip, port.port), under_policy(service.external_local));
             }
             if let Some(node_port) = port.node_port {
-                fronts.insert(Front::NodePort(family, node_port), serving.clone());
+                fronts.insert(Front::NodePort(family, node_port), under_policy(service.external_local));
             }
+            fronts.insert(Front::Address(*ip, port.port), under_policy(service.internal_local));
         }
     }
     fronts

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{Front, Fronts, fronts};
+use super::{Front, Fronts, fronts_in};
 use crate::{
+    config::Mode,
     endpoint::{Place, ServiceKey},
     track::{ServiceInfo, Slices},
 };
@@ -15,18 +16,23 @@ type Claims = BTreeMap<((bool, i64), ServiceKey), BTreeSet<Place>>;
 /// The frontends and endpoints of all UDP Services.
 #[derive(Debug, Default)]
 pub struct UdpServices {
+    mode: Mode,
     by_service: HashMap<ServiceKey, Vec<Front>>,
     by_port: HashMap<u16, BTreeMap<Front, Claims>>,
     suspects: BTreeSet<Front>,
 }
 
 impl UdpServices {
+    pub(crate) fn in_mode(mode: Mode) -> Self {
+        Self { mode, ..Self::default() }
+    }
+
     /// Records the current state of a Service.
     ///
     /// A frontend becomes suspect, meaning that it may have stale entries, if it loses an endpoint or disappears. It also does when it gets
     /// its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
-        let now = service.map(|service| fronts(service, slices)).unwrap_or_default();
+        let now = service.map(|service| fronts_in(self.mode, service, slices)).unwrap_or_default();
         self.claim(key, now, |front| {
             let cluster_ips = service.map_or(&[][..], |service| &service.cluster_ips);
             let external = !matches!(front, Front::Address(ip, _) if cluster_ips.contains(&ip));
@@ -100,6 +106,7 @@ impl UdpServices {
 
 #[cfg(test)]
 mod tests {
+    use rstest::rstest;
     use serde_json::{Value, json};
 
     use super::*;
@@ -137,6 +144,42 @@ mod tests {
         udp.update(&ServiceKey::new("demo", "dns"), None, None);
         assert_eq!(contested(&mut udp, 53), Some(0));
         assert!(udp.by_port.is_empty() && udp.by_service.is_empty());
+    }
+
+    #[rstest]
+    #[case::external(Mode::Ipvs, "externalTrafficPolicy", &["10.96.0.9", "node port"])]
+    #[case::internal(Mode::Ipvs, "internalTrafficPolicy", &["10.96.0.1"])]
+    #[case::other_mode(Mode::Iptables, "externalTrafficPolicy", &[])]
+    fn flows_return_to_a_new_local_endpoint_in_mode_ipvs(
+        #[case] mode: Mode,
+        #[case] policy: &str,
+        #[case] expected: &[&str],
+    ) {
+        let metadata =
+            json!({"namespace": "demo", "name": "dns", "labels": {"kubernetes.io/service-name": "dns"}});
+        let service = json!({"metadata": metadata, "spec": {"type": "NodePort", "clusterIPs": ["10.96.0.1"], policy: "Local",
+            "externalIPs": ["10.96.0.9"], "ports": [{"port": 53, "nodePort": 30053, "protocol": "UDP"}]}});
+        let (mut cluster, key) = (Cluster::new("one"), ServiceKey::new("demo", "dns"));
+        cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+        let mut udp = UdpServices::in_mode(mode);
+        let mut stale_with = |endpoints: Value| {
+            let slice = json!({"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints,
+                "ports": [{"port": 53, "protocol": "UDP"}]});
+            cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+            udp.update(&key, cluster.service(&key), cluster.slices(&key));
+            udp.take_stale()
+        };
+        let remote = json!({"addresses": ["10.1.0.2"], "nodeName": "two"});
+        assert!(stale_with(json!([remote])).values().all(|places| places.len() == 1));
+
+        let stale = stale_with(json!([remote, {"addresses": ["10.1.0.1"], "nodeName": "one"}]));
+
+        let name = |front: &Front| match front {
+            Front::Address(ip, _) => ip.to_string(),
+            Front::NodePort(..) => "node port".to_owned(),
+        };
+        assert_eq!(stale.keys().map(name).collect::<Vec<_>>(), expected);
+        assert!(stale.values().flatten().all(|place| place.to_string() == "10.1.0.1:53"), "{stale:?}");
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl Agent {
             ports: HealthPorts::new(health.clone()).on(runtime.clone()),
             reporter: Reporter::new(client.clone(), settings.node_name.clone(), series.metrics.clone()),
             cleaner: Cleaner::observed(&settings.families, observe).map_err(AgentError::Thread)?,
-            udp: UdpServices::default(),
+            udp: UdpServices::in_mode(options.mode),
             synced: Synced::default(),
             changed: BTreeSet::new(),
             full: true,
@@ -500,6 +500,7 @@ impl Agent {
         if self.takeover == Takeover::Impossible {
             self.takeover = Takeover::Unchecked;
         }
+        self.log_overlap_warnings();
         self.log_firewall_warnings().await;
         if self.started.is_none() || !self.role.writes_rules() {
             return;

@@ -59,7 +59,7 @@ impl Agent {
         self.takeover = Takeover::Unchecked;
         self.health.set_obstacle(None);
         self.reporter.forget_repairs();
-        self.udp = UdpServices::default();
+        self.udp = UdpServices::in_mode(self.options.mode);
         self.lagging.clear();
         self.triggers.clear();
         // This closes the ports of Services that are deleted before the next sync.

@@ -2,7 +2,10 @@
 
 use super::Agent;
 use crate::{
-    agent::preflight::{closed_addresses, node_warnings, replacement},
+    agent::{
+        overlaps,
+        preflight::{closed_addresses, node_warnings, replacement},
+    },
     sync::Known,
 };
 
@@ -76,6 +79,17 @@ impl Agent {
         }
         if let Some(addresses) = closed_addresses(known, &self.settings, &self.options).await {
             self.reporter.closed_addresses(&addresses);
+        }
+    }
+
+    /// Logs the overlaps of ServiceCIDRs. This is repeated because a ServiceCIDR, or the Node's pod range, can be added at any time.
+    pub(super) fn log_overlap_warnings(&mut self) {
+        if !overlaps::drops_service_ranges(&self.settings, &self.options) {
+            return;
+        }
+        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        for warning in overlaps::warnings(known) {
+            self.reporter.warn_once(warning);
         }
     }
 
