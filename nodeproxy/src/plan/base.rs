@@ -71,8 +71,13 @@ pub(crate) fn plan_base_in(
         if &*chain.name == PRE_DNAT && guard_loopback {
             chain.rules.insert(0, loopback_guard());
         }
-        if layout == RuleLayout::Shared && NAT_ENTRY_CHAINS.contains(&&*chain.name) {
-            chain.rules.push(Rule::new([Statement::Jump(ENTRY_CHAIN.into())]));
+        if NAT_ENTRY_CHAINS.contains(&&*chain.name) {
+            if layout == RuleLayout::Shared {
+                chain.rules.push(Rule::new([Statement::Jump(ENTRY_CHAIN.into())]));
+            }
+            if mode == Mode::Iptables {
+                chain.rules.push(unmark_unused_ports(view.settings.mark));
+            }
         }
     }
     if layout == RuleLayout::Shared {
@@ -240,6 +245,14 @@ fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
         rules.push(node_ports(all_addresses, true, view, by_port(Container::ServiceNodePorts)));
     }
     Chain::new("services", rules)
+}
+
+/// Removes the mark that [`services`] set on a packet for a cluster IP, if no Service has translated the packet.
+///
+/// Mode `iptables` routes such a packet. With the mark, it would be masqueraded, and `KUBE-FORWARD` would let it bypass the firewall.
+fn unmark_unused_ports(mark: u32) -> Rule {
+    Rule::new([to_cluster_ips(), Statement::Marked(mark), Statement::FlipMark(mark)])
+        .because("do not masquerade unused ports of ClusterIPs")
 }
 
 /// A rule that applies `action` to packets for the addresses that serve node ports.

@@ -1,11 +1,15 @@
 //! Pods and hosts whose addresses are inside the Service range, or are also addresses of a Service.
 
-use std::{io::Write as _, net::TcpListener, thread};
+use std::{
+    io::Write as _,
+    net::{TcpListener, TcpStream},
+    thread,
+};
 
 use serde_json::json;
 use service_tests::cli::user::has;
 
-use crate::node::{BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, connect, inside, sh};
+use crate::node::{BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, connect, inside, sh, until_logged};
 
 const POD: &str = "10.100.1.2:8080";
 const PODS: &str = "clusterCIDR: 10.100.0.0/16";
@@ -91,5 +95,31 @@ async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule()
         strict.terminate().await.unwrap();
         node.ours(&format!("--proxy-mode={mode}")).await.terminate().await.unwrap();
         assert!(connect(POD).is_ok() && connect(CLUSTER_IP).is_ok(), "{mode}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn mode_nftables_warns_of_a_service_cidr_that_is_added_later() {
+    let node = Node::start().await;
+    node.configure("clusterCIDR: 10.244.0.0/16", "");
+    let mut ours = node.ours("--proxy-mode=nftables --sync-period=1s").await;
+    let cidr = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": "more"},
+        "spec": {"cidrs": ["10.244.0.0/20"]}});
+    node.lab.ok_with("create -f -", &cidr.to_string()).await;
+    until_logged(&mut ours, "10.244.0.0/20 overlaps the pod range 10.244.0.0/16").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn mode_iptables_does_not_masquerade_an_unused_port_of_a_cluster_ip() {
+    let node = start_node().await;
+    node.configure(PODS, "");
+    let host = inside("client", || TcpListener::bind("10.96.0.77:8081").unwrap()).join().unwrap();
+    for layout in ["kube-proxy", "shared"] {
+        let ours = node.ours(&format!("--masquerade-all --rule-layout={layout}")).await;
+        let client = inside("pod", || TcpStream::connect("10.96.0.77:8081").unwrap()).join().unwrap();
+        assert_eq!(host.accept().unwrap().1, client.local_addr().unwrap(), "{layout}");
+        ours.terminate().await.unwrap();
     }
 }
