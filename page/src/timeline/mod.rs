@@ -79,10 +79,11 @@ impl Builder {
     /// Computes the timeline. It ends at the log's last line, or at `now` if the caller knows that the last process is still running.
     #[must_use]
     pub fn build(&self, now: Option<Millis>) -> Timeline {
+        let aligned = self.terms.clone().aligned();
         let mut records: Vec<(Millis, &Record)> =
-            self.records.iter().map(|record| (self.terms.resolve(record.time), record)).collect();
+            self.records.iter().map(|record| (aligned.resolve(record.time), record)).collect();
         records.sort_by_key(|(at, _)| *at);
-        let terms = self.terms.in_order(now);
+        let terms = aligned.in_order(now);
         let ends = terms.iter().map(|term| term.end).chain(records.last().map(|(at, _)| *at));
         let end = ends.chain(self.terms.last_line()).chain(now).max().unwrap_or_default();
         replay::replay(&records, &terms, end)

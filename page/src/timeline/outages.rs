@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use service_controllers_runtime::report::format::{Entry, Readiness};
 
 use super::model::{Ending, Millis, Outage, State};
-use super::report::{SliceReport, Transition, family_of, is_routine};
+use super::report::{SliceReport, Transition, blames_node, family_of, is_routine};
 
 /// How many waiting pods an outage names.
 const NAMED: usize = 3;
@@ -39,6 +39,7 @@ pub(super) struct Outages<'a> {
     open: BTreeMap<Family<'a>, OpenOutage<'a>>,
     ended: Vec<(Family<'a>, OpenOutage<'a>, Millis, Ending)>,
     last_to_leave: BTreeSet<&'a str>,
+    clock_steps: BTreeSet<Millis>,
 }
 
 impl<'a> Outages<'a> {
@@ -64,10 +65,11 @@ impl<'a> Outages<'a> {
             let left = last_to_leave(family, report, transitions);
             self.last_to_leave.extend(left.first().copied().map(|entry| entry.name.as_str()));
             let was_ready = transitions.iter().any(|transition| transition.from == Some(State::Ready));
+            let is_in_log = was_known || was_ready || report.is_creation();
             OpenOutage {
                 shortage,
                 start: at,
-                start_is_known: was_known || was_ready || report.is_creation(),
+                start_is_known: is_in_log && why_late(report, &left).is_none(),
                 cause: cause(shortage, report, &left),
                 is_dual_stack: readiness.family.is_some(),
                 empty_since: None,
@@ -78,6 +80,24 @@ impl<'a> Outages<'a> {
         if readiness.total == 0 && report.covers_all_slices && open.waiting.is_empty() {
             open.empty_since.get_or_insert(at);
         }
+    }
+
+    /// Adds the time between the deletion of the Service and its next creation.
+    pub(super) fn add_absence(&mut self, start: Millis, end: Millis) {
+        let absence = OpenOutage {
+            shortage: Shortage::NoneReady,
+            start,
+            start_is_known: true,
+            cause: "the Service was deleted".to_owned(),
+            is_dual_stack: false,
+            empty_since: None,
+            waiting: Vec::new(),
+        };
+        self.ended.push((None, absence, end, Ending::Recovered));
+    }
+
+    pub(super) fn note_clock_steps(&mut self, times: &[Millis]) {
+        self.clock_steps.extend(times);
     }
 
     pub(super) fn note_waiting(&mut self, at: Millis, report: &'a SliceReport) {
@@ -106,19 +126,22 @@ impl<'a> Outages<'a> {
         let outages =
             self.ended.chunk_by(|a, b| a.0 != b.0 && (a.1.start, a.2) == (b.1.start, b.2)).map(|families| {
                 let (family, open, end, ending) = &families[0];
-                open.close(family.filter(|_| open.is_dual_stack && families.len() == 1), *end, *ending)
+                let family = family.filter(|_| open.is_dual_stack && families.len() == 1);
+                let has_clock_step = self.clock_steps.range(open.start..).next().is_some_and(|at| at <= end);
+                open.close(family, *end, *ending, has_clock_step)
             });
         outages.collect()
     }
 }
 
 impl OpenOutage<'_> {
-    fn close(&self, family: Family<'_>, end: Millis, ending: Ending) -> Outage {
+    fn close(&self, family: Family<'_>, end: Millis, ending: Ending, has_clock_step: bool) -> Outage {
         let end = end.max(self.start);
         let endpoint = family.map_or_else(|| "endpoint".to_owned(), |family| format!("{family} endpoint"));
         let ports = if self.shortage == Shortage::MissingPort { " with every targetPort" } else { "" };
         let length = describe_length(end - self.start);
-        let is_whole = self.start_is_known && matches!(ending, Ending::Recovered | Ending::Deleted);
+        let is_whole =
+            self.start_is_known && !has_clock_step && matches!(ending, Ending::Recovered | Ending::Deleted);
         let period = match ending {
             Ending::Ongoing if end == self.start => "at the end of the log".to_owned(),
             Ending::Ongoing if self.start_is_known => format!("for {length} so far"),
@@ -204,10 +227,19 @@ fn cause(shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
             Some(format!("the last {} left, such as {}", left.len(), describe_pod(first, "removed")))
         }
     });
-    if !left.is_empty() && report.trigger.starts_with("start of the controller") {
-        clauses.push("the controller found that when it started".to_owned());
-    }
+    clauses.extend(why_late(report, left).map(str::to_owned));
     if clauses.is_empty() { "its start is not in the log".to_owned() } else { clauses.join("; ") }
+}
+
+/// Why clients may have lost the pods that `left` before the slices showed it.
+fn why_late(report: &SliceReport, left: &[&Entry]) -> Option<&'static str> {
+    let first = left.first()?;
+    let reasons = [
+        (report.is_controller_start(), "the controller found that when it started"),
+        (report.is_delayed, "failed writes delayed that change"),
+        (blames_node(why(first)), "the Node may have failed earlier"),
+    ];
+    reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
 }
 
 fn why(entry: &Entry) -> &str {
@@ -217,8 +249,7 @@ fn why(entry: &Entry) -> &str {
 /// For example, `web-1 (not ready: OOMKilled)`. It names the Node if the reason does.
 fn describe_pod(entry: &Entry, default_reason: &str) -> String {
     let why = entry.why.as_deref().unwrap_or(default_reason);
-    Entry::new(&entry.name, Some(why), None, entry.node.as_deref().filter(|_| why.contains("Node")))
-        .to_string()
+    Entry::new(&entry.name, Some(why), None, entry.node.as_deref().filter(|_| blames_node(why))).to_string()
 }
 
 /// Describes a length of time, as in `340 ms`, `2.5 s`, `21 s`, `4 min 5 s` or `2 h 3 min`.

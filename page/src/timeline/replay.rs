@@ -44,6 +44,8 @@ struct Replay<'a> {
     versions: BTreeMap<SliceSource, u64>,
     /// The start of the timeline, or the last deletion of the Service.
     origin: Millis,
+    /// When the Service was deleted, if it has had no count since.
+    deleted_at: Option<Millis>,
     last_write: Option<Millis>,
     /// No write is missing since this time. It is `None` until the next write if one is.
     complete_since: Option<Millis>,
@@ -121,6 +123,7 @@ impl<'a> Replay<'a> {
         if !is_unchanged && self.last_write.is_some() {
             self.doubt.get_or_insert(covered_until.min(term.start));
         }
+        self.outages.note_clock_steps(&term.clock_steps);
         self.covered = (covered_until.max(term.end), newest.max(term.newest));
     }
 
@@ -233,6 +236,9 @@ impl<'a> Replay<'a> {
             return;
         }
         self.counted = Some(report.source);
+        if let Some(deleted_at) = self.deleted_at.take().filter(|_| report.is_creation()) {
+            self.outages.add_absence(deleted_at, at);
+        }
         let was_known = self.counts.values().any(|track| track.current().flatten().is_some());
         let primary = self.primary_family;
         let family = |readiness: &'a Readiness| readiness.family.as_deref().or(primary);
@@ -282,6 +288,7 @@ impl<'a> Replay<'a> {
         self.counts.values_mut().for_each(|count| count.set(at, None));
         self.outages.end_all(at, Ending::Deleted);
         self.versions.clear();
+        self.deleted_at = Some(at);
         (self.origin, self.last_write, self.complete_since, self.counted) = (at, None, None, None);
     }
 

@@ -23,6 +23,8 @@ pub(super) struct SliceReport {
     pub(super) covers_all_slices: bool,
     /// For how long the changes may have been stored already.
     pub(super) unconfirmed: Option<Millis>,
+    /// Whether earlier attempts to write the changes have failed.
+    pub(super) is_delayed: bool,
     pub(super) joined: Vec<Entry>,
     pub(super) unready: Vec<Entry>,
     pub(super) left: Vec<Entry>,
@@ -73,6 +75,7 @@ impl SliceReport {
                 .field("unconfirmed_ms")
                 .and_then(|text| text.parse::<u32>().ok())
                 .map(Millis::from),
+            is_delayed: line.field("delayed").is_some(),
             ..Self::default()
         };
         report.read_lists(line);
@@ -117,6 +120,10 @@ impl SliceReport {
         self.trigger.starts_with("service added")
     }
 
+    pub(super) fn is_controller_start(&self) -> bool {
+        self.trigger.starts_with("start of the controller")
+    }
+
     /// Describes the change of the Service that triggered the reconcile, as in `the Service changed (selector app=a -> app=b)`.
     pub(super) fn service_change(&self) -> Option<String> {
         let detail = self.trigger.split_once(" (").and_then(|(_, rest)| rest.rsplit_once(')'));
@@ -132,9 +139,14 @@ pub(super) fn family_of(entry: &Entry) -> &'static str {
     if entry.address.as_ref().unwrap_or(&entry.name).contains(':') { "IPv6" } else { "IPv4" }
 }
 
+/// Whether a pod's reason is that its Node has failed or is gone.
+pub(super) fn blames_node(why: &str) -> bool {
+    why.starts_with("its Node")
+}
+
 /// Whether a pod has this reason in every rollout.
 pub(super) fn is_routine(why: &str) -> bool {
     let (state, cause) = why.split_once(": ").unwrap_or((why, ""));
-    let has_failed = matches!(state, "failed" | "completed") || state.starts_with("its Node");
+    let has_failed = matches!(state, "failed" | "completed") || blames_node(state);
     !has_failed && matches!(cause, "" | "ContainerCreating" | "PodInitializing")
 }

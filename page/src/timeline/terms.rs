@@ -32,6 +32,10 @@ pub(super) struct Term {
     pub(super) found: Option<u64>,
     /// The highest resource version of the slices that it found or wrote.
     pub(super) newest: u64,
+    /// The times at which the host's clock stepped back. How much time passed there is unknown.
+    pub(super) clock_steps: Vec<Millis>,
+    /// The previous term of its source, if resource versions show that it came first.
+    predecessor: Option<usize>,
     /// The time of the controllers' latest line.
     clock: Millis,
     /// How far the host's clock has stepped back in total.
@@ -45,9 +49,11 @@ impl Term {
     fn advance(&mut self, logged: Millis) -> Millis {
         let first_behind = self.behind.take();
         if self.is_behind(logged) {
-            match first_behind {
-                Some(first) => self.stepped_back += self.clock - first,
-                None => self.behind = Some(logged + self.stepped_back),
+            if let Some(first) = first_behind {
+                self.stepped_back += self.clock - first;
+            } else {
+                self.behind = Some(logged + self.stepped_back);
+                self.clock_steps.push(self.clock);
             }
         }
         self.clock = self.clock.max(logged + self.stepped_back);
@@ -67,6 +73,8 @@ struct Source {
     /// When another process appeared, if the controllers have logged nothing since. The lines after it may be that process's.
     boundary: Option<Millis>,
     last_line: Millis,
+    /// The highest resource version of the slices that it wrote, or 0.
+    written: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -77,7 +85,7 @@ pub(super) struct Terms {
 
 impl Terms {
     pub(super) fn observe(&mut self, line: &LogLine<'_>) -> TermTime {
-        let new_source = Source { term: None, boundary: Some(line.at), last_line: line.at };
+        let new_source = Source { term: None, boundary: Some(line.at), last_line: line.at, written: 0 };
         let source = self.sources.entry(line.source).or_insert(new_source);
         source.last_line = line.at;
         if BOUNDARIES.contains(&line.message) {
@@ -111,13 +119,31 @@ impl Terms {
         });
         let index = continued.unwrap_or_else(|| {
             let start = boundary.filter(|_| !is_start).map_or(line.at, |boundary| boundary.min(line.at));
-            self.terms.push(Term { start, end: start, clock: start, found, ..Term::default() });
+            let found_its_writes = found.is_some_and(|found| (1..=found).contains(&source.written));
+            let predecessor = source.term.filter(|_| found_its_writes);
+            self.terms.push(Term { start, end: start, clock: start, found, predecessor, ..Term::default() });
             self.terms.len() - 1
         });
         source.term = Some(index);
+        source.written = source.written.max(written);
         let term = &mut self.terms[index];
         term.newest = term.newest.max(found.unwrap_or(written));
         TermTime { term: Some(index), at: term.advance(line.at) }
+    }
+
+    /// Moves each term back that a step of the clock has left later than its successor's start.
+    pub(super) fn aligned(mut self) -> Self {
+        for index in (0..self.terms.len()).rev() {
+            let Term { start, stepped_back, predecessor, .. } = self.terms[index];
+            let start = start - stepped_back;
+            if let Some(earlier) = predecessor.map(|index| &mut self.terms[index])
+                && earlier.clock - earlier.stepped_back > start + DISORDER
+            {
+                earlier.stepped_back = earlier.end - start;
+                earlier.clock_steps.push(earlier.end);
+            }
+        }
+        self
     }
 
     /// Converts a time to the host's latest clock, so the lines before a step move back with it.
@@ -134,6 +160,7 @@ impl Terms {
         let resolve = |term: &Term| Term {
             start: term.start - term.stepped_back,
             end: term.end - term.stepped_back,
+            clock_steps: term.clock_steps.iter().map(|at| at - term.stepped_back).collect(),
             ..term.clone()
         };
         let mut terms: Vec<Term> = self.terms.iter().map(resolve).collect();

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use rstest::rstest;
+use service_controllers_runtime::report::trigger::{Event, Trigger};
 
 use super::*;
 
@@ -124,6 +125,29 @@ fn build_describes_an_outage(#[case] fields: &str, #[case] expected: &str) {
 }
 
 #[rstest]
+#[case::controller_start(format!("trigger={} | {FAILS}", Trigger::of(Event::Start)), "when it started")]
+#[case::failed_writes(format!("delayed=9s | {FAILS}"), "delayed that change")]
+#[case::failed_node(FAILS.replace("not ready: OOMKilled", "its Node is not ready"), "failed earlier")]
+fn build_gives_a_minimum_length_if_an_outage_was_published_late(#[case] fields: String, #[case] why: &str) {
+    let timeline = build(&format!(
+        "{CREATED}\n102 wrote slices | newest=10->11 | {fields}\n105 wrote slices | newest=11->12 | {RECOVERS}"
+    ));
+    let outage = outages(&timeline)[0];
+    assert!(outage.starts_with("no ready endpoint for at least 3 s;") && outage.ends_with(why), "{outage}");
+}
+
+#[test]
+fn build_lists_the_time_until_a_deleted_service_is_created_again() {
+    let timeline = build(&format!(
+        "{CREATED}
+        102 the Service was deleted
+        106 wrote slices | trigger={} | endpoints=1 of 1 ready | newest=0->20",
+        Trigger::of(Event::ServiceAdded)
+    ));
+    assert_eq!(outages(&timeline), ["no ready endpoint for 4 s; the Service was deleted"]);
+}
+
+#[rstest]
 #[case::nothing_was_written("newest=10", "", "11??1111")]
 #[case::another_service_may_have_changed("newest=15", "", "11??????")]
 #[case::the_next_write_shows_no_change("newest=15", "newest=10->20", "11??1100")]
@@ -189,6 +213,21 @@ fn build_keeps_the_order_and_the_lengths_when_the_clock_steps_back() {
         timeline.outages.iter().map(|outage| outage.end - outage.start).collect::<Vec<_>>(),
         [2000, 3000]
     );
+}
+
+#[rstest]
+#[case::within_a_process("")]
+#[case::at_a_restart("50 started to publish pods | newest=13")]
+#[case::after_a_restart("110 started to publish pods | newest=13")]
+fn build_gives_no_length_for_an_outage_in_which_the_clock_steps_back(#[case] restart: &str) {
+    let timeline = build(&format!(
+        "{CREATED}\n102 wrote slices | newest=10->11 | {FAILS}\n104 wrote slices | newest=11->12 | {RECOVERS}
+        106 wrote slices | newest=12->13 | {FAILS}\n{restart}\n50 wrote slices | newest=13->14 | {RECOVERS}
+        52 wrote slices | newest=14->15 | {FAILS}\n55 wrote slices | newest=15->16 | {RECOVERS}"
+    ));
+    let lengths =
+        outages(&timeline).into_iter().filter_map(|text| text.split(';').next()?.split_once(" for "));
+    assert_eq!(lengths.map(|(_, length)| length).collect::<Vec<_>>(), ["2 s", "an unknown time", "3 s"]);
 }
 
 #[test]

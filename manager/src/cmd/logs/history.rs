@@ -19,7 +19,9 @@ pub enum TimelineError {
     #[error("the log has no line about a Service; pass the log of the replica that leads")]
     NoServices,
     /// No Service matches.
-    #[error("no Service in the log matches {object}; the closest are: {candidates}")]
+    #[error(
+        "no Service in the log matches {object} (only changes are logged); the closest are: {candidates}"
+    )]
     NoMatch {
         /// The value of `--object`.
         object: String,

@@ -36,6 +36,8 @@ struct Cell {
 }
 
 const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', look: Look::Plain };
+/// A time between two spans, in which the endpoint or the count did not exist. It outranks every ready cell.
+const ABSENT: Cell = Cell { rank: 1, ..EMPTY };
 
 /// Draws the chart with its heading and its lists. Unless `is_complete`, rows are grouped and lists are shortened.
 pub(super) fn draw(service: &str, timeline: Timeline, is_complete: bool, paint: Paint) -> String {
@@ -108,6 +110,11 @@ fn cells<T>(timeline: &Timeline, spans: &[Span<T>], cell: impl Fn(&T) -> Cell) -
     for span in spans {
         for column in columns(timeline, span.start, span.end) {
             overlay(&mut cells[column], cell(&span.value));
+        }
+    }
+    for (span, next) in spans.iter().zip(spans.iter().skip(1)).filter(|(span, next)| span.end < next.start) {
+        for column in columns(timeline, span.end, next.start) {
+            overlay(&mut cells[column], ABSENT);
         }
     }
     if let Some(last) = spans.last().filter(|span| span.end >= timeline.end) {
@@ -190,14 +197,7 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
     let outages = timeline.outages.iter().map(|outage| period(outage.start, outage.end, &outage.description));
     let mut outages = list(outages.collect(), limit, "shorter outages", Look::Red, paint);
     if outages.is_empty() {
-        let has_counts =
-            timeline.ready.iter().flat_map(|counts| &counts.spans).any(|span| span.value.is_some());
-        let text = if has_counts {
-            "The log shows no period without a ready endpoint."
-        } else {
-            "The log does not say how many endpoints were ready."
-        };
-        outages = paragraph(text, Look::Plain, paint);
+        outages = paragraph(describe_no_outage(timeline), Look::Plain, paint);
     }
     let gap = |gap: &Period| {
         period(gap.start, gap.end, &format!("not covered by the log for {}", describe_length(gap.length())))
@@ -221,6 +221,21 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
         list(reasons.collect(), limit, "other endpoints", Look::Plain, paint),
         list(changes.collect(), limit, "earlier changes", Look::Plain, paint),
     ]
+}
+
+/// Says that the log has no outage, without implying that there was none while the count is unknown.
+fn describe_no_outage(timeline: &Timeline) -> &'static str {
+    let is_always_known = |counts: &ReadyCount| {
+        let ends = counts.spans.iter().skip(1).map(|next| next.start).chain([timeline.end]);
+        counts.spans.iter().zip(ends).all(|(span, end)| span.value.is_some() && span.end == end)
+    };
+    if timeline.ready.iter().flat_map(|counts| &counts.spans).all(|span| span.value.is_none()) {
+        "The log does not say how many endpoints were ready."
+    } else if timeline.ready.iter().any(is_always_known) {
+        "The log shows no period without a ready endpoint."
+    } else {
+        "The log shows no period without a ready endpoint; part of the time has no count."
+    }
 }
 
 /// Formats the `limit` entries with the highest weights in their original order, and counts the others.

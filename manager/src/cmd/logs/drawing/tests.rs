@@ -32,6 +32,10 @@ fn write(at: Millis, list: &str, pod: &str, ready: usize, total: usize) -> Line 
     }
 }
 
+fn deletion(at: Millis) -> Line {
+    Line { message: "the Service was deleted".to_owned(), ..write(at, "left", "web-1", 0, 0) }
+}
+
 /// Draws the lines up to `end`, and checks that the result fits a terminal.
 fn drawn(lines: &[Line], end: Millis, is_complete: bool) -> String {
     let mut builder = Builder::new("shop", "web");
@@ -70,11 +74,27 @@ fn an_outage_of_a_millisecond_is_drawn_at_any_scale(#[case] end: Millis) {
 }
 
 #[test]
+fn an_absence_of_a_millisecond_is_drawn() {
+    let created = write(0, "joined", "web-1", 1, 1);
+    let mut created_again = Line { time: Timestamp::from_millisecond(501).unwrap(), ..created.clone() };
+    created_again.fields.push(("trigger".to_owned(), "service added".to_owned()));
+    let text = drawn(&[created, deletion(500), created_again], 1000, false);
+    assert!(row_of(&text, "ready").contains("1 1") && row_of(&text, "web-1").contains("█ █"), "{text}");
+}
+
+#[test]
 fn a_single_line_is_drawn() {
     assert_eq!(
         row_of(&drawn(&[write(0, "joined", "web-1", 1, 1)], 0, false), "ready").chars().next(),
         Some('1')
     );
+}
+
+#[test]
+fn a_timeline_without_an_outage_mentions_time_without_a_count() {
+    let created = write(0, "joined", "web-1", 1, 1);
+    assert!(drawn(std::slice::from_ref(&created), 10, false).contains("no period without a ready endpoint."));
+    assert!(drawn(&[created, deletion(5)], 10, false).contains("part of the time has no count"));
 }
 
 #[test]
