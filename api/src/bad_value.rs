@@ -4,7 +4,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cut::{Beginning, cut, cut_owned};
+use crate::cut::{PrefixBuffer, cut, cut_owned};
 
 /// The value that a [`crate::errors::FieldError`] rejects. A long one is truncated (see [`crate::cut`]).
 #[derive(Debug, Clone, PartialEq)]
@@ -27,7 +27,7 @@ impl BadValue {
     /// A value printed as JSON. Keys keep the order of `T`'s fields, which upstream's messages
     /// depend on. A value that can not be written as JSON is printed as `null`.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
-        let mut beginning = Beginning::default();
+        let mut beginning = PrefixBuffer::default();
         let written = serde_json::to_writer(&mut beginning, value);
         let json = String::from_utf8_lossy(&beginning.bytes);
         match written {

@@ -37,12 +37,12 @@ pub fn head(text: &str, max: usize) -> &str {
 
 /// A buffer for the first bytes of a text. Writing beyond its capacity fails, which makes the serializer stop early.
 #[derive(Debug, Default)]
-pub(crate) struct Beginning {
+pub(crate) struct PrefixBuffer {
     /// The bytes that fit.
     pub(crate) bytes: Vec<u8>,
 }
 
-impl std::io::Write for Beginning {
+impl std::io::Write for PrefixBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         let fits = bytes.len().min(MAX_PIECE - self.bytes.len());
         self.bytes.extend_from_slice(&bytes[..fits]);

@@ -21,7 +21,7 @@ pub enum DurationError {
 }
 
 /// A century: longer than any real setting, and far from overflowing a clock.
-const LONGEST: Duration = Duration::from_hours(100 * 365 * 24);
+const MAX_DURATION: Duration = Duration::from_hours(100 * 365 * 24);
 
 impl FromStr for GoDuration {
     type Err = DurationError;
@@ -38,7 +38,7 @@ impl FromStr for GoDuration {
             return Err(DurationError::TooLong);
         }
         let duration = Duration::from(text.parse::<kube_core::Duration>().map_err(|_| DurationError::Form)?);
-        if duration > LONGEST { Err(DurationError::TooLong) } else { Ok(Self(duration)) }
+        if duration > MAX_DURATION { Err(DurationError::TooLong) } else { Ok(Self(duration)) }
     }
 }
 

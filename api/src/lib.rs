@@ -28,7 +28,10 @@
 //! An update takes the same steps with [`service::prepare_update`] and [`service::validate_update`]. The former copies the
 //! allocated values that the client has omitted from the stored Service.
 //!
-//! # Where to look
+//! # Modules
+//!
+//! A program that validates objects needs the module of each kind that it handles, such as [`service`], and [`errors`] for the
+//! results. An API server also needs [`status`]. A client of this project's CRDs needs only [`crds`].
 //!
 //! | For | Use |
 //! | --- | --- |
@@ -37,6 +40,8 @@
 //! | Metadata, names and addresses | [`meta`], [`names`], [`address`] |
 //! | Label and field selectors | [`labels`], [`fields`] |
 //! | Field errors, and the `Status` of a response | [`errors`], [`status`] |
+//!
+//! [`cut`], [`metrics_text`] and [`object`] are internal utilities. They are public because this project's other crates use them.
 
 pub mod address;
 pub mod bad_value;

@@ -8,7 +8,8 @@ const QUALIFIED_FORMAT: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 const LABEL_VALUE_FORMAT: &str = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?";
 const CONFIG_MAP_KEY_FORMAT: &str = "[-._a-zA-Z0-9]+";
 
-const QUALIFIED_WORDS: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
+const QUALIFIED_MESSAGE: &str = "must consist of alphanumeric characters, '-', '_' or '.', \
+    and must start and end with an alphanumeric character";
 
 /// A function that returns the errors in a name.
 pub type NameRule = fn(&str) -> Vec<String>;
@@ -21,12 +22,12 @@ fn too_long_bytes(length: usize) -> String {
     format!("must be no more than {length} bytes")
 }
 
-fn mismatch(words: &str, format: &str, examples: &[&str]) -> String {
+fn mismatch(explanation: &str, format: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
-        return format!("{words} (regex used for validation is '{format}')");
+        return format!("{explanation} (regex used for validation is '{format}')");
     }
     let examples: Vec<_> = examples.iter().map(|e| format!("'{e}', ")).collect();
-    format!("{words} (e.g. {}regex used for validation is '{format}')", examples.join(" or "))
+    format!("{explanation} (e.g. {}regex used for validation is '{format}')", examples.join(" or "))
 }
 
 fn is_lower_alphanumeric(b: u8) -> bool {
@@ -120,8 +121,8 @@ pub fn fully_qualified_domain(name: &str) -> Option<(String, String)> {
         return fault(name, &faults);
     }
     if !name.contains('.') {
-        let words = "should be a domain with at least two segments separated by dots";
-        return fault(name, &[words.to_owned()]);
+        let explanation = "should be a domain with at least two segments separated by dots";
+        return fault(name, &[explanation.to_owned()]);
     }
     name.split('.')
         .map(|label| (label, dns_label(label)))
@@ -148,7 +149,7 @@ pub fn qualified_name(name: &str) -> Vec<String> {
         _ => {
             return vec![format!(
                 "a valid label key {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
-                mismatch(QUALIFIED_WORDS, QUALIFIED_FORMAT, &examples)
+                mismatch(QUALIFIED_MESSAGE, QUALIFIED_FORMAT, &examples)
             )];
         }
     };
@@ -158,7 +159,7 @@ pub fn qualified_name(name: &str) -> Vec<String> {
         faults.push(format!("name part {}", too_long_bytes(63)));
     }
     if !is_qualified_part(part) {
-        faults.push(format!("name part {}", mismatch(QUALIFIED_WORDS, QUALIFIED_FORMAT, &examples)));
+        faults.push(format!("name part {}", mismatch(QUALIFIED_MESSAGE, QUALIFIED_FORMAT, &examples)));
     }
     faults
 }
@@ -308,17 +309,17 @@ mod tests {
     #[case("a.b.", None)]
     #[case("foo.", Some("foo"))]
     #[case("*.b", Some("*.b"))]
-    fn domains(#[case] name: &str, #[case] refused: Option<&str>) {
+    fn domains(#[case] name: &str, #[case] rejected: Option<&str>) {
         let part = fully_qualified_domain(name).map(|(part, _)| part);
-        assert_eq!(part.as_deref(), refused);
+        assert_eq!(part.as_deref(), rejected);
     }
 
     #[test]
     fn an_overlong_domain_label_is_reported_without_the_rest_of_the_name() {
         let label = "a".repeat(64);
         let found = fully_qualified_domain(&format!("{label}.b"));
-        let words = "must be no more than 63 characters".to_owned();
-        assert_eq!(found, Some((label, words)));
+        let explanation = "must be no more than 63 characters".to_owned();
+        assert_eq!(found, Some((label, explanation)));
     }
 
     #[rstest]

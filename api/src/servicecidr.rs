@@ -70,7 +70,7 @@ fn validate_spec(cidr: &ServiceCIDR) -> FieldErrors {
     let each = list.iter().enumerate();
     let mut errors: FieldErrors =
         each.flat_map(|(i, text)| validate_cidr(&path.index(i), text, true)).collect();
-    if is_twice_one_family(list) {
+    if has_duplicate_family(list) {
         errors.push(invalid(
             &path,
             list,
@@ -80,7 +80,7 @@ fn validate_spec(cidr: &ServiceCIDR) -> FieldErrors {
     errors
 }
 
-fn is_twice_one_family(list: &[String]) -> bool {
+fn has_duplicate_family(list: &[String]) -> bool {
     let family = |text: &String| Cidr::parse_lenient(text).map(|c| Family::of(c.ip));
     matches!(list, [a, b] if family(a).is_some() && family(a) == family(b))
 }

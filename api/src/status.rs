@@ -252,7 +252,7 @@ pub fn gone(message: impl Into<String>) -> Status {
 }
 
 /// 504: the requested resource version has not been reached yet.
-pub fn too_large_resource_version(asked: u64, current: u64) -> Status {
+pub fn too_large_resource_version(requested: u64, current: u64) -> Status {
     let cause = StatusCause {
         message: Some("Too large resource version".to_owned()),
         reason: Some("ResourceVersionTooLarge".to_owned()),
@@ -261,7 +261,7 @@ pub fn too_large_resource_version(asked: u64, current: u64) -> Status {
     failure(
         504,
         Some("Timeout"),
-        format!("Timeout: Too large resource version: {asked}, current: {current}"),
+        format!("Timeout: Too large resource version: {requested}, current: {current}"),
         Some(StatusDetails {
             causes: Some(vec![cause]),
             retry_after_seconds: Some(1),
@@ -340,9 +340,9 @@ mod tests {
 
     #[test]
     fn other_shape_names_the_go_type() {
-        let told = |group| message(&other_shape("A, but this is a list", group, "XList")).to_owned();
-        assert_eq!(told(""), "you requested A, but this is a list (*core.XList)");
-        assert_eq!(told("discovery.k8s.io"), "you requested A, but this is a list (*discovery.XList)");
+        let message_for = |group| message(&other_shape("A, but this is a list", group, "XList")).to_owned();
+        assert_eq!(message_for(""), "you requested A, but this is a list (*core.XList)");
+        assert_eq!(message_for("discovery.k8s.io"), "you requested A, but this is a list (*discovery.XList)");
     }
 
     #[test]

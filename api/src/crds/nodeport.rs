@@ -148,11 +148,11 @@ pub fn of_service(service: &Service, per_protocol: bool) -> BTreeMap<String, Nod
     all
 }
 
-fn name_faults(name: &str) -> Vec<String> {
+fn name_errors(name: &str) -> Vec<String> {
     if port_of(name).is_some() { Vec::new() } else { vec![NAME_RULE.to_owned()] }
 }
 
-const NAMING: Naming = Naming { rule: name_faults, prefix_may_end_with_dash: false, namespaced: false };
+const NAMING: Naming = Naming { rule: name_errors, prefix_may_end_with_dash: false, namespaced: false };
 
 /// Drops empty values.
 pub fn default(port: &mut NodePort) {
@@ -237,7 +237,7 @@ mod tests {
     #[case("", None)]
     fn a_port_has_one_name(#[case] name: &str, #[case] port: Option<u16>) {
         assert_eq!(port_of(name), port);
-        assert_eq!(name_faults(name).is_empty(), port.is_some());
+        assert_eq!(name_errors(name).is_empty(), port.is_some());
     }
 
     fn port(name: &str, parent: PortParent) -> NodePort {

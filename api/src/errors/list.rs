@@ -128,14 +128,14 @@ mod tests {
 
     #[test]
     fn errors_beyond_the_limit_are_not_constructed() {
-        let mut made = 0;
+        let mut created = 0;
         let list: FieldErrors = (0..1_000_000)
             .map(|_| {
-                made += 1;
+                created += 1;
                 required("x", "")
             })
             .collect();
         assert!(list.is_cut());
-        assert_eq!(made, MAX_ERRORS + 1);
+        assert_eq!(created, MAX_ERRORS + 1);
     }
 }

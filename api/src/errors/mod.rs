@@ -49,7 +49,7 @@ impl ErrorKind {
         }
     }
 
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Invalid => "Invalid value",
             Self::Required => "Required value",
@@ -84,7 +84,7 @@ pub struct FieldError {
 impl FieldError {
     /// The message of a `StatusCause`: everything but the field.
     pub fn body(&self) -> String {
-        let mut out = self.kind.words().to_owned();
+        let mut out = self.kind.description().to_owned();
         if self.kind.prints_value()
             && let Some(value) = self.bad.render()
         {

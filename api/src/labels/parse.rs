@@ -15,7 +15,7 @@ const BINARY_OPERATORS: &str = "in, notin, =, ==, !=, gt, lt";
 #[error("{0}")]
 pub struct ParseError(String);
 
-fn refuse<T>(message: impl Into<String>) -> Result<T, ParseError> {
+fn parse_error<T>(message: impl Into<String>) -> Result<T, ParseError> {
     Err(ParseError(message.into()))
 }
 
@@ -57,7 +57,7 @@ impl<'a> Parser<'a> {
                 Token::Identifier(_) | Token::Not => {}
                 Token::End => return Ok(found),
                 other => {
-                    return refuse(format!(
+                    return parse_error(format!(
                         "found '{}', expected: !, identifier, or 'end of string'",
                         other.text()
                     ));
@@ -71,11 +71,17 @@ impl<'a> Parser<'a> {
                 Token::Comma => match self.peek() {
                     Token::Identifier(_) | Token::Not => {}
                     other => {
-                        return refuse(format!("found '{}', expected: identifier after ','", other.text()));
+                        return parse_error(format!(
+                            "found '{}', expected: identifier after ','",
+                            other.text()
+                        ));
                     }
                 },
                 other => {
-                    return refuse(format!("found '{}', expected: ',' or 'end of string'", other.text()));
+                    return parse_error(format!(
+                        "found '{}', expected: ',' or 'end of string'",
+                        other.text()
+                    ));
                 }
             }
         }
@@ -97,7 +103,7 @@ impl<'a> Parser<'a> {
                 [self.exact_value()?.to_owned()].into()
             }
             other => {
-                return refuse(format!("found '{}', expected: {BINARY_OPERATORS}", other.text()));
+                return parse_error(format!("found '{}', expected: {BINARY_OPERATORS}", other.text()));
             }
         };
         let list: Vec<String> = values.iter().cloned().collect();
@@ -116,20 +122,20 @@ impl<'a> Parser<'a> {
             token = self.next();
         }
         let Token::Identifier(key) = token else {
-            return refuse(format!("found '{}', expected: identifier", token.text()));
+            return parse_error(format!("found '{}', expected: identifier", token.text()));
         };
         let faults = names::qualified_name(key);
         if faults.is_empty() {
             Ok((key, negated))
         } else {
-            refuse(format!("<nil>: Invalid value: {}: {}", go_quote(key), faults.join("; ")))
+            parse_error(format!("<nil>: Invalid value: {}: {}", go_quote(key), faults.join("; ")))
         }
     }
 
     fn values(&mut self) -> Result<BTreeSet<String>, ParseError> {
         let token = self.next();
         if token != Token::Open {
-            return refuse(format!("found '{}' expected: '('", token.text()));
+            return parse_error(format!("found '{}' expected: '('", token.text()));
         }
         let first = self.peek();
         match first {
@@ -138,14 +144,14 @@ impl<'a> Parser<'a> {
                 if self.next() == Token::Close {
                     Ok(values)
                 } else {
-                    refuse(format!("found '{}', expected: ')'", first.text()))
+                    parse_error(format!("found '{}', expected: ')'", first.text()))
                 }
             }
             Token::Close => {
                 self.next();
                 Ok([String::new()].into())
             }
-            other => refuse(format!("found '{}', expected: ',', ')' or identifier", other.text())),
+            other => parse_error(format!("found '{}', expected: ',', ')' or identifier", other.text())),
         }
     }
 
@@ -160,7 +166,7 @@ impl<'a> Parser<'a> {
                         Token::Comma => {}
                         Token::Close => return Ok(values),
                         other => {
-                            return refuse(format!("found '{}', expected: ',' or ')'", other.text()));
+                            return parse_error(format!("found '{}', expected: ',' or ')'", other.text()));
                         }
                     }
                 }
@@ -181,7 +187,7 @@ impl<'a> Parser<'a> {
                     }
                 }
                 other => {
-                    return refuse(format!("found '{}', expected: ',', or identifier", other.text()));
+                    return parse_error(format!("found '{}', expected: ',', or identifier", other.text()));
                 }
             }
         }
@@ -193,7 +199,7 @@ impl<'a> Parser<'a> {
         }
         match self.next() {
             Token::Identifier(value) => Ok(value),
-            other => refuse(format!("found '{}', expected: identifier", other.text())),
+            other => parse_error(format!("found '{}', expected: identifier", other.text())),
         }
     }
 }
@@ -223,7 +229,7 @@ fn build(
     }
     match operator {
         Some(operator) if errors.is_empty() => Ok(Requirement { key: key.to_owned(), operator }),
-        _ => refuse(aggregate(&errors)),
+        _ => parse_error(aggregate(&errors)),
     }
 }
 

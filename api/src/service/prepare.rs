@@ -174,8 +174,8 @@ mod tests {
     }
 
     #[rstest]
-    #[case::nothing_said(json!({}), json!("10.0.0.1"), json!(["10.0.0.1", "fd00::1"]))]
-    #[case::one_said(json!({"clusterIP": "10.0.0.1"}), json!("10.0.0.1"), json!(["10.0.0.1", "fd00::1"]))]
+    #[case::both_omitted(json!({}), json!("10.0.0.1"), json!(["10.0.0.1", "fd00::1"]))]
+    #[case::only_cluster_ip(json!({"clusterIP": "10.0.0.1"}), json!("10.0.0.1"), json!(["10.0.0.1", "fd00::1"]))]
     #[case::other(json!({"clusterIP": "10.0.0.9"}), json!("10.0.0.9"), json!(["10.0.0.9"]))]
     #[case::other_with_list(
         json!({"clusterIP": "10.0.0.9", "clusterIPs": ["10.0.0.1", "fd00::1"]}),

@@ -33,7 +33,7 @@ pub fn warnings(new: &Service, old: Option<&Service>) -> Vec<String> {
     if is_headless(spec) {
         out.extend(headless_warnings(spec));
     }
-    out.extend(spelling_warnings(spec, &path));
+    out.extend(address_format_warnings(spec, &path));
     out.extend(type_warnings(spec));
     if text(spec.traffic_distribution.as_ref()) == "PreferClose" {
         out.push(
@@ -69,7 +69,7 @@ fn headless_warnings(spec: &ServiceSpec) -> Vec<String> {
     .collect()
 }
 
-fn spelling_warnings(spec: &ServiceSpec, path: &Path) -> Vec<String> {
+fn address_format_warnings(spec: &ServiceSpec, path: &Path) -> Vec<String> {
     let mut out = Vec::new();
     let field = path.child("externalIPs");
     for (i, ip) in external_ips(spec).iter().enumerate() {

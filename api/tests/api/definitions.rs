@@ -61,12 +61,12 @@ fn structural(schema: &Value, at: &str) {
 }
 
 /// Evaluates the CRD's CEL rules for a create.
-fn judge<T: CustomResourceExt + Serialize>(object: &T) -> Result<(), ValidationErrors> {
+fn check_create<T: CustomResourceExt + Serialize>(object: &T) -> Result<(), ValidationErrors> {
     run_rules::<T>(&serde_json::to_value(object).unwrap(), None)
 }
 
 /// Evaluates the CRD's CEL rules for an update.
-fn judge_update<T: CustomResourceExt + Serialize>(new: &T, old: &T) -> Result<(), ValidationErrors> {
+fn check_update<T: CustomResourceExt + Serialize>(new: &T, old: &T) -> Result<(), ValidationErrors> {
     run_rules::<T>(&serde_json::to_value(new).unwrap(), Some(&serde_json::to_value(old).unwrap()))
 }
 
@@ -76,8 +76,8 @@ fn run_rules<T: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Result<(
     Validator::new().validate(schema, new, old)
 }
 
-fn messages(verdict: Result<(), ValidationErrors>) -> Vec<String> {
-    verdict.err().into_iter().flatten().map(|error| error.to_string()).collect()
+fn messages(outcome: Result<(), ValidationErrors>) -> Vec<String> {
+    outcome.err().into_iter().flatten().map(|error| error.to_string()).collect()
 }
 
 fn nodeport_named(name: &str, parent: &str) -> NodePort {
@@ -105,16 +105,16 @@ fn cel_and_rust_agree_on_node_port_names() {
     ] {
         let port = nodeport_named(name, "web");
         let ours = nodeport::validate_create(&port).is_empty();
-        let verdict = judge(&port);
-        assert_eq!(verdict.is_ok(), ours, "{name}: {:?}", messages(verdict));
+        let outcome = check_create(&port);
+        assert_eq!(outcome.is_ok(), ours, "{name}: {:?}", messages(outcome));
     }
 }
 
 #[test]
 fn cel_and_rust_reject_a_change_of_a_node_ports_parent() {
     let (old, other) = (nodeport_named("30080", "web"), nodeport_named("30080", "api"));
-    assert!(judge_update(&old, &old).is_ok());
-    assert!(judge_update(&other, &old).is_err());
+    assert!(check_update(&old, &old).is_ok());
+    assert!(check_update(&other, &old).is_err());
     assert!(!nodeport::validate_update(&other, &old).is_empty());
 }
 
@@ -132,16 +132,16 @@ fn cel_and_rust_agree_on_node_port_ranges() {
         [(30000, 32767, None), (30000, 30000, Some(1)), (30001, 30000, None), (30000, 30009, Some(11))]
     {
         let new = range(first, last, band);
-        let verdict = judge(&new);
+        let outcome = check_create(&new);
         assert_eq!(
-            verdict.is_ok(),
+            outcome.is_ok(),
             nodeportrange::validate_create(&new).is_empty(),
             "{:?}",
-            messages(verdict)
+            messages(outcome)
         );
-        let verdict = judge_update(&new, &old);
+        let outcome = check_update(&new, &old);
         let ours = nodeportrange::validate_update(&new, &old).is_empty();
-        assert_eq!(verdict.is_ok(), ours, "{:?}", messages(verdict));
+        assert_eq!(outcome.is_ok(), ours, "{:?}", messages(outcome));
     }
 }
 
@@ -164,8 +164,8 @@ fn cel_and_rust_agree_on_service_pools() {
     for spec in specs {
         let pool: ServicePool =
             serde_json::from_value(json!({"metadata": {"name": "gold"}, "spec": spec})).unwrap();
-        let verdict = judge(&pool);
+        let outcome = check_create(&pool);
         let ours = servicepool::validate_create(&pool).is_empty();
-        assert_eq!(verdict.is_ok(), ours, "{spec}: {:?}", messages(verdict));
+        assert_eq!(outcome.is_ok(), ours, "{spec}: {:?}", messages(outcome));
     }
 }

@@ -14,7 +14,7 @@ use service_api::{endpoints, endpointslice, ipaddress, service, servicecidr, sta
 use super::cases;
 
 /// The result of validating a create with this crate.
-struct Verdict {
+struct Validation {
     group: &'static str,
     kind: &'static str,
     errors: FieldErrors,
@@ -22,30 +22,30 @@ struct Verdict {
 }
 
 /// Stands in for the allocator by setting the health check node port, which validation requires.
-fn pretend_allocation(service: &mut Service) {
+fn simulate_allocation(service: &mut Service) {
     let spec = service.spec.as_mut().unwrap();
     if service::needs_health_check(spec) {
         spec.health_check_node_port.get_or_insert(32_000);
     }
 }
 
-fn judge_service(object: Value) -> Verdict {
+fn check_service(object: Value) -> Validation {
     let mut service: Service = serde_json::from_value(object).unwrap();
     service::default(&mut service);
     service::prepare_create(&mut service);
     let mut errors = service::validate_cluster_ips(&service);
-    pretend_allocation(&mut service);
+    simulate_allocation(&mut service);
     if errors.is_empty() {
         errors = service::validate_create(&service);
     }
-    Verdict { group: "", kind: "Service", errors, warnings: service::warnings(&service, None) }
+    Validation { group: "", kind: "Service", errors, warnings: service::warnings(&service, None) }
 }
 
-fn judge_slice(object: Value) -> Verdict {
+fn check_slice(object: Value) -> Validation {
     let mut slice: EndpointSlice = serde_json::from_value(object).unwrap();
     endpointslice::default(&mut slice);
     endpointslice::prepare_create(&mut slice);
-    Verdict {
+    Validation {
         group: "discovery.k8s.io",
         kind: "EndpointSlice",
         errors: endpointslice::validate_create(&slice),
@@ -53,20 +53,20 @@ fn judge_slice(object: Value) -> Verdict {
     }
 }
 
-fn judge_endpoints(object: Value) -> Verdict {
+fn check_endpoints(object: Value) -> Validation {
     let mut object: Endpoints = serde_json::from_value(object).unwrap();
     endpoints::default(&mut object);
     endpoints::prepare_create(&mut object);
     let mut warnings = vec![endpoints::DEPRECATED.to_owned()];
     warnings.extend(endpoints::warnings(&object, None));
-    Verdict { group: "", kind: "Endpoints", errors: endpoints::validate_create(&object), warnings }
+    Validation { group: "", kind: "Endpoints", errors: endpoints::validate_create(&object), warnings }
 }
 
-fn judge_cidr(object: Value) -> Verdict {
+fn check_cidr(object: Value) -> Validation {
     let mut cidr: ServiceCIDR = serde_json::from_value(object).unwrap();
     servicecidr::default(&mut cidr);
     servicecidr::prepare_create(&mut cidr);
-    Verdict {
+    Validation {
         group: "networking.k8s.io",
         kind: "ServiceCIDR",
         errors: servicecidr::validate_create(&cidr),
@@ -74,7 +74,7 @@ fn judge_cidr(object: Value) -> Verdict {
     }
 }
 
-fn judge_address(object: Value) -> Verdict {
+fn check_address(object: Value) -> Validation {
     let mut address: Address = serde_json::from_value(object).unwrap();
     ipaddress::default(&mut address);
     if address.metadata.name.is_none() {
@@ -82,7 +82,7 @@ fn judge_address(object: Value) -> Verdict {
         address.metadata.name = base.map(|b| ipaddress::generated_name(&b));
     }
     ipaddress::prepare_create(&mut address);
-    Verdict {
+    Validation {
         group: "networking.k8s.io",
         kind: "IPAddress",
         errors: ipaddress::validate_create(&address),
@@ -91,7 +91,7 @@ fn judge_address(object: Value) -> Verdict {
 }
 
 /// Whether the recorded rejection comes from a check outside this crate.
-fn decided_elsewhere(expect: &Value) -> bool {
+fn is_external_rejection(expect: &Value) -> bool {
     let message = expect["body"]["message"].as_str().unwrap_or_default();
     [
         "failed to allocate",
@@ -111,7 +111,7 @@ fn namespace_of(path: &str) -> Option<&str> {
     rest.split('/').next()
 }
 
-fn judge(path: &str, mut object: Value, raw_name: bool) -> Option<Verdict> {
+fn check_create(path: &str, mut object: Value, raw_name: bool) -> Option<Validation> {
     let resource = path.split('?').next()?.rsplit('/').next()?;
     let meta = object.get_mut("metadata")?.as_object_mut()?;
     if let Some(namespace) = namespace_of(path) {
@@ -127,18 +127,18 @@ fn judge(path: &str, mut object: Value, raw_name: bool) -> Option<Verdict> {
         meta.insert("name".to_owned(), name.into());
     }
     match resource {
-        "services" => Some(judge_service(object)),
-        "endpointslices" => Some(judge_slice(object)),
-        "endpoints" => Some(judge_endpoints(object)),
-        "servicecidrs" => Some(judge_cidr(object)),
-        "ipaddresses" => Some(judge_address(object)),
+        "services" => Some(check_service(object)),
+        "endpointslices" => Some(check_slice(object)),
+        "endpoints" => Some(check_endpoints(object)),
+        "servicecidrs" => Some(check_cidr(object)),
+        "ipaddresses" => Some(check_address(object)),
         _ => None,
     }
 }
 
 #[test]
 fn create_validation_matches_upstream() {
-    let mut judged = 0;
+    let mut checked = 0;
     let mut faults = Vec::new();
     for (_, case) in cases() {
         for (i, step) in case["steps"].as_array().unwrap().iter().enumerate() {
@@ -148,7 +148,10 @@ fn create_validation_matches_upstream() {
             if step["method"] != "POST" || !(code == 201 || code == 422) {
                 continue;
             }
-            if decided_elsewhere(expect) || path.contains("fieldValidation") || path.contains("dryRun=all") {
+            if is_external_rejection(expect)
+                || path.contains("fieldValidation")
+                || path.contains("dryRun=all")
+            {
                 continue;
             }
             if step["body"]["apiVersion"].is_null() {
@@ -159,19 +162,19 @@ fn create_validation_matches_upstream() {
                 continue;
             }
             let is_address = path.contains("ipaddresses");
-            let Some(verdict) = judge(path, step["body"].clone(), !is_address) else {
+            let Some(validation) = check_create(path, step["body"].clone(), !is_address) else {
                 continue;
             };
-            judged += 1;
+            checked += 1;
             let at = format!("{} step {i}", case["name"].as_str().unwrap());
             let name = step["body"]["metadata"]["name"]
                 .as_str()
                 .or(step["body"]["metadata"]["generateName"].as_str())
                 .unwrap_or_default();
-            let ours = if verdict.errors.is_empty() {
+            let ours = if validation.errors.is_empty() {
                 Value::Null
             } else {
-                let status = status::invalid(verdict.group, verdict.kind, name, verdict.errors);
+                let status = status::invalid(validation.group, validation.kind, name, validation.errors);
                 serde_json::to_value(status).unwrap()
             };
             let theirs = if code == 422 { expect["body"].clone() } else { Value::Null };
@@ -187,11 +190,11 @@ fn create_validation_matches_upstream() {
                 .filter(|w| !w.starts_with("unknown field") && !w.starts_with("duplicate field"))
                 .collect();
             let warned = code == 201 || path.contains("/endpoints");
-            if warned && code == 201 && verdict.warnings != warnings {
-                faults.push(format!("{at}\n  ours   {:?}\n  theirs {warnings:?}", verdict.warnings));
+            if warned && code == 201 && validation.warnings != warnings {
+                faults.push(format!("{at}\n  ours   {:?}\n  theirs {warnings:?}", validation.warnings));
             }
         }
     }
-    assert!(faults.is_empty(), "{} of {judged}:\n{}", faults.len(), faults.join("\n"));
-    assert!(judged > 500, "only {judged} creates found");
+    assert!(faults.is_empty(), "{} of {checked}:\n{}", faults.len(), faults.join("\n"));
+    assert!(checked > 500, "only {checked} creates found");
 }

@@ -68,5 +68,5 @@ fn every_recorded_status_can_be_built() {
             }
         }
     }
-    assert!(count > 50, "only {count} answers found");
+    assert!(count > 50, "only {count} responses found");
 }

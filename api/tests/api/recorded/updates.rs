@@ -19,12 +19,12 @@ use super::cases;
 
 /// Replaces the placeholders for server-generated values with fixed values.
 #[derive(Default)]
-struct Stand {
+struct Placeholders {
     bound: BTreeMap<String, Value>,
     count: u32,
 }
 
-impl Stand {
+impl Placeholders {
     fn value(&mut self, placeholder: &str) -> Value {
         let (kind, name) = placeholder.split_once('#').unwrap_or((placeholder, ""));
         if let Some(value) = self.bound.get(name) {
@@ -112,7 +112,7 @@ fn outcome<T: Serialize>(kind: &str, new: &T, errors: FieldErrors, warnings: Vec
 }
 
 /// Sets the IP families and the IP family policy as the planner would if an update omits them.
-fn pretend_planning(new: &mut Service, old: &Service) {
+fn simulate_planning(new: &mut Service, old: &Service) {
     let old = service::spec_of(old).clone();
     let spec = new.spec.as_mut().unwrap();
     if !service::needs_cluster_ip(spec) {
@@ -144,7 +144,7 @@ fn update_service(new: &Value, old: &Value, sub: bool) -> Outcome {
         );
     }
     service::prepare_update(&mut new, &old);
-    pretend_planning(&mut new, &old);
+    simulate_planning(&mut new, &old);
     let mut errors = service::validate_cluster_ips(&new);
     if errors.is_empty() {
         errors = service::validate_update(&new, &old);
@@ -201,7 +201,7 @@ fn update(kind: &str, new: &Value, old: &Value, sub: bool) -> Option<Outcome> {
     })
 }
 
-fn decided_elsewhere(message: &str) -> bool {
+fn is_external_rejection(message: &str) -> bool {
     [
         "failed to allocate",
         "provided port is",
@@ -247,10 +247,10 @@ fn planned(old: &Value, theirs: &Value) -> bool {
 }
 
 /// The cases in which upstream allocates a new node port for a port that already had one, whereas we keep the old one.
-const KEEPS_MORE: [&str; 2] = ["nodeport-put-renamed-port", "nodeport-put-two-unnamed-ports"];
+const KEPT_NODE_PORT_CASES: [&str; 2] = ["nodeport-put-renamed-port", "nodeport-put-two-unnamed-ports"];
 
 /// Whether every value that we carry over is also in upstream's response. Missing values are ignored, because the planner adds them.
-fn agrees(ours: &Value, theirs: &Value) -> bool {
+fn matches_upstream(ours: &Value, theirs: &Value) -> bool {
     let (ours, theirs) = (&ours["spec"], &theirs["spec"]);
     let list = |v: &Value| v.as_array().cloned().unwrap_or_default();
     let mut pairs: Vec<(Value, Value)> =
@@ -265,19 +265,19 @@ fn agrees(ours: &Value, theirs: &Value) -> bool {
 }
 
 struct Replay {
-    judged: usize,
-    faults: Vec<String>,
+    checked: usize,
+    mismatches: Vec<String>,
 }
 
 impl Replay {
     fn case(&mut self, case: &Value) {
-        let mut stand = Stand::default();
+        let mut placeholders = Placeholders::default();
         let mut objects: BTreeMap<String, Value> = BTreeMap::new();
         for (i, step) in case["steps"].as_array().unwrap().iter().enumerate() {
             let path = step["path"].as_str().unwrap_or_default().split('?').next().unwrap();
             let (path, sub) = path.strip_suffix("/status").map_or((path, false), |p| (p, true));
-            let request = stand.fill(&step["body"]);
-            let answer = stand.fill(&step["expect"]["body"]);
+            let request = placeholders.fill(&step["body"]);
+            let response = placeholders.fill(&step["expect"]["body"]);
             let at = format!("{} step {i}", case["name"].as_str().unwrap());
             let skip = step["path"].as_str().unwrap_or_default().contains('?');
             if let (Some(old), false) = (objects.get(path), skip) {
@@ -292,22 +292,30 @@ impl Replay {
                     _ => None,
                 };
                 if let Some(new) = new {
-                    self.judge(&at, &new, &old.clone(), &answer, sub, &step["expect"]);
+                    self.check_update(&at, &new, &old.clone(), &response, sub, &step["expect"]);
                 }
             }
-            if answer["metadata"]["name"].is_string() {
-                let name = answer["metadata"]["name"].as_str().unwrap();
+            if response["metadata"]["name"].is_string() {
+                let name = response["metadata"]["name"].as_str().unwrap();
                 let key = if step["method"] == "POST" { format!("{path}/{name}") } else { path.to_owned() };
-                objects.insert(key, answer);
+                objects.insert(key, response);
             }
         }
     }
 
-    fn judge(&mut self, at: &str, new: &Value, old: &Value, answer: &Value, sub: bool, expect: &Value) {
+    fn check_update(
+        &mut self,
+        at: &str,
+        new: &Value,
+        old: &Value,
+        response: &Value,
+        sub: bool,
+        expect: &Value,
+    ) {
         let code = expect["code"].as_i64().unwrap();
-        let message = answer["message"].as_str().unwrap_or_default();
+        let message = response["message"].as_str().unwrap_or_default();
         let kind = old["kind"].as_str().unwrap_or_default();
-        if !(code == 200 || code == 422) || decided_elsewhere(message) || kind.is_empty() {
+        if !(code == 200 || code == 422) || is_external_rejection(message) || kind.is_empty() {
             return;
         }
         let mut new = new.clone();
@@ -318,14 +326,16 @@ impl Replay {
         let Some(outcome) = update(kind, &new, old, sub) else { return };
         let group = old["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(g, _)| g);
         let name = old["metadata"]["name"].as_str().unwrap();
-        let refused = outcome.is_err();
+        let rejected = outcome.is_err();
         let (ours, theirs) = match outcome {
             Err(errors) => {
-                (serde_json::to_value(status::invalid(group, kind, name, errors)).unwrap(), answer.clone())
+                (serde_json::to_value(status::invalid(group, kind, name, errors)).unwrap(), response.clone())
             }
-            Ok((value, _)) if code == 200 && planned(old, answer) => {
-                if !agrees(&value, answer) && !KEEPS_MORE.iter().any(|c| at.starts_with(c)) {
-                    self.faults.push(format!("{at}\n  ours   {value}\n  theirs {answer}"));
+            Ok((value, _)) if code == 200 && planned(old, response) => {
+                if !matches_upstream(&value, response)
+                    && !KEPT_NODE_PORT_CASES.iter().any(|c| at.starts_with(c))
+                {
+                    self.mismatches.push(format!("{at}\n  ours   {value}\n  theirs {response}"));
                 }
                 return;
             }
@@ -333,28 +343,28 @@ impl Replay {
                 let theirs: Vec<&str> =
                     expect["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
                 if code == 200 && warnings != theirs {
-                    self.faults.push(format!("{at}\n  ours   {warnings:?}\n  theirs {theirs:?}"));
+                    self.mismatches.push(format!("{at}\n  ours   {warnings:?}\n  theirs {theirs:?}"));
                 }
-                (strip(&value), strip(answer))
+                (strip(&value), strip(response))
             }
         };
-        if refused && code == 200 && planned(old, answer) {
+        if rejected && code == 200 && planned(old, response) {
             return;
         }
-        self.judged += 1;
+        self.checked += 1;
         if ours != theirs {
-            self.faults.push(format!("{at}\n  ours   {ours}\n  theirs {theirs}"));
+            self.mismatches.push(format!("{at}\n  ours   {ours}\n  theirs {theirs}"));
         }
     }
 }
 
 #[test]
 fn update_validation_matches_upstream() {
-    let mut replay = Replay { judged: 0, faults: Vec::new() };
+    let mut replay = Replay { checked: 0, mismatches: Vec::new() };
     for (_, case) in cases() {
         replay.case(&case);
     }
-    let faults = &replay.faults;
-    assert!(faults.is_empty(), "{} of {}:\n{}", faults.len(), replay.judged, faults.join("\n"));
-    assert!(replay.judged > 100, "only {} updates found", replay.judged);
+    let mismatches = &replay.mismatches;
+    assert!(mismatches.is_empty(), "{} of {}:\n{}", mismatches.len(), replay.checked, mismatches.join("\n"));
+    assert!(replay.checked > 100, "only {} updates found", replay.checked);
 }
