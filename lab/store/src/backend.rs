@@ -16,7 +16,7 @@ pub(super) trait Backend: Send {
     fn commit(&mut self, changes: &[Pending], revision: u64) -> Result<(), StoreError>;
 
     /// Recovers from a failure by replacing the stored state with exactly `objects` at `revision`. Every commit fails until this succeeds.
-    fn mend(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError>;
+    fn recover(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError>;
 
     /// Makes all data durable against a power loss and closes the files. Later commits are rejected.
     fn close(&mut self) -> Result<(), StoreError>;

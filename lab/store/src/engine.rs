@@ -19,11 +19,11 @@ use super::{
     backend::Backend,
     disk::Disk,
     error::{Gone, StoreError, WriteError},
+    failure::FailureState,
     inner::{StoreInner, Writer},
     options::StoreOptions,
     pending::Pending,
     state::{State, View},
-    trouble::Trouble,
     tx::{Tx, Workspace},
     types::{Index, ResourceId, Stored},
     watch::Watch,
@@ -36,10 +36,10 @@ const FIRST_REVISION: u64 = 1;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// How long a transaction blocks its runtime thread before that thread's other tasks are moved to another thread.
-const SHORT: Duration = Duration::from_millis(1);
+const MAX_BLOCKING_TIME: Duration = Duration::from_millis(1);
 
 /// How long a transaction waits for earlier ones. They take milliseconds, unless the disk hangs.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Objects, their history and the state derived from them. Clones are the same store.
 pub struct Store<I> {
@@ -63,34 +63,40 @@ impl<I: Index> Store<I> {
         let mut workspace = Workspace::default();
         let mut state = State::new(resources, FIRST_REVISION, options.history, index);
         let mut backend: Option<Box<dyn Backend>> = None;
-        let trouble = Arc::new(Trouble::default());
+        let failure_state = Arc::new(FailureState::default());
         if let Some(path) = &options.data_dir {
             let mut take = |loaded| state.load(loaded, &mut workspace.interner);
-            let opened =
-                Disk::open(path, &options.resource_names, options.sync, FIRST_REVISION, &trouble, &mut take)?;
+            let opened = Disk::open(
+                path,
+                &options.resource_names,
+                options.sync,
+                FIRST_REVISION,
+                &failure_state,
+                &mut take,
+            )?;
             state.start_at(opened.revision, options.history);
             backend = Some(Box::new(opened.disk));
         }
-        Self::with_backend(state, workspace, backend, trouble)
+        Self::with_backend(state, workspace, backend, failure_state)
     }
 
     pub(super) fn with_backend(
         state: State<I>,
         workspace: Workspace,
         backend: Option<Box<dyn Backend>>,
-        trouble: Arc<Trouble>,
+        failure_state: Arc<FailureState>,
     ) -> Result<Self, StoreError> {
         let wake = state.logs.iter().map(|_| watch::Sender::new(state.revision)).collect();
         let durable = backend.is_some();
-        let writer = Writer { workspace, backend, mending: false, closed: false };
+        let writer = Writer { workspace, backend, recovering: false, closed: false };
         let slow = AtomicBool::new(false);
         let (state, writer) = (RwLock::new(state), Mutex::new(writer));
-        let inner = Arc::new(StoreInner { state, writer, wake, trouble, slow });
+        let inner = Arc::new(StoreInner { state, writer, wake, failure_state, slow });
         if durable {
-            let (weak, trouble) = (Arc::downgrade(&inner), Arc::clone(&inner.trouble));
+            let (weak, failure_state) = (Arc::downgrade(&inner), Arc::clone(&inner.failure_state));
             thread::Builder::new()
-                .name("store-mend".to_owned())
-                .spawn(move || mend(&weak, &trouble))
+                .name("store-recovery".to_owned())
+                .spawn(move || recover(&weak, &failure_state))
                 .map_err(|error| StoreError::Options(format!("cannot start a thread: {error}")))?;
         }
         Ok(Self { inner })
@@ -99,22 +105,22 @@ impl<I: Index> Store<I> {
     /// Returns why the store is not writable, if it is not. Reads and watches continue, and the store tries to recover by itself.
     pub fn trouble(&self) -> Option<String> {
         let slow = || "timed out waiting for a disk write".to_owned();
-        self.inner.trouble.cause().or_else(|| self.inner.slow.load(Ordering::Relaxed).then(slow))
+        self.inner.failure_state.cause().or_else(|| self.inner.slow.load(Ordering::Relaxed).then(slow))
     }
 
     /// Subscribes to the reason why the store is not writable. A disk that is only slow is not reported here.
     pub fn watch_trouble(&self) -> watch::Receiver<Option<String>> {
-        self.inner.trouble.watch()
+        self.inner.failure_state.watch()
     }
 
-    /// Acquires the writer's lock, or returns `None` after [`PATIENCE`]. On a multi-threaded runtime, the thread's other tasks move to
+    /// Acquires the writer's lock, or returns `None` after [`LOCK_TIMEOUT`]. On a multi-threaded runtime, the thread's other tasks move to
     /// another thread during the wait, so that a hanging disk does not block reads.
     fn writer(&self) -> Option<MutexGuard<'_, Writer>> {
         let writer = &self.inner.writer;
-        if let Some(free) = writer.try_lock_for(SHORT) {
+        if let Some(free) = writer.try_lock_for(MAX_BLOCKING_TIME) {
             return Some(free);
         }
-        let wait = || writer.try_lock_for(PATIENCE);
+        let wait = || writer.try_lock_for(LOCK_TIMEOUT);
         let flavor = tokio::runtime::Handle::try_current().map(|handle| handle.runtime_flavor());
         if matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
             tokio::task::block_in_place(wait)
@@ -128,14 +134,14 @@ impl<I: Index> Store<I> {
     pub fn close(&self) -> Result<(), StoreError> {
         let mut writer = self.inner.writer.lock();
         writer.closed = true;
-        self.inner.trouble.close();
+        self.inner.failure_state.close();
         writer.backend.take().map_or(Ok(()), |mut backend| backend.close())
     }
 
     /// Reads the store between two transactions. Keep the closure short: clone what you need and format it afterwards. The closure must not
     /// call the store again, because that could deadlock.
-    pub fn read<T>(&self, look: impl FnOnce(&View<'_, I>) -> T) -> T {
-        look(&View { state: &self.inner.state.read() })
+    pub fn read<T>(&self, reader: impl FnOnce(&View<'_, I>) -> T) -> T {
+        reader(&View { state: &self.inner.state.read() })
     }
 
     /// The revision of the last committed change, of any resource.
@@ -150,34 +156,34 @@ impl<I: Index> Store<I> {
             self.inner.slow.store(true, Ordering::Relaxed);
             return Err(WriteError::Storage(StoreError::Slow));
         };
-        let (answer, pending, revision) = {
+        let (output, pending, revision) = {
             let state = self.inner.state.read();
             let mut tx = Tx::new(&state, &mut writer.workspace);
-            let answer = work(&mut tx).map_err(WriteError::Aborted)?;
+            let output = work(&mut tx).map_err(WriteError::Aborted)?;
             let revision = tx.revision();
-            (answer, tx.into_pending(), revision)
+            (output, tx.into_pending(), revision)
         };
         if pending.is_empty() {
-            return Ok(answer);
+            return Ok(output);
         }
         if writer.closed {
             return Err(WriteError::Storage(StoreError::Closed));
         }
-        if writer.mending {
+        if writer.recovering {
             return Err(WriteError::Storage(StoreError::Failed {
-                cause: self.inner.trouble.cause().unwrap_or_default(),
+                cause: self.inner.failure_state.cause().unwrap_or_default(),
             }));
         }
         if let Some(backend) = &mut writer.backend {
             let committed = backend.commit(&pending, revision);
             self.inner.slow.store(false, Ordering::Relaxed);
             committed.map_err(|error| {
-                self.inner.trouble.begin(&error.to_string());
+                self.inner.failure_state.begin(&error.to_string());
                 WriteError::Storage(error)
             })?;
         }
         self.publish(pending);
-        Ok(answer)
+        Ok(output)
     }
 
     /// Runs a transaction only for its result, and discards its changes. Like [`Self::write`], it gives up waiting for a disk that hangs.
@@ -209,12 +215,12 @@ impl<I: Index> Store<I> {
     pub fn read_and_watch<T>(
         &self,
         resource: ResourceId,
-        look: impl FnOnce(&View<'_, I>) -> T,
+        reader: impl FnOnce(&View<'_, I>) -> T,
     ) -> (T, Watch<I>) {
         let state = self.inner.state.read();
-        let answer = look(&View { state: &state });
+        let output = reader(&View { state: &state });
         let watch = Watch::new(Arc::clone(&self.inner), resource, state.revision);
-        (answer, watch)
+        (output, watch)
     }
 
     /// Returns the objects of one namespace (or of all), the revision of that list, and a watch that starts at that revision.
@@ -250,12 +256,12 @@ impl<I: Index> Store<I> {
 }
 
 /// Repairs the store after each disk failure. Writes are rejected in the meantime, so memory holds exactly the acknowledged writes.
-fn mend<I: Index>(inner: &Weak<StoreInner<I>>, trouble: &Trouble) {
-    while trouble.wait() {
+fn recover<I: Index>(inner: &Weak<StoreInner<I>>, failure_state: &FailureState) {
+    while failure_state.wait() {
         let Some(inner) = inner.upgrade() else { return };
         let taken = {
             let mut writer = inner.writer.lock();
-            writer.mending = writer.backend.is_some();
+            writer.recovering = writer.backend.is_some();
             writer.backend.take()
         };
         let Some(mut backend) = taken else { return };
@@ -264,21 +270,21 @@ fn mend<I: Index>(inner: &Weak<StoreInner<I>>, trouble: &Trouble) {
             let objects = state.tables.iter().flat_map(|table| table.list(None, None)).cloned();
             (objects.collect::<Vec<_>>(), state.revision)
         };
-        let mended = backend.mend(&objects, revision);
+        let recovered = backend.recover(&objects, revision);
         {
             let mut writer = inner.writer.lock();
-            writer.mending = false;
+            writer.recovering = false;
             if !writer.closed {
                 writer.backend = Some(backend);
             }
-            if mended.is_ok() {
-                trouble.end();
+            if recovered.is_ok() {
+                failure_state.end();
             }
         }
         drop(inner);
-        if let Err(error) = mended {
+        if let Err(error) = recovered {
             tracing::debug!(%error, "the store is still not writable");
-            if !trouble.pause(RETRY) {
+            if !failure_state.pause(RETRY) {
                 return;
             }
         }

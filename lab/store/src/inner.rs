@@ -8,9 +8,9 @@ use tokio::sync::watch;
 use super::{
     backend::Backend,
     error::Gone,
+    failure::FailureState,
     log::Event,
     state::State,
-    trouble::Trouble,
     tx::Workspace,
     types::{Index, ResourceId},
 };
@@ -21,14 +21,14 @@ pub(super) struct StoreInner<I> {
     pub(super) writer: Mutex<Writer>,
     /// One per resource; carries the revision of its last change.
     pub(super) wake: Vec<watch::Sender<u64>>,
-    pub(super) trouble: Arc<Trouble>,
+    pub(super) failure_state: Arc<FailureState>,
     /// Whether a transaction timed out waiting for the previous one.
     pub(super) slow: AtomicBool,
 }
 
 impl<I> Drop for StoreInner<I> {
     fn drop(&mut self) {
-        self.trouble.close();
+        self.failure_state.close();
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Writer {
     pub(super) workspace: Workspace,
     /// `None` for an in-memory store, during a repair, and after the store is closed.
     pub(super) backend: Option<Box<dyn Backend>>,
-    pub(super) mending: bool,
+    pub(super) recovering: bool,
     pub(super) closed: bool,
 }
 

@@ -26,10 +26,10 @@ mod options;
 mod partial;
 mod pending;
 
+mod failure;
 mod state;
 mod table;
 mod text;
-mod trouble;
 mod tx;
 mod types;
 mod watch;

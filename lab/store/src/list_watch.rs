@@ -23,17 +23,17 @@ pub enum Update<T> {
 pub struct ListWatch<I, T, L> {
     store: Store<I>,
     resource: ResourceId,
-    look: L,
+    reader: L,
     /// The initial list, until it is returned.
     listed: Option<T>,
     watch: Watch<I>,
 }
 
 impl<I: Index, T, L: Fn(&View<'_, I>) -> T> ListWatch<I, T, L> {
-    /// Starts to follow `resource`. `look` builds the caller's list from a view of the store.
-    pub fn new(store: &Store<I>, resource: ResourceId, look: L) -> Self {
-        let (seen, watch) = store.read_and_watch(resource, &look);
-        Self { store: store.clone(), resource, look, listed: Some(seen), watch }
+    /// Starts to follow `resource`. `reader` builds the caller's list from a view of the store.
+    pub fn new(store: &Store<I>, resource: ResourceId, reader: L) -> Self {
+        let (seen, watch) = store.read_and_watch(resource, &reader);
+        Self { store: store.clone(), resource, reader, listed: Some(seen), watch }
     }
 
     /// Returns the initial list, or waits for the next update. This is cancel-safe: dropping the future loses nothing.
@@ -44,7 +44,7 @@ impl<I: Index, T, L: Fn(&View<'_, I>) -> T> ListWatch<I, T, L> {
         if let Ok(events) = self.watch.next_batch().await {
             return Update::Events(events);
         }
-        let (seen, watch) = self.store.read_and_watch(self.resource, &self.look);
+        let (seen, watch) = self.store.read_and_watch(self.resource, &self.reader);
         self.watch = watch;
         Update::Listed(seen)
     }

@@ -9,29 +9,29 @@ use crate::{backend::Backend, pending::Pending, state::State, tx::Workspace};
 
 /// The state that a test shares with its fake disk.
 #[derive(Default)]
-struct Mood {
+struct FakeDiskState {
     full: AtomicBool,
     /// Commits block while this lock is held.
     busy: parking_lot::Mutex<()>,
     /// The number of commits that were attempted.
-    asked: AtomicUsize,
+    commit_attempts: AtomicUsize,
     /// The objects that the last repair wrote to the disk.
-    mended: parking_lot::Mutex<Vec<String>>,
+    recovered: parking_lot::Mutex<Vec<String>>,
 }
 
-struct Moody(Arc<Mood>);
+struct FakeDisk(Arc<FakeDiskState>);
 
-impl Backend for Moody {
+impl Backend for FakeDisk {
     fn commit(&mut self, changes: &[Pending], _revision: u64) -> Result<(), StoreError> {
         assert!(!changes.is_empty());
-        self.0.asked.fetch_add(1, Ordering::SeqCst);
+        self.0.commit_attempts.fetch_add(1, Ordering::SeqCst);
         drop(self.0.busy.lock());
-        self.room()
+        self.check_space()
     }
 
-    fn mend(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
-        self.room()?;
-        *self.0.mended.lock() = names(objects);
+    fn recover(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
+        self.check_space()?;
+        *self.0.recovered.lock() = names(objects);
         assert!(objects.iter().all(|object| object.revision <= revision));
         Ok(())
     }
@@ -41,8 +41,8 @@ impl Backend for Moody {
     }
 }
 
-impl Moody {
-    fn room(&self) -> Result<(), StoreError> {
+impl FakeDisk {
+    fn check_space(&self) -> Result<(), StoreError> {
         if self.0.full.load(Ordering::SeqCst) {
             return Err(StoreError::Full {
                 path: "d".into(),
@@ -53,25 +53,25 @@ impl Moody {
     }
 }
 
-fn store_on(mood: &Arc<Mood>) -> Store<Revisions> {
+fn store_on(disk_state: &Arc<FakeDiskState>) -> Store<Revisions> {
     let state = State::new(2, 1, History::default(), Revisions::default());
-    let backend = Box::new(Moody(Arc::clone(mood)));
+    let backend = Box::new(FakeDisk(Arc::clone(disk_state)));
     Store::with_backend(state, Workspace::default(), Some(backend), Arc::default()).unwrap()
 }
 
 /// Writes and dry runs wait for a slow disk, up to a timeout. Reads do not wait, and the store reports the problem.
 #[test]
 fn a_slow_disk_does_not_block_readers() {
-    let mood = Arc::new(Mood::default());
-    let store = store_on(&mood);
+    let disk_state = Arc::new(FakeDiskState::default());
+    let store = store_on(&disk_state);
     store.write(|tx| tx.put(PODS, pod("d", "p", 1))).unwrap();
-    let before = see(&store);
-    let busy = mood.busy.lock();
+    let before = snapshot(&store);
+    let busy = disk_state.busy.lock();
     let waiting = std::thread::spawn({
         let store = store.clone();
         move || store.write(|tx| tx.put(PODS, pod("d", "q", 1))).is_ok()
     });
-    while mood.asked.load(Ordering::SeqCst) < 2 {
+    while disk_state.commit_attempts.load(Ordering::SeqCst) < 2 {
         std::thread::yield_now();
     }
     let dry_run = std::thread::spawn({
@@ -81,7 +81,7 @@ fn a_slow_disk_does_not_block_readers() {
     let another = store.write(|tx| tx.put(PODS, pod("d", "r", 1)));
     assert!(matches!(dry_run.join().unwrap(), Err(WriteError::Storage(StoreError::Slow))));
     assert!(matches!(another, Err(WriteError::Storage(StoreError::Slow))));
-    assert_eq!(see(&store), before, "reads go on, and nothing has happened yet");
+    assert_eq!(snapshot(&store), before, "reads continue and do not see the uncommitted write");
     assert!(store.trouble().unwrap().contains("waiting for a disk write"), "{:?}", store.trouble());
     drop(busy);
     assert!(waiting.join().unwrap());
@@ -90,35 +90,35 @@ fn a_slow_disk_does_not_block_readers() {
 
 #[tokio::test]
 async fn a_write_that_the_disk_rejects_has_no_effect() {
-    let mood = Arc::new(Mood::default());
-    let store = store_on(&mood);
+    let disk_state = Arc::new(FakeDiskState::default());
+    let store = store_on(&disk_state);
     let mut trouble = store.watch_trouble();
     store.write(|tx| tx.put(PODS, pod("d", "p", 1))).unwrap();
-    let before = see(&store);
+    let before = snapshot(&store);
     let mut watch = store.watch(PODS, 2).unwrap();
     let mut waiting = Box::pin(watch.next_batch());
     assert!(poll!(&mut waiting).is_pending());
 
-    mood.full.store(true, Ordering::SeqCst);
-    let refused = store.write(|tx| {
+    disk_state.full.store(true, Ordering::SeqCst);
+    let rejected = store.write(|tx| {
         tx.put(PODS, pod("d", "q", 1))?;
         tx.delete(PODS, "d", "p", pod("d", "p", 1))
     });
-    assert!(matches!(refused, Err(WriteError::Storage(StoreError::Full { .. }))));
-    assert_eq!(see(&store), before);
+    assert!(matches!(rejected, Err(WriteError::Storage(StoreError::Full { .. }))));
+    assert_eq!(snapshot(&store), before);
     assert!(poll!(&mut waiting).is_pending());
 
     // While the disk is full, the store reports the problem and rejects writes immediately. Reads continue.
     assert!(store.trouble().unwrap().contains("no space left"), "{:?}", store.trouble());
     let again = store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
     assert!(matches!(again, Err(WriteError::Storage(_))));
-    assert_eq!(see(&store), before);
+    assert_eq!(snapshot(&store), before);
 
     // The store detects the free space by itself, and the disk then holds exactly the acknowledged writes.
-    mood.full.store(false, Ordering::SeqCst);
+    disk_state.full.store(false, Ordering::SeqCst);
     trouble.wait_for(Option::is_none).await.unwrap();
     assert_eq!(store.trouble(), None);
-    assert_eq!(*mood.mended.lock(), ["d/p"]);
+    assert_eq!(*disk_state.recovered.lock(), ["d/p"]);
     store.write(|tx| tx.put(PODS, pod("d", "q", 1))).unwrap();
     assert_eq!(waiting.await.unwrap()[0].revision, 3);
 }

@@ -86,16 +86,16 @@ impl Fixture {
 
 /// The whole observable state of a store: its revision, the bytes of every object, the index and the history.
 #[derive(Debug, PartialEq, Eq)]
-struct Seen {
+struct Snapshot {
     revision: u64,
     objects: Vec<(u16, String, u64, u64, String)>,
-    told: BTreeMap<(u16, String, String), u64>,
+    indexed: BTreeMap<(u16, String, String), u64>,
     stats: Vec<ResourceStats>,
     oldest: Vec<u64>,
 }
 
-fn see(store: &Store<Revisions>) -> Seen {
-    store.read(|view| Seen {
+fn snapshot(store: &Store<Revisions>) -> Snapshot {
+    store.read(|view| Snapshot {
         revision: view.revision(),
         objects: [PODS, NODES]
             .into_iter()
@@ -106,7 +106,7 @@ fn see(store: &Store<Revisions>) -> Seen {
                 (stored.resource.0, key, stored.revision, stored.created_revision, body)
             })
             .collect(),
-        told: view.index().objects.clone(),
+        indexed: view.index().objects.clone(),
         stats: vec![view.stats(PODS), view.stats(NODES)],
         oldest: vec![view.oldest_revision(PODS), view.oldest_revision(NODES)],
     })

@@ -58,9 +58,9 @@ fn apply(step: &Step, model: &mut Model, revision: &mut u64, tx: &mut Tx<'_, Rev
 }
 
 fn check(fixture: &Fixture, model: &Model, revision: u64) {
-    let seen = see(&fixture.store);
+    let seen = snapshot(&fixture.store);
     assert_eq!(seen.revision, revision);
-    let there: Model = fixture.store.read(|view| {
+    let actual: Model = fixture.store.read(|view| {
         [PODS, NODES]
             .into_iter()
             .flat_map(|resource| view.list(resource, None, None))
@@ -73,9 +73,10 @@ fn check(fixture: &Fixture, model: &Model, revision: u64) {
             })
             .collect()
     });
-    assert_eq!(&there, model);
-    let told: BTreeMap<_, _> = model.iter().map(|(key, (revision, ..))| (key.clone(), *revision)).collect();
-    assert_eq!(seen.told, told);
+    assert_eq!(&actual, model);
+    let indexed: BTreeMap<_, _> =
+        model.iter().map(|(key, (revision, ..))| (key.clone(), *revision)).collect();
+    assert_eq!(seen.indexed, indexed);
     for resource in [PODS, NODES] {
         let expected = model.keys().filter(|(of, ..)| *of == resource.0).count();
         assert_eq!(seen.stats[usize::from(resource.0)].objects, expected);

@@ -51,9 +51,9 @@ fn put_sets_the_resource_version_and_keeps_the_creation_revision(
     assert!(Arc::ptr_eq(&created.labels, &updated.labels));
     let body: Value = serde_json::from_slice(&updated.body).unwrap();
     assert_eq!(body["metadata"]["resourceVersion"], "3");
-    let before = see(&fixture.store).objects;
+    let before = snapshot(&fixture.store).objects;
     fixture.restart();
-    assert_eq!(see(&fixture.store).objects, before);
+    assert_eq!(snapshot(&fixture.store).objects, before);
     let stored = fixture.store.read(|view| view.get(PODS, "d", "p").cloned()).unwrap();
     assert_eq!(*stored.labels, [("app".into(), "a".into())]);
 }
@@ -98,7 +98,7 @@ fn a_transaction_sees_its_own_changes(#[values(Backing::Memory, Backing::Disk)] 
             Ok::<_, ObjectError>(())
         })
         .unwrap();
-    let seen = see(&fixture.store);
+    let seen = snapshot(&fixture.store);
     let versions: Vec<_> = seen.objects.iter().map(|(_, key, revision, ..)| (&**key, *revision)).collect();
     assert_eq!(versions, [("d/new", 7), ("d/old", 6), ("e/other", 3)]);
     assert_eq!(seen.revision, 9);
@@ -106,7 +106,7 @@ fn a_transaction_sees_its_own_changes(#[values(Backing::Memory, Backing::Disk)] 
     let revisions: Vec<_> = events.iter().map(|event| event.revision).collect();
     assert_eq!(revisions, [4, 5, 6, 7, 8, 9]);
     fixture.restart();
-    assert_eq!(see(&fixture.store).objects, seen.objects);
+    assert_eq!(snapshot(&fixture.store).objects, seen.objects);
 }
 
 #[rstest]
@@ -114,27 +114,27 @@ fn an_aborted_transaction_changes_nothing(#[values(Backing::Memory, Backing::Dis
     let mut fixture = Fixture::new(backing);
     fixture.put(PODS, pod("d", "p", 1));
     fixture.put(NODES, node("n"));
-    let before = see(&fixture.store);
-    let refused = fixture.store.write(|tx| {
+    let before = snapshot(&fixture.store);
+    let rejected = fixture.store.write(|tx| {
         tx.put(PODS, pod("d", "p", 2)).unwrap();
         tx.put(PODS, pod("d", "q", 1)).unwrap();
         tx.delete(NODES, "", "n", node("n")).unwrap();
         Err::<(), _>("no")
     });
-    assert!(matches!(refused, Err(WriteError::Aborted("no"))));
-    assert_eq!(see(&fixture.store), before);
+    assert!(matches!(rejected, Err(WriteError::Aborted("no"))));
+    assert_eq!(snapshot(&fixture.store), before);
     assert_eq!(fixture.store.dry_run(|tx| tx.put(PODS, pod("d", "r", 1)).unwrap().revision), 4);
     fixture.store.write(|_| Ok::<_, ObjectError>(())).unwrap();
-    assert_eq!(see(&fixture.store), before);
+    assert_eq!(snapshot(&fixture.store), before);
     fixture.restart();
-    assert_eq!(see(&fixture.store).objects, before.objects);
+    assert_eq!(snapshot(&fixture.store).objects, before.objects);
     assert_eq!(fixture.put(PODS, pod("d", "q", 1)).revision, 4);
 }
 
 #[rstest]
 fn a_panic_in_a_transaction_changes_nothing(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
     let fixture = Fixture::new(backing);
-    let before = see(&fixture.store);
+    let before = snapshot(&fixture.store);
     let store = fixture.store.clone();
     let thread = std::thread::spawn(move || {
         store.write(|tx| -> Result<(), ObjectError> {
@@ -143,7 +143,7 @@ fn a_panic_in_a_transaction_changes_nothing(#[values(Backing::Memory, Backing::D
         })
     });
     assert!(thread.join().is_err());
-    assert_eq!(see(&fixture.store), before);
+    assert_eq!(snapshot(&fixture.store), before);
     assert_eq!(fixture.put(PODS, pod("d", "p", 1)).revision, 2);
 }
 
@@ -160,8 +160,8 @@ fn a_panic_in_a_transaction_changes_nothing(#[values(Backing::Memory, Backing::D
 )]
 fn an_object_without_a_valid_key_is_rejected(#[case] object: Value, #[case] expected: ObjectError) {
     let fixture = Fixture::new(Backing::Memory);
-    let refused = fixture.store.write(|tx| tx.put(PODS, object));
-    assert!(matches!(refused, Err(WriteError::Aborted(error)) if error == expected));
+    let rejected = fixture.store.write(|tx| tx.put(PODS, object));
+    assert!(matches!(rejected, Err(WriteError::Aborted(error)) if error == expected));
     assert_eq!(fixture.store.revision(), 1);
 }
 
@@ -171,20 +171,20 @@ fn unusual_names_survive_a_restart(#[values(Backing::Memory, Backing::Disk)] bac
     for name in ["a/b", "..", "ü", "\u{1}", &"n".repeat(16384)] {
         fixture.put(PODS, pod("d/e", name, 1));
     }
-    let before = see(&fixture.store).objects;
+    let before = snapshot(&fixture.store).objects;
     fixture.restart();
-    assert_eq!(see(&fixture.store).objects, before);
+    assert_eq!(snapshot(&fixture.store).objects, before);
 }
 
 #[test]
 fn unknown_resources_and_absent_objects_are_rejected() {
     let fixture = Fixture::new(Backing::Memory);
-    let refused = fixture.store.write(|tx| {
+    let rejected = fixture.store.write(|tx| {
         assert_eq!(tx.put(ResourceId(2), node("n")).unwrap_err(), ObjectError::UnknownResource(2));
         tx.delete(PODS, "d", "p", pod("d", "p", 1))
     });
     let expected = ObjectError::NotFound { namespace: "d".into(), name: "p".into() };
-    assert!(matches!(refused, Err(WriteError::Aborted(error)) if error == expected));
+    assert!(matches!(rejected, Err(WriteError::Aborted(error)) if error == expected));
     assert_eq!(fixture.store.read(|view| view.list(ResourceId(9), None, None).count()), 0);
 }
 
@@ -194,10 +194,10 @@ fn a_closed_store_reads_and_does_not_write(#[values(Backing::Memory, Backing::Di
     fixture.put(PODS, pod("d", "p", 1));
     fixture.store.close().unwrap();
     fixture.store.close().unwrap();
-    let before = see(&fixture.store);
-    let refused = fixture.store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
-    assert!(matches!(refused, Err(WriteError::Storage(StoreError::Closed))));
-    assert_eq!(see(&fixture.store), before);
+    let before = snapshot(&fixture.store);
+    let rejected = fixture.store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
+    assert!(matches!(rejected, Err(WriteError::Storage(StoreError::Closed))));
+    assert_eq!(snapshot(&fixture.store), before);
     fixture.restart();
-    assert_eq!(see(&fixture.store).objects, before.objects);
+    assert_eq!(snapshot(&fixture.store).objects, before.objects);
 }

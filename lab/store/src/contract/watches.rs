@@ -60,7 +60,9 @@ async fn a_cancelled_wait_loses_no_event_and_other_resources_do_not_wake_it() {
         assert!(poll!(&mut waiting).is_pending());
         fixture.put(PODS, pod("d", "p", 1));
     }
-    let Poll::Ready(Ok(events)) = poll!(Box::pin(watch.next_batch())) else { panic!("the event is there") };
+    let Poll::Ready(Ok(events)) = poll!(Box::pin(watch.next_batch())) else {
+        panic!("the event is available")
+    };
     assert_eq!(events[0].revision, 3);
 }
 
@@ -78,7 +80,7 @@ async fn list_watch_relists_after_falling_behind() {
         fixture.put(PODS, pod("d", "p", n));
     }
     assert!(matches!(follower.next().await, Update::Listed(Some(10))));
-    assert!(poll!(Box::pin(follower.next())).is_pending(), "what the list has shown is no event");
+    assert!(poll!(Box::pin(follower.next())).is_pending(), "listed objects produce no event");
     fixture.put(PODS, pod("d", "p", 9));
     assert!(matches!(follower.next().await, Update::Events(events) if events.len() == 1));
 }
@@ -182,11 +184,11 @@ async fn concurrent_writers_leave_no_gap(#[values(Backing::Memory, Backing::Disk
     }
     let (objects, revision, _) = fixture.store.list_and_watch(PODS, None);
     assert_eq!(revision, 1 + 2 * WRITERS * ROUNDS);
-    let there: BTreeMap<_, _> =
+    let actual: BTreeMap<_, _> =
         objects.iter().map(|stored| (names(&[Arc::clone(stored)]), stored.revision)).collect();
     for watcher in watchers {
         let (from, seen, known) = watcher.await.unwrap();
-        assert_eq!(known, there);
+        assert_eq!(known, actual);
         assert_eq!(seen, (revision - from) / 2);
     }
 }

@@ -22,7 +22,7 @@ impl Directory {
             return Err(StoreError::NotADirectory { path: path.to_owned() });
         }
         if path.exists() {
-            refuse_foreign(path)?;
+            reject_foreign_files(path)?;
         }
         private_directory(path).map_err(|error| StoreError::io(path, "create", error))?;
         let lock_path = path.join("lock");
@@ -69,7 +69,7 @@ impl Directory {
     }
 
     /// Cleans up after a database replacement that was interrupted by a crash.
-    pub(super) fn settle(&self) -> Result<(), StoreError> {
+    pub(super) fn finish_replacement(&self) -> Result<(), StoreError> {
         let (objects, failed) = (self.objects(), self.failed());
         for original in [&failed, &self.found()] {
             if original.exists() && !objects.exists() {
@@ -138,14 +138,14 @@ pub(super) fn private_file() -> OpenOptions {
 }
 
 /// Removes the group and other permissions from all files below a directory, because the database creates its files with the umask.
-pub(super) fn close_to_others(directory: &Path) -> io::Result<()> {
+pub(super) fn restrict_permissions(directory: &Path) -> io::Result<()> {
     #[cfg(unix)]
     for entry in fs::read_dir(directory)? {
         use std::os::unix::fs::PermissionsExt as _;
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             private_directory(&entry.path())?;
-            close_to_others(&entry.path())?;
+            restrict_permissions(&entry.path())?;
         } else if entry.metadata()?.permissions().mode() & 0o077 != 0 {
             fs::set_permissions(entry.path(), fs::Permissions::from_mode(0o600))?;
         }
@@ -154,7 +154,7 @@ pub(super) fn close_to_others(directory: &Path) -> io::Result<()> {
 }
 
 /// Rejects a directory that has other programs' files, before anything in it is changed.
-fn refuse_foreign(path: &Path) -> Result<(), StoreError> {
+fn reject_foreign_files(path: &Path) -> Result<(), StoreError> {
     // A store's lock holds a process ID, or nothing while that is being written. Other programs use the name too.
     let has_lock = match fs::read(path.join("lock")) {
         Ok(owner) => owner.trim_ascii().iter().all(u8::is_ascii_digit),

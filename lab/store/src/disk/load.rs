@@ -34,8 +34,8 @@ pub(super) fn load(
     take: &mut dyn FnMut(Loaded) -> Result<(), String>,
 ) -> Result<Contents, StoreError> {
     let (database, objects) = opening::open(path)?;
-    let (said, counted) = read_all(path, &objects, names, take)?;
-    let summary = match said {
+    let (stored_summary, counted) = read_all(path, &objects, names, take)?;
+    let summary = match stored_summary {
         Some(summary) => summary,
         None if counted.count == 0 => Summary::default(),
         None => return Err(corrupted(path, "the summary record is missing".to_owned())),
@@ -72,7 +72,7 @@ fn read_all(
         }
         reader.join().unwrap_or_else(|cause| Err(corrupted(path, panic_text(&*cause))))
     })
-    .map(|said| (said, counted))
+    .map(|stored_summary| (stored_summary, counted))
 }
 
 fn read_records(
@@ -82,13 +82,13 @@ fn read_records(
     counted: &mut Summary,
     sender: &SyncSender<Vec<Loaded>>,
 ) -> Result<Option<Summary>, StoreError> {
-    let mut said = None;
+    let mut stored_summary = None;
     let mut chunk = Vec::with_capacity(CHUNK);
     for guard in objects.iter() {
         let (key, value) = guard.into_inner().map_err(|error| StoreError::database(path, "read", error))?;
         if &*key == record::SUMMARY_KEY {
             let summary = Summary::decode(&value).map_err(|what| corrupted(path, what.to_owned()))?;
-            said = Some(summary);
+            stored_summary = Some(summary);
             continue;
         }
         let record = record::decode(&key, &value)
@@ -108,12 +108,12 @@ fn read_records(
         });
         if chunk.len() == CHUNK && sender.send(std::mem::take(&mut chunk)).is_err() {
             // The parsing thread has found an error, and reports it itself.
-            return Ok(said);
+            return Ok(stored_summary);
         }
     }
     // If this fails, the parsing thread also reports its own error.
     sender.send(chunk).ok();
-    Ok(said)
+    Ok(stored_summary)
 }
 
 /// Checks that no acknowledged write is missing. Writes may be lost only if the machine went down, and only those after the last sync.

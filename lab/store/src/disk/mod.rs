@@ -6,19 +6,19 @@
 //! DIR/head      the last committed revision, and the checksum of all objects (see `head`)
 //! DIR/objects/  the database: one record per object and one summary, written in one atomic batch per transaction
 //! DIR/found/    a backup of the database, only while it is being opened
-//! DIR/objects.fresh/, DIR/objects.failed/   only while a failed database is being replaced (see `mend`)
+//! DIR/objects.fresh/, DIR/objects.failed/   only while a failed database is being replaced (see `recover`)
 //! ```
 //!
 //! Every transaction is passed to the operating system before it is acknowledged, so a process crash loses nothing. A background thread
 //! syncs the data about once a second, which makes it durable against a power loss.
 
+mod backup;
 mod directory;
-mod found;
 mod head;
 mod load;
-mod mend;
 mod opening;
 mod record;
+mod recover;
 mod sync;
 
 #[cfg(test)]
@@ -33,8 +33,8 @@ use fjall::{
 use parking_lot::Mutex;
 
 use self::{
-    directory::{Directory, close_to_others},
-    found::Found,
+    backup::Backup,
+    directory::{Directory, restrict_permissions},
     head::{Head, HeadFile, Phase},
     load::Contents,
     record::Summary,
@@ -43,9 +43,9 @@ use self::{
 use super::{
     backend::{Backend, Loaded},
     error::StoreError,
+    failure::FailureState,
     options::Sync,
     pending::Pending,
-    trouble::Trouble,
     types::{EventType, Stored},
 };
 
@@ -70,7 +70,7 @@ pub(super) struct Disk {
     head: Arc<Mutex<HeadFile>>,
     sync: Sync,
     syncer: Syncer,
-    trouble: Arc<Trouble>,
+    failure_state: Arc<FailureState>,
     /// This field is declared last, so that the lock is released after everything else is closed.
     directory: Directory,
 }
@@ -89,41 +89,41 @@ impl Disk {
         names: &[String],
         sync: Sync,
         first: u64,
-        trouble: &Arc<Trouble>,
+        failure_state: &Arc<FailureState>,
         take: &mut dyn FnMut(Loaded) -> Result<(), String>,
     ) -> Result<Opened, StoreError> {
         check_names(names)?;
         let directory = Directory::claim(path)?;
-        directory.settle()?;
+        directory.finish_replacement()?;
         let head = match HeadFile::open(&directory.head())? {
             Some(head) if head.head.phase != Phase::Creating => head,
             unfinished => create(&directory, unfinished.is_some())?,
         };
         let names: Arc<[String]> = names.into();
-        let found = Found::set_aside(&directory.objects(), &directory.found())
+        let backup = Backup::create(&directory.objects(), &directory.found())
             .map_err(|error| StoreError::io(&directory.found(), "write", error))?;
         let contents = match load::load(&directory.objects(), &names, head.head, take) {
             Ok(contents) => contents,
             Err(error) => {
-                found.put_back().map_err(|error| StoreError::io(&directory.objects(), "restore", error))?;
+                backup.restore().map_err(|error| StoreError::io(&directory.objects(), "restore", error))?;
                 return Err(error);
             }
         };
-        found.discard().map_err(|error| StoreError::io(&directory.found(), "remove", error))?;
-        let (head, summary) = go_on(&directory, &contents, head, first)?;
+        backup.discard().map_err(|error| StoreError::io(&directory.found(), "remove", error))?;
+        let (head, summary) = finish_opening(&directory, &contents, head, first)?;
         let head = Arc::new(Mutex::new(head));
-        close_to_others(path).map_err(|error| StoreError::io(path, "restrict permissions of", error))?;
-        let syncer = Syncer::start(directory.objects(), Arc::clone(&head), Arc::clone(trouble))?;
+        restrict_permissions(path).map_err(|error| StoreError::io(path, "restrict permissions of", error))?;
+        let syncer = Syncer::start(directory.objects(), Arc::clone(&head), Arc::clone(failure_state))?;
         let Contents { database, objects, .. } = contents;
         let database = Some((database, objects));
-        let trouble = Arc::clone(trouble);
-        let disk = Self { names, database, summary, head, sync, syncer, trouble, directory };
+        let failure_state = Arc::clone(failure_state);
+        let disk = Self { names, database, summary, head, sync, syncer, failure_state, directory };
         Ok(Opened { revision: summary.revision, disk })
     }
 }
 
 /// Finishes opening after a successful load: determines the revision to continue at, and records on disk that the store is open.
-fn go_on(
+fn finish_opening(
     directory: &Directory,
     contents: &Contents,
     mut head: HeadFile,
@@ -158,7 +158,7 @@ impl Backend for Disk {
             return Err(failure);
         }
         let Some((database, objects)) = &self.database else {
-            return Err(StoreError::Failed { cause: self.trouble.cause().unwrap_or_default() });
+            return Err(StoreError::Failed { cause: self.failure_state.cause().unwrap_or_default() });
         };
         let mut summary = self.summary;
         summary.revision = revision;
@@ -187,12 +187,12 @@ impl Backend for Disk {
         batch.insert(objects, record::SUMMARY_KEY, summary.encode());
         batch.commit().map_err(|error| self.syncer.fail("write", error))?;
         self.summary = summary;
-        self.witness();
+        self.record_committed();
         Ok(())
     }
 
-    fn mend(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
-        self.exchange(objects, revision)
+    fn recover(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
+        self.replace_database(objects, revision)
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
@@ -216,7 +216,7 @@ impl Backend for Disk {
 impl Disk {
     /// Records the committed revision in the head file. The transaction is already on disk and must not be undone, so a failure to write
     /// the head is only logged.
-    fn witness(&mut self) {
+    fn record_committed(&mut self) {
         let mut head = self.head.lock();
         head.head.committed = self.summary.revision;
         head.head.digest = self.summary.digest;

@@ -9,7 +9,7 @@ use super::open_database;
 use crate::error::StoreError;
 
 /// How long to wait for the database to stop its threads.
-const LETTING_GO: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The format of fjall 3.
 const FJALL_FORMAT: u8 = 3;
 
@@ -76,13 +76,13 @@ fn unsupported_format(path: &Path) -> Option<StoreError> {
 }
 
 /// Closes a failed database. Its threads may never stop, so the wait has a timeout.
-pub(super) fn let_go(database: (Database, Keyspace)) {
+pub(super) fn close_with_timeout(database: (Database, Keyspace)) {
     let (ended, end) = channel();
     let dropping = thread::Builder::new().name("store-drop".to_owned()).spawn(move || {
         drop(database);
         let _ = ended.send(());
     });
-    if dropping.is_ok() && end.recv_timeout(LETTING_GO).is_err() {
+    if dropping.is_ok() && end.recv_timeout(CLOSE_TIMEOUT).is_err() {
         tracing::warn!("timed out closing the failed database; its files remain open");
     }
 }

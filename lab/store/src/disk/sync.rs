@@ -11,8 +11,8 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 
-use super::{found::journals, head::HeadFile};
-use crate::{error::StoreError, trouble::Trouble};
+use super::{backup::journals, head::HeadFile};
+use crate::{error::StoreError, failure::FailureState};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,7 +26,7 @@ struct SyncState {
     objects: PathBuf,
     state: Mutex<State>,
     wake: Condvar,
-    trouble: Arc<Trouble>,
+    failure_state: Arc<FailureState>,
 }
 
 #[derive(Default)]
@@ -41,9 +41,10 @@ impl Syncer {
     pub(super) fn start(
         objects: PathBuf,
         head: Arc<Mutex<HeadFile>>,
-        trouble: Arc<Trouble>,
+        failure_state: Arc<FailureState>,
     ) -> Result<Self, StoreError> {
-        let shared = Arc::new(SyncState { objects, state: Mutex::default(), wake: Condvar::new(), trouble });
+        let shared =
+            Arc::new(SyncState { objects, state: Mutex::default(), wake: Condvar::new(), failure_state });
         let thread = thread::Builder::new()
             .name("store-sync".to_owned())
             .spawn({
@@ -57,7 +58,7 @@ impl Syncer {
     /// Remembers a failure of the disk and returns it.
     pub(super) fn fail(&self, what: &'static str, error: fjall::Error) -> StoreError {
         let error = StoreError::database(&self.shared.objects, what, error);
-        self.shared.remember(&error);
+        self.shared.record_failure(&error);
         error
     }
 
@@ -81,9 +82,9 @@ impl Syncer {
 }
 
 impl SyncState {
-    fn remember(&self, error: &StoreError) {
+    fn record_failure(&self, error: &StoreError) {
         self.state.lock().failure.get_or_insert_with(|| error.to_string());
-        self.trouble.begin(&error.to_string());
+        self.failure_state.begin(&error.to_string());
     }
 }
 
@@ -99,7 +100,7 @@ fn run(shared: &SyncState, head: &Mutex<HeadFile>) {
             }
         }
         if let Err(error) = sync_once(&shared.objects, head) {
-            shared.remember(&error);
+            shared.record_failure(&error);
         }
     }
 }

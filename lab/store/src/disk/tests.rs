@@ -28,7 +28,7 @@ fn open(path: &Path) -> Result<Store<Nothing>, StoreError> {
     Store::open(&StoreOptions::in_memory(["pods"]).with_data_dir(path), Nothing)
 }
 
-fn refusal(path: &Path) -> StoreError {
+fn open_error(path: &Path) -> StoreError {
     open(path).err().unwrap()
 }
 
@@ -118,7 +118,7 @@ fn dropping_the_last_handle_closes_the_store() {
 fn opening_a_locked_directory_reports_the_owning_process() {
     let directory = TempDir::new().unwrap();
     let _first = open(directory.path()).unwrap();
-    let error = refusal(directory.path());
+    let error = open_error(directory.path());
     assert!(matches!(error, StoreError::Locked { owner: Some(pid), .. } if pid == std::process::id()));
     assert!(error.to_string().contains("is in use by process"), "{error}");
 }
@@ -128,9 +128,9 @@ fn a_path_that_is_not_a_data_directory_is_rejected_unchanged() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("letter");
     fs::write(&file, "dear").unwrap();
-    assert!(matches!(refusal(&file), StoreError::NotADirectory { .. }));
-    assert!(matches!(refusal(&file.join("below")), StoreError::NotADirectory { .. }));
-    assert!(matches!(refusal(directory.path()), StoreError::NotAStore { found, .. } if found == "letter"));
+    assert!(matches!(open_error(&file), StoreError::NotADirectory { .. }));
+    assert!(matches!(open_error(&file.join("below")), StoreError::NotADirectory { .. }));
+    assert!(matches!(open_error(directory.path()), StoreError::NotAStore { found, .. } if found == "letter"));
     assert_eq!(files(directory.path()), [file]);
     let fresh = directory.path().join("a/b/c");
     put(&open(&fresh).unwrap(), "p", 1);
@@ -141,11 +141,11 @@ fn a_path_that_is_not_a_data_directory_is_rejected_unchanged() {
 #[case(std::io::ErrorKind::ReadOnlyFilesystem, "must be writable")]
 #[case(std::io::ErrorKind::StorageFull, "no space left")]
 #[case(std::io::ErrorKind::Other, "cannot open")]
-fn io_errors_have_actionable_messages(#[case] kind: std::io::ErrorKind, #[case] words: &str) {
+fn io_errors_have_actionable_messages(#[case] kind: std::io::ErrorKind, #[case] expected_text: &str) {
     let direct = StoreError::io(Path::new("/d"), "open", kind.into());
     let nested = fjall::Error::Storage(fjall::LsmError::Io(kind.into()));
     for error in [direct, StoreError::database(Path::new("/d"), "open", nested)] {
-        assert!(error.to_string().contains(words), "{error}");
+        assert!(error.to_string().contains(expected_text), "{error}");
     }
 }
 
@@ -167,7 +167,7 @@ fn a_newer_format_is_not_touched() {
     bytes[8..12].copy_from_slice(&(FORMAT + 1).to_le_bytes());
     bytes.extend_from_slice(b"more than we know");
     fs::write(&path, &bytes).unwrap();
-    assert!(matches!(refusal(directory.path()), StoreError::NewerFormat { found: 2, known: 1, .. }));
+    assert!(matches!(open_error(directory.path()), StoreError::NewerFormat { found: 2, known: 1, .. }));
     assert_eq!(fs::read(&path).unwrap(), bytes);
 }
 
@@ -179,7 +179,7 @@ fn another_database_format_is_not_corruption(#[case] marker: &[u8], #[case] mess
     let directory = killed(1);
     fs::write(directory.path().join("objects/version"), marker).unwrap();
     let before = listing(directory.path());
-    let error = refusal(directory.path()).to_string();
+    let error = open_error(directory.path()).to_string();
     assert!(error.contains(message), "{error}");
     assert_eq!(listing(directory.path()), before);
 }
@@ -188,9 +188,9 @@ fn another_database_format_is_not_corruption(#[case] marker: &[u8], #[case] mess
 fn finding_no_journal_to_sync_is_an_error() {
     let directory = killed(1);
     let (objects, journal) = (directory.path().join("objects"), journal(directory.path()));
-    assert!(super::found::journals(&objects).unwrap().contains(&journal));
+    assert!(super::backup::journals(&objects).unwrap().contains(&journal));
     fs::rename(&journal, journal.with_extension("wal")).unwrap();
-    assert!(super::found::journals(&objects).is_err());
+    assert!(super::backup::journals(&objects).is_err());
 }
 
 #[rstest]
@@ -232,11 +232,11 @@ fn a_missing_or_damaged_head_is_noticed() {
             *byte ^= 4;
         }
         fs::write(&path, bytes).unwrap();
-        let error = refusal(directory.path());
+        let error = open_error(directory.path());
         assert!(matches!(&error, StoreError::Corrupted { path: at, .. } if *at == path), "{error}");
     }
     fs::remove_file(&path).unwrap();
-    assert!(matches!(refusal(directory.path()), StoreError::Corrupted { .. }));
+    assert!(matches!(open_error(directory.path()), StoreError::Corrupted { .. }));
     fs::write(&path, whole).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 1);
 }
@@ -248,7 +248,7 @@ fn a_truncated_journal_is_rejected_and_left_unchanged() {
     let whole = fs::read(&path).unwrap();
     for cut in [whole.len() - 1, whole.len() * 2 / 3, 1, 0] {
         fs::write(&path, &whole[..cut]).unwrap();
-        let error = refusal(directory.path());
+        let error = open_error(directory.path());
         assert!(matches!(error, StoreError::LostWrites { answered: 21, .. }), "{error}");
         assert_eq!(fs::read(&path).unwrap(), whole[..cut]);
     }
@@ -264,7 +264,7 @@ fn an_older_copy_of_the_objects_is_rejected() {
     put(&open(directory.path()).unwrap(), "q", 1);
     fs::remove_dir_all(directory.path().join("objects")).unwrap();
     copy(&older.path().join("objects"), &directory.path().join("objects"));
-    assert!(matches!(refusal(directory.path()), StoreError::LostWrites { found: 2, answered: 3, .. }));
+    assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 2, answered: 3, .. }));
 }
 
 /// After a power loss, unsynced writes may be missing, but synced writes may not. No revision is reused.
@@ -276,7 +276,7 @@ fn after_a_power_cut_only_unsynced_writes_may_be_missing() {
         head.committed = 9;
         head.synced = 7;
     });
-    assert!(matches!(refusal(directory.path()), StoreError::LostWrites { found: 6, answered: 9, .. }));
+    assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 6, answered: 9, .. }));
     edit_head(directory.path(), |head| head.synced = 4);
     let store = open(directory.path()).unwrap();
     assert_eq!((contents(&store).len(), store.revision()), (5, 1_000_009));
@@ -292,7 +292,7 @@ fn missing_writes_are_rejected_without_a_reboot() {
         assert_eq!(head.boot, boot_id());
         head.committed = 7;
     });
-    assert!(matches!(refusal(directory.path()), StoreError::LostWrites { found: 6, answered: 7, .. }));
+    assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 6, answered: 7, .. }));
 }
 
 /// A directory with tables, sealed and active journals.
@@ -320,7 +320,7 @@ fn a_damaged_manifest_is_rejected() {
         let mut bytes = whole.clone();
         bytes[at] ^= 1;
         fs::write(&path, bytes).unwrap();
-        let error = refusal(directory.path());
+        let error = open_error(directory.path());
         assert!(
             matches!(&error, StoreError::Corrupted { path: named, .. } if *named == path),
             "{at}: {error}"
@@ -337,7 +337,7 @@ fn a_foreign_directory_among_the_keyspaces_is_rejected() {
     let directory = killed(3);
     let path = directory.path().join("objects/keyspaces/1.bak");
     fs::create_dir(&path).unwrap();
-    let error = refusal(directory.path());
+    let error = open_error(directory.path());
     assert!(matches!(&error, StoreError::Corrupted { path: named, .. } if *named == path), "{error}");
 }
 
@@ -397,7 +397,7 @@ fn no_damage_goes_unnoticed() {
                 StoreError::Corrupted { .. } | StoreError::LostWrites { .. } | StoreError::NewerFormat { .. },
             ) => {
                 noticed.set(noticed.get() + 1);
-                prop_assert!(listing(directory.path()) == damaged, "{path:?} at {at} was not left as it was");
+                prop_assert!(listing(directory.path()) == damaged, "{path:?} at {at} was modified");
             }
             Err(StoreError::Io { source, .. }) if source.kind() == std::io::ErrorKind::Unsupported => {
                 prop_assert!(path.ends_with("version"));

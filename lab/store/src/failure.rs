@@ -8,11 +8,11 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
 /// The reason why the store is not writable, if there is one.
-pub(super) struct Trouble {
+pub(super) struct FailureState {
     state: Mutex<State>,
     changed: Condvar,
     /// Publishes the cause to the store's users.
-    told: watch::Sender<Option<String>>,
+    cause_sender: watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
@@ -21,20 +21,20 @@ struct State {
     closed: bool,
 }
 
-impl Default for Trouble {
+impl Default for FailureState {
     fn default() -> Self {
-        Self { state: Mutex::default(), changed: Condvar::new(), told: watch::Sender::new(None) }
+        Self { state: Mutex::default(), changed: Condvar::new(), cause_sender: watch::Sender::new(None) }
     }
 }
 
-impl Trouble {
+impl FailureState {
     /// Records a failure. If one is already recorded, the first is kept.
     pub(super) fn begin(&self, cause: &str) {
         let mut state = self.state.lock();
         if state.cause.is_none() {
             tracing::error!(cause, "the store is not writable; serving reads and retrying");
             state.cause = Some(cause.to_owned());
-            self.told.send_replace(Some(cause.to_owned()));
+            self.cause_sender.send_replace(Some(cause.to_owned()));
             self.changed.notify_all();
         }
     }
@@ -43,7 +43,7 @@ impl Trouble {
     pub(super) fn end(&self) {
         if self.state.lock().cause.take().is_some() {
             tracing::info!("the store is writable again");
-            self.told.send_replace(None);
+            self.cause_sender.send_replace(None);
         }
     }
 
@@ -54,7 +54,7 @@ impl Trouble {
 
     /// Subscribes to changes of the cause.
     pub(super) fn watch(&self) -> watch::Receiver<Option<String>> {
-        self.told.subscribe()
+        self.cause_sender.subscribe()
     }
 
     /// Records that the store is closing, which ends all waits.

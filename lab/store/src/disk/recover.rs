@@ -9,7 +9,7 @@ use fjall::PersistMode;
 
 use super::{
     Disk,
-    directory::{close_to_others, private_directory, remove, rename},
+    directory::{private_directory, remove, rename, restrict_permissions},
     opening,
     record::{self, Summary},
     sync::Syncer,
@@ -21,10 +21,14 @@ const BATCH_BYTES: usize = 4 << 20;
 
 impl Disk {
     /// Replaces the database with one that holds exactly these objects. It is safe to retry after an error.
-    pub(super) fn exchange(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
+    pub(super) fn replace_database(
+        &mut self,
+        objects: &[Arc<Stored>],
+        revision: u64,
+    ) -> Result<(), StoreError> {
         self.syncer.stop();
         if let Some(database) = self.database.take() {
-            opening::let_go(database);
+            opening::close_with_timeout(database);
         }
         let fresh = self.directory.fresh();
         let summary = match write_fresh(&fresh, &self.names, objects, revision) {
@@ -47,7 +51,7 @@ impl Disk {
             head.sync()?;
         }
         self.summary = summary;
-        self.syncer = Syncer::start(path, Arc::clone(&self.head), Arc::clone(&self.trouble))?;
+        self.syncer = Syncer::start(path, Arc::clone(&self.head), Arc::clone(&self.failure_state))?;
         self.database = Some(database);
         Ok(())
     }
@@ -99,8 +103,8 @@ fn write_fresh(
         database.persist(PersistMode::SyncAll)?;
         Ok(summary)
     })();
-    opening::let_go((database, keyspace));
+    opening::close_with_timeout((database, keyspace));
     let summary = written.map_err(|error| StoreError::database(path, "write", error))?;
-    close_to_others(path).map_err(io)?;
+    restrict_permissions(path).map_err(io)?;
     Ok(summary)
 }

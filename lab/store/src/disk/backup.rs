@@ -12,34 +12,34 @@ use super::directory::{private_directory, private_file, remove, rename, sync_dir
 
 /// The backup of one database. Journals are copied, because they are modified in place. All other files are written only once, so they are
 /// hard-linked.
-pub(super) struct Found {
+pub(super) struct Backup {
     objects: PathBuf,
-    aside: PathBuf,
+    backup_path: PathBuf,
 }
 
 const CHUNK: usize = 1 << 20;
 
-impl Found {
-    /// Backs up the files of `objects` in `aside`, replacing any backup that an interrupted startup left there.
-    pub(super) fn set_aside(objects: &Path, aside: &Path) -> io::Result<Self> {
-        remove(aside)?;
-        set_aside(objects, aside)?;
-        Ok(Self { objects: objects.to_owned(), aside: aside.to_owned() })
+impl Backup {
+    /// Backs up the files of `objects` in `backup_path`, replacing any backup that an interrupted startup left there.
+    pub(super) fn create(objects: &Path, backup_path: &Path) -> io::Result<Self> {
+        remove(backup_path)?;
+        back_up(objects, backup_path)?;
+        Ok(Self { objects: objects.to_owned(), backup_path: backup_path.to_owned() })
     }
 
     /// Restores the files from the backup.
-    pub(super) fn put_back(&self) -> io::Result<()> {
-        let spoilt = self.aside.with_extension("spoilt");
+    pub(super) fn restore(&self) -> io::Result<()> {
+        let spoilt = self.backup_path.with_extension("spoilt");
         remove(&spoilt)?;
-        sync_tree(&self.aside)?;
+        sync_tree(&self.backup_path)?;
         rename(&self.objects, &spoilt)?;
-        rename(&self.aside, &self.objects)?;
+        rename(&self.backup_path, &self.objects)?;
         remove(&spoilt)
     }
 
     /// Deletes the backup.
     pub(super) fn discard(&self) -> io::Result<()> {
-        remove(&self.aside)
+        remove(&self.backup_path)
     }
 }
 
@@ -75,13 +75,13 @@ fn is_journal(path: &Path) -> bool {
     path.extension() == Some(OsStr::new("jnl"))
 }
 
-fn set_aside(from: &Path, to: &Path) -> io::Result<()> {
+fn back_up(from: &Path, to: &Path) -> io::Result<()> {
     private_directory(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (path, target) = (entry.path(), to.join(entry.file_name()));
         if entry.file_type()?.is_dir() {
-            set_aside(&path, &target)?;
+            back_up(&path, &target)?;
         } else if is_journal(&path) {
             copy_without_tail(&path, &target)?;
         } else if fs::hard_link(&path, &target).is_err() {
