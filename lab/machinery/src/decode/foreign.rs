@@ -4,7 +4,7 @@ use crate::schema::{self, KindSchema};
 
 /// The group, version and kind of a body. Missing parts default to those of the resource.
 #[derive(Debug)]
-pub(super) struct Named {
+pub(super) struct DeclaredKind {
     group: String,
     /// The version within the group.
     pub(super) version: String,
@@ -12,7 +12,7 @@ pub(super) struct Named {
     pub(super) kind: String,
 }
 
-impl Named {
+impl DeclaredKind {
     /// Returns the schema of the kind that the body declares.
     pub(super) fn schema(&self) -> Option<&'static KindSchema> {
         schema::find(&self.group, &self.version, &self.kind)
@@ -21,7 +21,7 @@ impl Named {
 
 /// The way in which a body does not match the resource.
 #[derive(Debug)]
-pub(super) enum Foreign {
+pub(super) enum KindMismatch {
     /// The body has a different kind.
     Kind(String),
     /// The body has the right kind in a different version.
@@ -47,7 +47,7 @@ const OTHER_KINDS: &[(&str, &str, &str)] = &[
 ];
 
 /// Older versions of served kinds that the API server still reads.
-const OLDER: &[(&str, &str, &str)] = &[
+const OLDER_VERSIONS: &[(&str, &str, &str)] = &[
     ("discovery.k8s.io", "v1beta1", "EndpointSlice"),
     ("networking.k8s.io", "v1beta1", "ServiceCIDR"),
     ("networking.k8s.io", "v1beta1", "IPAddress"),
@@ -61,23 +61,23 @@ const OLDER: &[(&str, &str, &str)] = &[
 ];
 
 /// Older versions that have the same fields as the served version and are accepted in its place.
-const ALIKE: &[(&str, &str, &str)] = &[("policy", "v1beta1", "Eviction")];
+const COMPATIBLE_VERSIONS: &[(&str, &str, &str)] = &[("policy", "v1beta1", "Eviction")];
 
 /// Fills in a missing `apiVersion` or `kind` from the expected schema.
-pub(super) fn named(expected: &KindSchema, api_version: &str, kind: &str) -> Named {
+pub(super) fn named(expected: &KindSchema, api_version: &str, kind: &str) -> DeclaredKind {
     let (group, version) = match api_version.split_once('/') {
         Some((group, version)) => (group, version),
         None if api_version.is_empty() => (expected.group, expected.version),
         None => ("", api_version),
     };
     let kind = if kind.is_empty() { expected.kind } else { kind };
-    Named { group: group.to_owned(), version: version.to_owned(), kind: kind.to_owned() }
+    DeclaredKind { group: group.to_owned(), version: version.to_owned(), kind: kind.to_owned() }
 }
 
 /// Checks that the body has the expected kind and version.
-pub(super) fn check(expected: &'static KindSchema, named: &Named) -> Result<(), Foreign> {
-    let Named { group, version, kind } = named;
-    let alike = || ALIKE.contains(&(group.as_str(), version.as_str(), kind.as_str()));
+pub(super) fn check(expected: &'static KindSchema, named: &DeclaredKind) -> Result<(), KindMismatch> {
+    let DeclaredKind { group, version, kind } = named;
+    let alike = || COMPATIBLE_VERSIONS.contains(&(group.as_str(), version.as_str(), kind.as_str()));
     if kind == expected.kind && group == expected.group && (version == expected.version || alike()) {
         return Ok(());
     }
@@ -87,20 +87,21 @@ pub(super) fn check(expected: &'static KindSchema, named: &Named) -> Result<(), 
     };
     // A list kind is known if the kind of its items is known.
     let item = kind.strip_suffix("List").unwrap_or(kind);
-    let known =
-        schema::find(group, version, item).is_some() || lists(OTHER_KINDS, item) || lists(OLDER, item);
+    let known = schema::find(group, version, item).is_some()
+        || lists(OTHER_KINDS, item)
+        || lists(OLDER_VERSIONS, item);
     if !known {
-        return Err(Foreign::Kind(format!(
+        return Err(KindMismatch::Kind(format!(
             "no kind {kind:?} is registered for version {api_version:?} in scheme \"pkg/api/legacyscheme/scheme.go:30\""
         )));
     }
-    if kind == expected.kind && lists(OLDER, kind) {
-        return Err(Foreign::Version(format!(
+    if kind == expected.kind && lists(OLDER_VERSIONS, kind) {
+        return Err(KindMismatch::Version(format!(
             "the API version in the data ({api_version}) does not match the expected API version ({})",
             expected.api_version
         )));
     }
-    Err(Foreign::Kind(format!(
+    Err(KindMismatch::Kind(format!(
         "converting ({version}.{kind}) to ({}.{}): unknown conversion",
         internal_package(expected),
         expected.kind
@@ -114,7 +115,7 @@ pub(crate) fn is_version_of(kind: &KindSchema, api_version: &str) -> bool {
     let gone = kind.group == "discovery.k8s.io";
     api_version == kind.api_version
         || (kind.is_untyped() && group == kind.group)
-        || (!gone && OLDER.iter().any(older))
+        || (!gone && OLDER_VERSIONS.iter().any(older))
 }
 
 /// The Go package of the internal type.

@@ -82,21 +82,21 @@ pub fn decode(
         return Err(unrecognized(&format_args!("unexpected GroupVersion string: {api_version}")));
     }
     let named = foreign::named(kind, &api_version, &sent_kind);
-    let cannot = |error: &dyn std::fmt::Display| cannot(&named, kind, error);
+    let cannot_handle = |error: &dyn std::fmt::Display| cannot_handle(&named, kind, error);
     foreign::check(kind, &named).map_err(|e| match e {
         // A body of another kind is first decoded as the kind that it declares.
-        foreign::Foreign::Kind(message) => {
+        foreign::KindMismatch::Kind(message) => {
             match named.schema().map(|other| typed::read(other.root(), text)) {
-                Some(Err(fault)) => cannot(&fault),
-                _ => cannot(&message),
+                Some(Err(fault)) => cannot_handle(&fault),
+                _ => cannot_handle(&message),
             }
         }
-        foreign::Foreign::Version(message) => bad_request(message),
+        foreign::KindMismatch::Version(message) => bad_request(message),
     })?;
-    let (map, findings) = typed::read(kind.root(), text).map_err(|e| cannot(&e))?;
+    let (map, findings) = typed::read(kind.root(), text).map_err(|e| cannot_handle(&e))?;
     strict.extend(findings.strict);
     if validation == FieldValidation::Strict && !strict.is_empty() {
-        return Err(cannot(&format_args!("strict decoding error: {}", strict.join(", "))));
+        return Err(cannot_handle(&format_args!("strict decoding error: {}", strict.join(", "))));
     }
     if validation == FieldValidation::Ignore {
         strict.clear();
@@ -115,7 +115,11 @@ fn unrecognized(kind: &KindSchema, body: &[u8], error: &dyn std::fmt::Display) -
 }
 
 /// Returns the error for a body that does not match its declared kind, or whose kind does not match the resource.
-fn cannot(named: &foreign::Named, kind: &KindSchema, error: &dyn std::fmt::Display) -> Box<Status> {
+fn cannot_handle(
+    named: &foreign::DeclaredKind,
+    kind: &KindSchema,
+    error: &dyn std::fmt::Display,
+) -> Box<Status> {
     bad_request(format!(
         "{} in version {:?} cannot be handled as a {}: {error}",
         named.kind, named.version, kind.kind
@@ -143,7 +147,7 @@ fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<Text<'
             let value = protobuf::to_json(body, kind.api_version, kind.kind).map_err(|e| match e {
                 Unreadable::Envelope(fault) => unrecognized(kind, body, &fault),
                 Unreadable::Object { api_version, kind: sent, fault } => {
-                    cannot(&foreign::named(kind, &api_version, &sent), kind, &fault)
+                    cannot_handle(&foreign::named(kind, &api_version, &sent), kind, &fault)
                 }
             })?;
             Ok((Cow::Owned(value.to_string().into_bytes()), Vec::new()))
@@ -171,11 +175,11 @@ const MAX_VALUE_DEPTH: usize = 127;
 pub(crate) fn value(text: &[u8]) -> Result<Value, String> {
     scan::check(text).map_err(|e| e.to_string())?;
     serde_json::from_str(&String::from_utf8_lossy(text)).map_err(|error| {
-        let words = error.to_string();
-        if words.starts_with("recursion limit exceeded") {
+        let error_text = error.to_string();
+        if error_text.starts_with("recursion limit exceeded") {
             return format!("exceeded max depth of {MAX_VALUE_DEPTH}");
         }
-        words
+        error_text
     })
 }
 

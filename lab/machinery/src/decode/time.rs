@@ -51,7 +51,7 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
     let failed = |rest: &str, part: &str| {
         Err(format!("parsing time {} as {}: cannot parse {} as {}", q(text), q(layout), q(rest), q(part)))
     };
-    let refused = |why: &str| format!("parsing time {}: {why}", q(text));
+    let rejected = |why: &str| format!("parsing time {}: {why}", q(text));
     let mut rest = text;
     for (digits, part, after, range) in PARTS {
         if rest.len() < digits || !rest.bytes().take(digits).all(|b| b.is_ascii_digit()) {
@@ -59,7 +59,7 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
         }
         let number = rest[..digits].parse().unwrap_or(u32::MAX);
         if let Some((_, name)) = range.filter(|(range, _)| !range.contains(&number)) {
-            return Err(refused(&format!("{name} out of range")));
+            return Err(rejected(&format!("{name} out of range")));
         }
         rest = &rest[digits..];
         match rest.strip_prefix(after) {
@@ -83,9 +83,9 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
     let Some(length) = zone_length(zone) else { return failed(zone, "Z07:00") };
     let (_, extra) = zone.split_at(length);
     if !extra.is_empty() {
-        return Err(refused(&format!("extra text: {}", q(extra))));
+        return Err(rejected(&format!("extra text: {}", q(extra))));
     }
-    text.parse().map_err(|_| refused("day out of range"))
+    text.parse().map_err(|_| rejected("day out of range"))
 }
 
 /// Returns the length of the zone offset at the start of `text`.

@@ -5,9 +5,9 @@ use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 /// The number of bytes that aliases may add, in addition to an allowance that grows with the document's length.
-const SPARE: usize = 64 << 10;
+const ALIAS_EXTRA_BYTES: usize = 64 << 10;
 /// The number of values that aliases may add, in addition to an allowance that grows with the document's length.
-const SPARE_EVENTS: usize = 10_000;
+const ALIAS_EXTRA_EVENTS: usize = 10_000;
 
 /// The maximum nesting depth of a document. The parser recurses for each level, and a thread has a stack of 2 MiB.
 const MAX_DEPTH: usize = 64;
@@ -25,7 +25,7 @@ pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
     let value = match parse(text, DuplicateKeyPolicy::Error) {
         Err(Error::DuplicateMappingKey { key, location }) => {
             findings.push(format!(
-                "{FINDING}line {}: key {:?} already set in map",
+                "{DUPLICATE_KEY_PREFIX}line {}: key {:?} already set in map",
                 location.line(),
                 key.unwrap_or_default()
             ));
@@ -41,11 +41,11 @@ pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
 }
 
 /// The prefix of a duplicate-key message when it is reported as an error.
-const FINDING: &str = "yaml: unmarshal errors:\n  ";
+const DUPLICATE_KEY_PREFIX: &str = "yaml: unmarshal errors:\n  ";
 
 /// Converts a strict decoding error to the text of a `Warning` header.
 pub(crate) fn warning(finding: String) -> String {
-    match finding.strip_prefix(FINDING) {
+    match finding.strip_prefix(DUPLICATE_KEY_PREFIX) {
         Some(text) => text.to_owned(),
         None => finding,
     }
@@ -115,10 +115,10 @@ fn parse(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, Error>
         with_snippet: false,
         budget: serde_saphyr::budget! {
             max_depth: MAX_DEPTH,
-            max_total_scalar_bytes: 4 * length + SPARE,
-            max_recorded_anchor_bytes: 4 * length + SPARE,
+            max_total_scalar_bytes: 4 * length + ALIAS_EXTRA_BYTES,
+            max_recorded_anchor_bytes: 4 * length + ALIAS_EXTRA_BYTES,
         },
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: length + SPARE_EVENTS },
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: length + ALIAS_EXTRA_EVENTS },
     };
     serde_saphyr::from_str_with_options(text, options)
 }
@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn a_document_with_too_many_anchors_is_rejected() {
         let many: Vec<String> = (0..80_000).map(|at| format!("k{at}: &a{at} x")).collect();
-        let refused = to_json(many.join("\n").as_bytes()).unwrap_err();
-        assert!(refused.starts_with("yaml: document has too many nodes, anchors"), "{refused}");
+        let rejected = to_json(many.join("\n").as_bytes()).unwrap_err();
+        assert!(rejected.starts_with("yaml: document has too many nodes, anchors"), "{rejected}");
     }
 
     #[rstest]
@@ -187,8 +187,8 @@ mod tests {
         let read = deep.spawn(move || to_json(nested((MAX_DEPTH - 1) / levels).as_bytes())).unwrap();
         assert!(read.join().unwrap().is_ok());
         let nested = |depth: usize| format!("a: {}1{}", open.repeat(depth), close.repeat(depth));
-        let refused = to_json(nested(MAX_DEPTH).as_bytes()).unwrap_err();
-        assert_eq!(refused, "yaml: exceeded max depth of 64");
+        let rejected = to_json(nested(MAX_DEPTH).as_bytes()).unwrap_err();
+        assert_eq!(rejected, "yaml: exceeded max depth of 64");
         assert!(to_json(nested(100_000).as_bytes()).is_err());
     }
 

@@ -152,7 +152,7 @@ pub fn settle_times(old: &Value, new: &mut Value) {
     else {
         return;
     };
-    if before == after || !same_but_times(before, after) || !same_but_managed(old, new) {
+    if before == after || !equal_ignoring_times(before, after) || !equal_ignoring_managed_fields(old, new) {
         return;
     }
     let before = before.clone();
@@ -161,7 +161,7 @@ pub fn settle_times(old: &Value, new: &mut Value) {
     }
 }
 
-fn same_but_times(before: &Value, after: &Value) -> bool {
+fn equal_ignoring_times(before: &Value, after: &Value) -> bool {
     let mut before = entries::trusted(before.clone());
     let mut after = entries::trusted(after.clone());
     for entry in before.iter_mut().chain(&mut after) {
@@ -170,7 +170,7 @@ fn same_but_times(before: &Value, after: &Value) -> bool {
     entries::write(before) == entries::write(after)
 }
 
-fn same_but_managed(old: &Value, new: &Value) -> bool {
+fn equal_ignoring_managed_fields(old: &Value, new: &Value) -> bool {
     let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else { return old == new };
     old.len() == new.len()
         && old.iter().all(|(name, value)| match (name.as_str(), value, new.get(name)) {

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::Value;
 use service_api::cut::cut_owned;
 
-use super::{PatchFault, go, not_applicable, users_fault};
+use super::{PatchFieldError, go, not_applicable, user_error};
 use crate::decode::bad_request;
 use crate::schema::KindSchema;
 
@@ -24,19 +24,19 @@ pub(super) enum PatchError {
     #[error("{0}")]
     Ambiguous(String),
     /// Any other error. Upstream reports these as internal errors.
-    #[error("{words}")]
+    #[error("{detail}")]
     Other {
         /// The path of the invalid field.
         path: Vec<String>,
         /// The error message.
-        words: String,
+        detail: String,
     },
 }
 
 impl PatchError {
     /// Creates an error for the map or list that is being merged. The message is truncated, because it may quote the patch.
-    pub(super) fn other(words: impl Into<String>) -> Self {
-        Self::Other { path: Vec::new(), words: cut_owned(words.into()) }
+    pub(super) fn other(detail: impl Into<String>) -> Self {
+        Self::Other { path: Vec::new(), detail: cut_owned(detail.into()) }
     }
 
     /// Prepends `field` to the path of the error.
@@ -53,11 +53,14 @@ impl PatchError {
             PatchError::Format(message) => bad_request(message),
             PatchError::ListOfLists => not_applicable(),
             PatchError::Ambiguous(message) => bad_request(message),
-            PatchError::Other { path, words } => {
+            PatchError::Other { path, detail } => {
                 let name = live["metadata"]["name"].as_str().unwrap_or_default();
-                let fault =
-                    PatchFault { field: path.join("."), reason: "FieldValueInvalid", words: words.clone() };
-                users_fault(kind, name, words, vec![fault])
+                let fault = PatchFieldError {
+                    field: path.join("."),
+                    reason: "FieldValueInvalid",
+                    detail: detail.clone(),
+                };
+                user_error(kind, name, detail, vec![fault])
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut 
 }
 
 /// Returns the displaced ports, with all their fields, that `other` also has.
-pub(super) fn of_those_in(displaced: &Value, other: &Value) -> Value {
+pub(super) fn also_in(displaced: &Value, other: &Value) -> Value {
     let ports = |object: &Value| object["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let others = ports(other);
     let known: HashSet<Key> = others.iter().map(key).collect();

@@ -7,7 +7,7 @@ use super::go_kind;
 use crate::decode::{self, FieldValidation, bad_request, typed};
 
 /// Upstream's message for a patch that is not an object.
-const NO_PATCH: &str = "Invalid JSON Patch";
+const INVALID_PATCH: &str = "Invalid JSON Patch";
 
 /// Applies a patch to a copy of `live`. Also returns the duplicate keys of the patch.
 ///
@@ -20,11 +20,11 @@ pub(super) fn apply(
 ) -> Result<(Value, Vec<String>), Box<Status>> {
     let checked = validation != FieldValidation::Ignore;
     let unreadable = |e: &dyn std::fmt::Display| {
-        bad_request(if checked { format!("error decoding patch: {e}") } else { NO_PATCH.to_owned() })
+        bad_request(if checked { format!("error decoding patch: {e}") } else { INVALID_PATCH.to_owned() })
     };
     let patch = decode::value(body).map_err(|e| unreadable(&e))?;
     if patch.is_null() {
-        return Err(bad_request(NO_PATCH));
+        return Err(bad_request(INVALID_PATCH));
     }
     if !patch.is_object() {
         return Err(unreadable(&format_args!(

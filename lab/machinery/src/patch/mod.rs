@@ -87,18 +87,18 @@ fn patch_whole(
     }
 }
 
-/// Decodes the patched object. `quoted` formats the object for an error message, and `words` formats a type error.
+/// Decodes the patched object. `quoted` formats the object for an error message, and `detail` formats a type error.
 fn outcome(
     kind: &'static KindSchema,
     patched: &Value,
     mut strict: Vec<String>,
     validation: FieldValidation,
     quoted: &dyn Fn(&Value) -> String,
-    words: fn(&typed::TypeError) -> String,
+    detail: fn(&typed::TypeError) -> String,
 ) -> Result<Decoded, Box<Status>> {
     let invalid = |fault: &str| invalid_patch(&quoted(patched), fault);
     let json = serde_json::to_vec(patched).map_err(|e| failure(500, "InternalError", e.to_string()))?;
-    let (map, mut findings) = typed::read(kind.root(), &json).map_err(|e| invalid(&words(&e)))?;
+    let (map, mut findings) = typed::read(kind.root(), &json).map_err(|e| invalid(&detail(&e)))?;
     findings.strict.sort_unstable();
     strict.extend(findings.strict);
     match validation {
@@ -149,28 +149,28 @@ fn invalid_patch(quoted: &str, fault: &str) -> Box<Status> {
 
 /// An error in one field of a patch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PatchFault {
+pub(crate) struct PatchFieldError {
     /// The field, such as `spec.ports`. It may be empty.
     pub(crate) field: String,
     /// The machine-readable reason of a cause.
     pub(crate) reason: &'static str,
     /// The error message.
-    pub(crate) words: String,
+    pub(crate) detail: String,
 }
 
 /// Returns a 422 with upstream's message for an error that upstream reports as an internal error (500). The user can correct these fields,
 /// and clients must not retry the same request.
-pub(crate) fn users_fault(
+pub(crate) fn user_error(
     kind: &KindSchema,
     name: &str,
     message: String,
-    faults: Vec<PatchFault>,
+    faults: Vec<PatchFieldError>,
 ) -> Box<Status> {
     let mut status = failure(422, "Invalid", message);
     let filled = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let causes = faults.into_iter().map(|fault| StatusCause {
         field: filled(&fault.field),
-        message: Some(fault.words),
+        message: Some(fault.detail),
         reason: Some(fault.reason.to_owned()),
     });
     status.details = Some(StatusDetails {

@@ -68,13 +68,13 @@ impl Patching<'_> {
         let path = pointer(self.document, path, 1)?;
         self.fits(&path, &value)?;
         self.shifts(&path)?;
-        self.carry_out(PatchOperation::Add(AddOperation { path: parsed(path)?, value }))
+        self.apply_operation(PatchOperation::Add(AddOperation { path: parsed(path)?, value }))
     }
 
     fn remove(&mut self, path: &str) -> Result<(), NotApplicable> {
         let path = pointer(self.document, path, 0)?;
         self.shifts(&path)?;
-        self.carry_out(PatchOperation::Remove(RemoveOperation { path: parsed(path)? }))
+        self.apply_operation(PatchOperation::Remove(RemoveOperation { path: parsed(path)? }))
     }
 
     /// Replaces a value. The whole document can only be replaced with a map or a list.
@@ -88,9 +88,9 @@ impl Patching<'_> {
         }
         let path = pointer(self.document, path, 0)?;
         self.fits(&path, &value)?;
-        let there = read(self.document, &path)?.is_some();
+        let existed = read(self.document, &path)?.is_some();
         let path = parsed(path)?;
-        self.carry_out(if there {
+        self.apply_operation(if existed {
             PatchOperation::Replace(ReplaceOperation { path, value })
         } else {
             PatchOperation::Add(AddOperation { path, value })
@@ -103,10 +103,10 @@ impl Patching<'_> {
             return Ok(());
         }
         let value = value.clone();
-        self.carry_out(PatchOperation::Test(TestOperation { path: parsed(path)?, value }))
+        self.apply_operation(PatchOperation::Test(TestOperation { path: parsed(path)?, value }))
     }
 
-    fn carry_out(&mut self, operation: PatchOperation) -> Result<(), NotApplicable> {
+    fn apply_operation(&mut self, operation: PatchOperation) -> Result<(), NotApplicable> {
         json_patch::patch(self.document, &[operation]).map_err(|_| NotApplicable)
     }
 
@@ -143,23 +143,23 @@ fn extent(value: &Value) -> (usize, usize) {
     }
 }
 
-/// Returns the length of a value as JSON, or `None` if it exceeds `most`.
-fn json_length(value: &Value, most: usize) -> Option<usize> {
+/// Returns the length of a value as JSON, or `None` if it exceeds `limit`.
+fn json_length(value: &Value, limit: usize) -> Option<usize> {
     struct Counter {
         length: usize,
-        most: usize,
+        limit: usize,
     }
     impl std::io::Write for Counter {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.length += bytes.len();
-            if self.length > self.most { Err(std::io::ErrorKind::WriteZero.into()) } else { Ok(bytes.len()) }
+            if self.length > self.limit { Err(std::io::ErrorKind::WriteZero.into()) } else { Ok(bytes.len()) }
         }
 
         fn flush(&mut self) -> std::io::Result<()> {
             Ok(())
         }
     }
-    let mut counter = Counter { length: 0, most };
+    let mut counter = Counter { length: 0, limit };
     serde_json::to_writer(&mut counter, value).ok()?;
     Some(counter.length)
 }
@@ -217,20 +217,20 @@ mod tests {
 
     #[rstest]
     #[case::adds(json!({"op": "add", "path": "/a/c", "value": "2"}), "/a/c", json!("2"))]
-    #[case::adds_null_when_it_says_nothing(json!({"op": "add", "path": "/a/b"}), "/a/b", Value::Null)]
+    #[case::adds_null_without_a_value(json!({"op": "add", "path": "/a/b"}), "/a/b", Value::Null)]
     #[case::appends(json!({"op": "add", "path": "/l/-", "value": 4}), "/l", json!([1, 2, 3, 4]))]
     #[case::inserts(json!({"op": "add", "path": "/l/1", "value": 9}), "/l", json!([1, 9, 2, 3]))]
     #[case::inserts_from_the_end(json!({"op": "add", "path": "/l/-1", "value": 9}), "/l", json!([1, 2, 3, 9]))]
     #[case::inserts_at_the_end(json!({"op": "add", "path": "/l/3", "value": 9}), "/l", json!([1, 2, 3, 9]))]
     #[case::removes_from_the_end(json!({"op": "remove", "path": "/l/-1"}), "/l", json!([1, 2]))]
     #[case::replaces(json!({"op": "replace", "path": "/l/0", "value": 9}), "/l", json!([9, 2, 3]))]
-    #[case::replaces_what_is_missing(json!({"op": "replace", "path": "/a/c", "value": "2"}), "/a/c", json!("2"))]
+    #[case::replaces_a_missing_member(json!({"op": "replace", "path": "/a/c", "value": "2"}), "/a/c", json!("2"))]
     #[case::replaces_the_document(json!({"op": "replace", "path": "", "value": {"z": 1}}), "", json!({"z": 1}))]
     #[case::moves(json!({"op": "move", "from": "/a/b", "path": "/l/0"}), "/l", json!(["1", 1, 2, 3]))]
-    #[case::copies_what_is_missing(json!({"op": "copy", "from": "/a/c", "path": "/a/b"}), "/a/b", Value::Null)]
+    #[case::copies_a_missing_member(json!({"op": "copy", "from": "/a/c", "path": "/a/b"}), "/a/b", Value::Null)]
     #[case::reads_escapes(json!({"op": "copy", "from": "/x~1y/~0", "path": "/a/b"}), "/a/b", json!(1))]
-    #[case::skips_what_stands_before_the_slash(json!({"op": "add", "path": "q/a/c", "value": 1}), "/a/c", json!(1))]
-    #[case::tests_what_is_missing(json!({"op": "test", "path": "/a/c", "value": null}), "/a/b", json!("1"))]
+    #[case::ignores_text_before_the_slash(json!({"op": "add", "path": "q/a/c", "value": 1}), "/a/c", json!(1))]
+    #[case::tests_a_missing_member(json!({"op": "test", "path": "/a/c", "value": null}), "/a/b", json!("1"))]
     #[case::tests_null(json!({"op": "test", "path": "/a/n", "value": null}), "/a/b", json!("1"))]
     #[case::tests_a_list(json!({"op": "test", "path": "/l", "value": [1, 2, 3]}), "/a/b", json!("1"))]
     fn valid_operations_are_applied(

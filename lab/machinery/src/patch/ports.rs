@@ -22,7 +22,7 @@ const PROTOCOL: &str = "protocol";
 const NUMBER: &str = "port";
 
 /// The maximum number of entries with the same port number. A valid object has at most three, one for each protocol.
-const CROWD: usize = 16;
+const MAX_PER_NUMBER: usize = 16;
 
 /// Rebuilds the entries of a `kubectl apply` patch for ports that share a number, so that they match the applied configuration.
 pub(super) fn complete(kind: &KindSchema, live: &Map<String, Value>, patch: &mut Map<String, Value>) {
@@ -117,13 +117,13 @@ impl Apply {
         let deletes = self.theirs.iter().filter(|item| is_delete(item));
         let deleted: BTreeSet<String> = deletes.map(|item| item[NUMBER].to_string()).collect();
         // A live port is deleted if it was applied before and is no longer desired. Ports that other clients added stay.
-        let goes = |port: &&Value| {
+        let is_removed = |port: &&Value| {
             let known = deleted.contains(&port[NUMBER].to_string()) || before.has(port);
             is_shared(port) && !wanted.has(port) && known
         };
         let delete =
             |port: &Value| json!({DIRECTIVE: "delete", NUMBER: port[NUMBER], PROTOCOL: protocol(port)});
-        entries.extend(self.ours.iter().filter(goes).map(delete));
+        entries.extend(self.ours.iter().filter(is_removed).map(delete));
         Some(entries)
     }
 }
@@ -138,7 +138,7 @@ impl<'a> ByNumber<'a> {
         for port in ports {
             let same = by_number.entry(port[NUMBER].to_string()).or_default();
             same.push(port);
-            if same.len() > CROWD {
+            if same.len() > MAX_PER_NUMBER {
                 return None;
             }
         }
@@ -196,7 +196,7 @@ struct Number<'a> {
     /// How often the number appears in the order list, or `None` if there is no order list.
     ordered: Option<usize>,
     /// Whether the order list also specifies protocols. An order list that a client computed by number does not.
-    told: bool,
+    order_has_protocols: bool,
 }
 
 /// Assigns identities to the entries of the live list, the patch and its order list.
@@ -231,14 +231,14 @@ pub(super) fn resolve(
         of(&mut numbers, &number);
         let entry = numbers.entry(number.to_string()).or_default();
         entry.ordered = entry.ordered.map(|n| n + 1);
-        entry.told |= item.get(PROTOCOL).is_some();
+        entry.order_has_protocols |= item.get(PROTOCOL).is_some();
     }
     let crowd = |about: &Number<'_>| {
-        about.ours.len().max(about.entries.len()).max(about.ordered.unwrap_or_default()) > CROWD
+        about.ours.len().max(about.entries.len()).max(about.ordered.unwrap_or_default()) > MAX_PER_NUMBER
     };
     if let Some((number, _)) = numbers.iter().find(|(_, about)| crowd(about)) {
         return Err(PatchError::Ambiguous(format!(
-            "there are more than {CROWD} entries of port {}",
+            "there are more than {MAX_PER_NUMBER} entries of port {}",
             cut(number)
         )));
     }
@@ -263,7 +263,7 @@ pub(super) fn resolve(
             continue;
         }
         let added = added.entry(number.to_string()).or_default();
-        let mut id = match about.meant(key, item).as_slice() {
+        let mut id = match about.candidate_ports(key, item).as_slice() {
             [] => about.changed(&number, item, added.len()),
             [id] => id.clone(),
             several if key == NUMBER => return Err(ambiguous(&number, several)),
@@ -271,7 +271,7 @@ pub(super) fn resolve(
         };
         // A duplicate port stays a separate entry, so that validation rejects it. Merging would lose one of the two.
         let twice = added.contains(&id) || about.adds() && out.ours.contains(&id);
-        if about.turns_into_second() {
+        if about.adds_second_protocol() {
             id = about.turned(&number, added.len());
         } else if key == NUMBER && twice {
             id = format!("{id} {}", added.len());
@@ -285,7 +285,7 @@ pub(super) fn resolve(
 
 impl Number<'_> {
     /// Returns whether the number alone identifies the entry.
-    fn alone(&self, entry: &Value) -> bool {
+    fn is_unique_number(&self, entry: &Value) -> bool {
         let single = self.ours.len() <= 1 && self.entries.len() <= 1 && self.ordered.is_none_or(|n| n <= 1);
         // Without an order list, an entry with an existing number but a different name and protocol is a second port.
         let second = self.ordered.is_none()
@@ -299,12 +299,12 @@ impl Number<'_> {
 
     /// Returns how often the number appears in an order list that a client computed by number.
     fn computed(&self) -> Option<usize> {
-        self.ordered.filter(|_| !self.told)
+        self.ordered.filter(|_| !self.order_has_protocols)
     }
 
     /// Returns whether the user added a second protocol after the existing port. A client computes this as two entries: one turns the live
     /// port into the new one, and the other adds a copy of the live port.
-    fn turns_into_second(&self) -> bool {
+    fn adds_second_protocol(&self) -> bool {
         match (self.ours.as_slice(), self.entries.as_slice(), self.computed()) {
             ([ours], [turned, like], Some(2)) => {
                 turned.get(PROTOCOL).is_some()
@@ -331,7 +331,7 @@ impl Number<'_> {
 
     /// Returns the live ports that an entry could change, if the order list shows that it changes one of several. A patch that is computed
     /// from the old and new port, as by `kubectl edit`, contains no value that the port already has.
-    fn meant(&self, key: &str, entry: &Value) -> Vec<String> {
+    fn candidate_ports(&self, key: &str, entry: &Value) -> Vec<String> {
         let changes = self.computed() == Some(self.ours.len()) && self.entries.len() < self.ours.len();
         if !changes || !self.nameless() {
             return Vec::new();
@@ -354,7 +354,7 @@ impl Number<'_> {
         let turned = self.computed().is_some() && self.entries.len() == self.ours.len();
         let place = if turned { self.ours.len().saturating_sub(place + 1) } else { place };
         match self.ours.get(if nameless { place } else { 0 }) {
-            Some(ours) if nameless || self.alone(entry) => identity(number, protocol(ours)),
+            Some(ours) if nameless || self.is_unique_number(entry) => identity(number, protocol(ours)),
             _ => identity(number, protocol(entry)),
         }
     }
@@ -410,7 +410,7 @@ fn order_of(
                         ids.push(id);
                     }
                 }
-                if about.is_some_and(Number::turns_into_second) {
+                if about.is_some_and(Number::adds_second_protocol) {
                     ids.reverse();
                 }
                 ids.into_iter()

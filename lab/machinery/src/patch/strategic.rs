@@ -181,9 +181,9 @@ fn check_names(fields: &Fields<'static>, patch: &Map<String, Value>) -> Result<(
         let field = name.strip_prefix(prefix).ok_or(PatchError::Format(format))?;
         let Fields::Struct(strukt) = fields else { continue };
         let Some(known) = fields.field(field) else {
-            let words =
+            let detail =
                 format!("unable to find api field in struct {} for the json field {field:?}", strukt.name);
-            return Err(PatchError::other(words));
+            return Err(PatchError::other(detail));
         };
         let fits = |item: &Value| match &known.ty {
             Type::List(list) if matches!(list.item, Type::Struct(_)) => item.is_object(),
@@ -192,8 +192,8 @@ fn check_names(fields: &Fields<'static>, patch: &Map<String, Value>) -> Result<(
         };
         let given = value.as_array().map_or(&[][..], Vec::as_slice);
         if prefix == DELETE_PREFIX && !given.iter().all(fits) {
-            let words = format!("list element types are not identical: {}", go::text(value));
-            return Err(PatchError::other(words).below(field));
+            let detail = format!("list element types are not identical: {}", go::text(value));
+            return Err(PatchError::other(detail).below(field));
         }
     }
     Ok(())

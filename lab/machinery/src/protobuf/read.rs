@@ -10,7 +10,7 @@ use super::time;
 use super::wire::{Reader, Token};
 
 /// The maximum nesting depth of messages. The API's messages are about 15 levels deep.
-const DEEPEST: usize = 64;
+const MAX_DEPTH: usize = 64;
 
 /// Validates the bytes as UTF-8.
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Fault> {
@@ -24,7 +24,7 @@ pub(super) fn message(
     depth: usize,
     out: &mut Map<String, Value>,
 ) -> Result<(), Fault> {
-    if depth > DEEPEST {
+    if depth > MAX_DEPTH {
         return Err(Fault::Depth);
     }
     for token in Reader::new(message.name, bytes) {
@@ -48,7 +48,7 @@ fn read_field(
         {
             return message(inner, bytes, depth + 1, out);
         }
-        return Err(wrong(field, token));
+        return Err(wrong_wire_type(field, token));
     }
     if field.map {
         let (key, value) = entry(field, token, depth)?;
@@ -67,15 +67,15 @@ fn read_field(
     Ok(())
 }
 
-fn wrong(field: &Field, token: &Token<'_>) -> Fault {
+fn wrong_wire_type(field: &Field, token: &Token<'_>) -> Fault {
     // Go embeds the metadata as `ObjectMeta`, and capitalizes exported names.
     let mut letters = field.name.chars();
-    let spelt = match letters.next() {
+    let field_name = match letters.next() {
         _ if field.name == "metadata" => "ObjectMeta".to_owned(),
         Some(first) => first.to_uppercase().chain(letters).collect(),
         None => String::new(),
     };
-    Fault::Type { shape: token.shape(), field: spelt }
+    Fault::Type { shape: token.shape(), field: field_name }
 }
 
 /// Decodes one item of a repeated field, or all items if they are packed numbers.
@@ -94,7 +94,7 @@ fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) 
 
 /// Decodes one map entry, which is a message with a key and a value.
 fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Value), Fault> {
-    let Token::Bytes(bytes) = token else { return Err(wrong(field, token)) };
+    let Token::Bytes(bytes) = token else { return Err(wrong_wire_type(field, token)) };
     let (mut key, mut found) = (String::new(), None);
     for token in Reader::new("Entry", bytes) {
         match token? {
@@ -135,7 +135,7 @@ fn value(field: &Field, token: &Token<'_>, depth: usize, before: Option<Value>) 
             }
             Value::Object(object)
         }
-        _ => return Err(wrong(field, token)),
+        _ => return Err(wrong_wire_type(field, token)),
     })
 }
 

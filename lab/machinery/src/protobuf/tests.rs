@@ -79,7 +79,7 @@ fn write(message: &Message, object: &Map<String, Value>) -> Vec<u8> {
     let mut out = Vec::new();
     for field in &message.fields {
         if field.inline {
-            let Type::Message(inner) = field.ty else { panic!("{} is no message", field.name) };
+            let Type::Message(inner) = field.ty else { panic!("{} is not a message", field.name) };
             out.extend(bytes(field.number, &write(named(inner).unwrap(), object)));
             continue;
         }
@@ -133,7 +133,7 @@ fn write_one(at: u64, ty: Type, value: &Value) -> Vec<u8> {
 fn any_object(message: &Message, rng: &mut StdRng, out: &mut Map<String, Value>) {
     for field in &message.fields {
         if field.inline {
-            let Type::Message(inner) = field.ty else { panic!("{} is no message", field.name) };
+            let Type::Message(inner) = field.ty else { panic!("{} is not a message", field.name) };
             any_object(named(inner).unwrap(), rng, out);
         } else if rng.random_bool(0.6) {
             let value = any_field(field, rng);
@@ -200,7 +200,7 @@ fn same_type(ty: Type, other: &kinds::Type, path: &str) {
 }
 
 /// Feature-gated fields that are newer than the published messages.
-const YOUNGER: &[&str] = &[
+const NEWER_FIELDS: &[&str] = &[
     "CSIDriverSpec.preventPodSchedulingIfMissing",
     "ClusterTrustBundleProjection.user",
     "ConfigMapVolumeSource.defaultUser",
@@ -255,7 +255,7 @@ fn same_fields(message: &Message, strukt: &'static StructType, path: &str) {
         // A kind can be nested in another, such as the options of an Eviction or a claim template.
         let is_kind = depth == 0 || matches!(strukt.name, "DeleteOptions" | "PersistentVolumeClaim");
         let is_type_meta = is_kind && matches!(field.name, "apiVersion" | "kind");
-        assert!(known || is_type_meta || YOUNGER.contains(&key.as_str()), "{key} has no number");
+        assert!(known || is_type_meta || NEWER_FIELDS.contains(&key.as_str()), "{key} has no number");
     }
 }
 
@@ -342,9 +342,9 @@ fn split_messages_and_packed_numbers_are_decoded() {
     "Service in version \"v1\" cannot be handled as a Service: unexpected EOF")]
 #[case::wrong_shape(body("v1", "Service", &number(1, 1)),
     "Service in version \"v1\" cannot be handled as a Service: proto: wrong wireType = 0 for field ObjectMeta")]
-#[case::no_number(body("v1", "Service", &[0, 0]),
+#[case::field_number_zero(body("v1", "Service", &[0, 0]),
     "Service in version \"v1\" cannot be handled as a Service: proto: Service: illegal tag 0 (wire type 0)")]
-#[case::no_shape(body("v1", "Service", &[0xfe, 1]),
+#[case::invalid_wire_type(body("v1", "Service", &[0xfe, 1]),
     "Service in version \"v1\" cannot be handled as a Service: proto: illegal wireType 6")]
 #[case::group_end(body("v1", "Service", &[0xfc, 1]), "Service in version \"v1\" cannot be handled as a Service: \
     proto: Service: wiretype end group for non-group")]
@@ -353,7 +353,7 @@ fn split_messages_and_packed_numbers_are_decoded() {
     "Pod in version \"v1\" cannot be handled as a Service: converting \
     (v1.Pod) to (core.Service): unknown conversion"
 )]
-#[case::no_kind_of_ours(
+#[case::unknown_kind(
     body("v1", "Nothing", b"?"),
     "Nothing in version \"v1\" cannot be handled as a Service: no \
     kind \"Nothing\" is registered for version \"v1\" in scheme \"pkg/api/legacyscheme/scheme.go:30\""

@@ -3,7 +3,7 @@
 use super::fault::Fault;
 
 /// The maximum nesting depth of groups. No message of the API uses them.
-const DEEPEST_GROUP: usize = 64;
+const MAX_GROUP_DEPTH: usize = 64;
 
 /// The content of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl<'a> Reader<'a> {
                 4 => depth -= 1,
                 shape => self.content(shape).map(|_| ())?,
             }
-            if depth > DEEPEST_GROUP {
+            if depth > MAX_GROUP_DEPTH {
                 return Err(Fault::Depth);
             }
         }

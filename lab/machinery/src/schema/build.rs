@@ -1,4 +1,4 @@
-//! Builds the schema tree from the schemas of `k8s-openapi` and the table in `facts.rs`.
+//! Builds the schema tree from the schemas of `k8s-openapi` and the table in `markers.rs`.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use service_api::crds;
 
 use super::custom;
-use super::facts::FACTS;
+use super::markers::MARKERS;
 use super::stored::stored_kinds;
 use super::{
     Field, KindSchema, ListKind, ListType, MapType, Merge, Omit, Root, Scalar, Schemas, StructType, Type,
@@ -23,7 +23,7 @@ use super::{
 type Marks = Vec<&'static str>;
 
 /// Marks by package, type and field. The field `@` refers to the type itself.
-type Facts<'k> = HashMap<(&'k str, &'k str, &'k str), Marks>;
+type MarkerTable<'k> = HashMap<(&'k str, &'k str, &'k str), Marks>;
 
 const KINDS: [(&str, &str, &str); 26] = [
     ("", "Namespace", "io.k8s.api.core.v1.Namespace"),
@@ -106,14 +106,14 @@ pub fn definitions() -> Map<String, Value> {
         (kind.define)(g);
     }
     let mut definitions = generator.take_definitions(false);
-    drop_younger(&mut definitions);
+    drop_newer_fields(&mut definitions);
     custom::add(&mut definitions);
     definitions
 }
 
 /// Removes the fields that the served version does not have yet.
-fn drop_younger(definitions: &mut Map<String, Value>) {
-    for ((package, name, field), marks) in facts() {
+fn drop_newer_fields(definitions: &mut Map<String, Value>) {
+    for ((package, name, field), marks) in markers() {
         if !marks.contains(&"x") {
             continue;
         }
@@ -127,24 +127,24 @@ fn drop_younger(definitions: &mut Map<String, Value>) {
     }
 }
 
-fn facts() -> Facts<'static> {
-    let mut facts = Facts::new();
-    for line in FACTS.lines() {
+fn markers() -> MarkerTable<'static> {
+    let mut markers = MarkerTable::new();
+    for line in MARKERS.lines() {
         let mut words = line.split(' ');
         let (Some(package), Some(name)) = (words.next(), words.next()) else { continue };
         for word in words {
             let (field, marks) = word.split_once(':').unwrap_or((word, ""));
-            facts.entry((package, name, field)).or_default().extend(marks.split(','));
+            markers.entry((package, name, field)).or_default().extend(marks.split(','));
         }
     }
-    facts
+    markers
 }
 
 /// Returns the entries of the table that match no field. A test uses this.
 #[cfg(test)]
-pub(super) fn unknown_facts() -> Vec<String> {
+pub(super) fn unknown_markers() -> Vec<String> {
     let definitions = definitions();
-    let mut unknown: Vec<String> = facts()
+    let mut unknown: Vec<String> = markers()
         .into_iter()
         .filter(|((package, name, field), marks)| {
             let known = definitions.iter().any(|(id, definition)| {
@@ -173,10 +173,10 @@ fn leak(text: &str) -> &'static str {
 
 pub(super) fn build() -> Schemas {
     let definitions = definitions();
-    let facts = facts();
+    let markers = markers();
     let mut builder = Builder {
         definitions: &definitions,
-        facts: &facts,
+        markers: &markers,
         structs: Vec::new(),
         known: HashMap::new(),
         keeps_zeros: false,
@@ -207,10 +207,10 @@ pub(super) fn build() -> Schemas {
 
 struct Builder<'a> {
     definitions: &'a Map<String, Value>,
-    facts: &'a Facts<'static>,
+    markers: &'a MarkerTable<'static>,
     structs: Vec<Option<StructType>>,
     known: HashMap<String, usize>,
-    /// The table in `facts.rs` does not list the pointers of stored kinds, so any `0` or `false` may be meaningful.
+    /// The table in `markers.rs` does not list the pointers of stored kinds, so any `0` or `false` may be meaningful.
     keeps_zeros: bool,
 }
 
@@ -245,7 +245,7 @@ impl Builder<'_> {
     }
 
     fn marks(&self, package: &str, name: &str, field: &str) -> Marks {
-        marks(self.facts, package, name, field)
+        marks(self.markers, package, name, field)
     }
 
     fn field(&mut self, name: &str, schema: &Value, required: bool, marks: &Marks) -> Field {
@@ -308,8 +308,8 @@ impl Builder<'_> {
     }
 }
 
-fn marks<'k>(facts: &Facts<'k>, package: &'k str, name: &'k str, field: &'k str) -> Marks {
-    facts.get(&(package, name, field)).cloned().unwrap_or_default()
+fn marks<'k>(markers: &MarkerTable<'k>, package: &'k str, name: &'k str, field: &'k str) -> Marks {
+    markers.get(&(package, name, field)).cloned().unwrap_or_default()
 }
 
 fn list_kind(marks: &Marks) -> ListKind {

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 mod build;
 mod custom;
-mod facts;
+mod markers;
 mod stored;
 mod untyped;
 
@@ -305,6 +305,6 @@ mod tests {
 
     #[test]
     fn every_line_of_the_table_names_a_field_that_exists() {
-        assert_eq!(build::unknown_facts(), Vec::<String>::new());
+        assert_eq!(build::unknown_markers(), Vec::<String>::new());
     }
 }

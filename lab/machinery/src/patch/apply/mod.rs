@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::{Map, Value};
 use service_api::status;
 
-use super::{PatchFault, displaced, structured, users_fault};
+use super::{PatchFieldError, displaced, structured, user_error};
 use crate::decode::{self, FieldValidation, bad_request, scan, time, typed};
 use crate::managed_fields::compare;
 use crate::managed_fields::entries::{self, ManagedFieldsEntry, Operation};
@@ -153,7 +153,7 @@ fn check_fields(kind: &'static KindSchema, patch: &Value) -> Result<(), Box<Stat
     structured::validate(kind, patch).map_err(|faults| {
         let joined = structured::joined(&faults);
         let message = format!("failed to create typed patch object ({}): {joined}", title(kind, patch));
-        users_fault(kind, name_of(patch), message, faults)
+        user_error(kind, name_of(patch), message, faults)
     })
 }
 
@@ -200,8 +200,8 @@ fn apply_typed(
     if !ctx.force {
         let mut contested = structured::field_set(kind, &displaced);
         set::union(&mut contested, &changes.changed);
-        let forgiven = forgiven(kind, live, &displaced, ctx.manager);
-        let conflicts = conflicts(&managed, &contested, &forgiven);
+        let client_side_fields = client_side_fields(kind, live, &displaced, ctx.manager);
+        let conflicts = conflicts(&managed, &contested, &client_side_fields);
         if !conflicts.is_empty() {
             return Err(conflict_status(&conflicts));
         }
@@ -249,14 +249,18 @@ fn prune(
 /// A manager, as formatted for the conflict message, and the paths of its conflicting fields.
 type Conflict = (String, Vec<String>);
 
-/// Returns the other managers' fields that the apply changes or displaces, grouped by manager. Fields in `forgiven` are excluded.
-fn conflicts(managed: &[ManagedFieldsEntry], contested: &FieldSet, forgiven: &FieldSet) -> Vec<Conflict> {
+/// Returns the other managers' fields that the apply changes or displaces, grouped by manager. Fields in `client_side_fields` are excluded.
+fn conflicts(
+    managed: &[ManagedFieldsEntry],
+    contested: &FieldSet,
+    client_side_fields: &FieldSet,
+) -> Vec<Conflict> {
     let mut sorted: Vec<&ManagedFieldsEntry> = managed.iter().collect();
     sorted.sort_by(|a, b| (&a.manager, &a.operation).cmp(&(&b.manager, &b.operation)));
     let mut out = Vec::new();
     for entry in sorted {
         let mut taken = set::intersection(&entry.fields, contested);
-        set::subtract(&mut taken, forgiven);
+        set::subtract(&mut taken, client_side_fields);
         if taken.is_empty() {
             continue;
         }
@@ -268,14 +272,14 @@ fn conflicts(managed: &[ManagedFieldsEntry], contested: &FieldSet, forgiven: &Fi
 }
 
 /// Returns the fields that `kubectl` set with client-side apply. They cause no conflict when it migrates to server-side apply.
-fn forgiven(kind: &'static KindSchema, live: &Value, displaced: &Value, manager: &str) -> FieldSet {
+fn client_side_fields(kind: &'static KindSchema, live: &Value, displaced: &Value, manager: &str) -> FieldSet {
     let annotation = live["metadata"]["annotations"][LAST_APPLIED].as_str().filter(|_| manager == "kubectl");
     let Some(last_applied) = annotation.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
         return FieldSet::new();
     };
     // A field that differs from the last applied configuration has since been changed by another client, so it still conflicts.
     let mut allowed = structured::field_set(kind, &last_applied);
-    set::union(&mut allowed, &structured::field_set(kind, &displaced::of_those_in(displaced, &last_applied)));
+    set::union(&mut allowed, &structured::field_set(kind, &displaced::also_in(displaced, &last_applied)));
     let drift = compare::compare(kind, &structured::merge(kind, live, &last_applied), live, None);
     set::subtract(&mut allowed, &drift.changed);
     set::subtract(&mut allowed, &drift.removed);
@@ -299,7 +303,7 @@ fn finish(
 ) -> Result<Value, Box<Status>> {
     let Merged { mut object, mut managed, mut own, last } = merged;
     sync_last_applied(&mut object, patch, ctx.manager);
-    let mut value = printed(kind, &object, patch)?;
+    let mut value = to_serialized(kind, &object, patch)?;
     let same_object = value == *live;
     let same_set =
         last.as_ref().is_some_and(|last| last.fields == own.fields && last.api_version == own.api_version);
@@ -324,15 +328,15 @@ fn finish(
 }
 
 /// Converts the result to its serialized form.
-fn printed(kind: &'static KindSchema, object: &Value, patch: &Value) -> Result<Value, Box<Status>> {
-    let cannot = |field: &str, words: String| {
+fn to_serialized(kind: &'static KindSchema, object: &Value, patch: &Value) -> Result<Value, Box<Status>> {
+    let cannot = |field: &str, detail: String| {
         let message = format!(
-            "failed to convert new object ({}) to proper version: unable to convert unstructured object to {}: {words}",
+            "failed to convert new object ({}) to proper version: unable to convert unstructured object to {}: {detail}",
             title(kind, patch),
             type_title(kind)
         );
-        let fault = PatchFault { field: field.to_owned(), reason: "FieldValueTypeInvalid", words };
-        users_fault(kind, name_of(patch), message, vec![fault])
+        let fault = PatchFieldError { field: field.to_owned(), reason: "FieldValueTypeInvalid", detail };
+        user_error(kind, name_of(patch), message, vec![fault])
     };
     let json = serde_json::to_vec(object).map_err(|e| cannot("", e.to_string()))?;
     let (map, _) = typed::read(kind.root(), &json).map_err(|e| cannot(e.path(), e.of_map()))?;

@@ -52,11 +52,11 @@ fn run(live: Option<&Value>, spec: Value, ctx: &ApplyContext<'_>) -> Result<Valu
 
 #[test]
 fn an_apply_that_creates_owns_the_applied_fields() {
-    let made =
+    let created =
         run(None, json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
-    assert_eq!(made["spec"]["ports"], json!([{"port": 80, "protocol": "TCP", "targetPort": 80}]));
+    assert_eq!(created["spec"]["ports"], json!([{"port": 80, "protocol": "TCP", "targetPort": 80}]));
     assert_eq!(
-        made["metadata"]["managedFields"],
+        created["metadata"]["managedFields"],
         json!([{
             "manager": "tool-a", "operation": "Apply", "apiVersion": "v1", "time": "1970-01-01T00:00:00Z",
             "fieldsType": "FieldsV1",
@@ -69,24 +69,24 @@ fn an_apply_that_creates_owns_the_applied_fields() {
 #[test]
 fn applying_the_same_again_changes_nothing() {
     let spec = json!({"selector": {"x": "1"}, "ports": [{"port": 80}]});
-    let made = run(None, spec.clone(), &ctx("tool-a", 0)).unwrap();
-    assert_eq!(run(Some(&made), spec, &ctx("tool-a", 9)).unwrap(), made);
+    let created = run(None, spec.clone(), &ctx("tool-a", 0)).unwrap();
+    assert_eq!(run(Some(&created), spec, &ctx("tool-a", 9)).unwrap(), created);
 }
 
 /// A Service cannot have two ports with the same name, so keeping both would make it invalid.
 #[test]
 fn an_applied_port_displaces_a_port_with_the_same_name() {
-    let made =
+    let created =
         run(None, json!({"ports": [{"name": "http", "port": 80}, {"name": "s", "port": 443}]}), &ctx("a", 0));
-    let made = made.unwrap();
+    let created = created.unwrap();
     let other = json!({"ports": [{"name": "http", "port": 8080}]});
-    let status = run(Some(&made), other.clone(), &ctx("b", 1)).unwrap_err();
+    let status = run(Some(&created), other.clone(), &ctx("b", 1)).unwrap_err();
     assert_eq!(status.code, Some(409));
     let causes = status.details.unwrap().causes.unwrap();
     let fields: Vec<_> = causes.iter().filter_map(|cause| cause.field.as_deref()).collect();
     assert!(fields.contains(&".spec.ports[port=80,protocol=\"TCP\"].name"), "{fields:?}");
 
-    let forced = run(Some(&made), other, &ApplyContext { force: true, ..ctx("b", 1) }).unwrap();
+    let forced = run(Some(&created), other, &ApplyContext { force: true, ..ctx("b", 1) }).unwrap();
     let names: Vec<_> = forced["spec"]["ports"]
         .as_array()
         .unwrap()
@@ -95,7 +95,7 @@ fn an_applied_port_displaces_a_port_with_the_same_name() {
         .collect();
     assert_eq!(names, [(json!("s"), json!(443)), (json!("http"), json!(8080))]);
     let managed = forced["metadata"]["managedFields"].to_string();
-    assert!(!managed.contains(r#"\"port\":80,"#), "nobody owns what is gone: {managed}");
+    assert!(!managed.contains(r#"\"port\":80,"#), "no manager owns a removed field: {managed}");
 }
 
 #[test]
@@ -119,11 +119,11 @@ fn kubectl_can_renumber_a_port_while_migrating_to_server_side_apply() {
 #[test]
 fn fields_no_longer_applied_are_removed_unless_others_own_them() {
     let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81, "protocol": "UDP"}]);
-    let made =
+    let created =
         run(None, json!({"type": "NodePort", "externalIPs": ["1.1.1.1"], "ports": ports}), &ctx("tool-a", 0))
             .unwrap();
     let shared = run(
-        Some(&made),
+        Some(&created),
         json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}]}),
         &ctx("tool-b", 1),
     )
@@ -149,18 +149,18 @@ fn fields_no_longer_applied_are_removed_unless_others_own_them() {
 
 #[test]
 fn two_protocols_of_one_port_are_two_items() {
-    let made = run(None, json!({"ports": [{"name": "t", "port": 80}]}), &ctx("tool-a", 0)).unwrap();
+    let created = run(None, json!({"ports": [{"name": "t", "port": 80}]}), &ctx("tool-a", 0)).unwrap();
     let both = json!({"ports": [{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}]});
-    let made = run(Some(&made), both, &ctx("tool-a", 1)).unwrap();
-    assert_eq!(made["spec"]["ports"].as_array().unwrap().len(), 2);
+    let created = run(Some(&created), both, &ctx("tool-a", 1)).unwrap();
+    assert_eq!(created["spec"]["ports"].as_array().unwrap().len(), 2);
 }
 
 #[test]
 fn changing_a_field_of_another_manager_is_a_conflict() {
-    let made =
+    let created =
         run(None, json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
     let other = json!({"selector": {"x": "2"}, "ports": [{"port": 80}]});
-    let status = run(Some(&made), other.clone(), &ctx("tool-b", 1)).unwrap_err();
+    let status = run(Some(&created), other.clone(), &ctx("tool-b", 1)).unwrap_err();
     assert_eq!(status.code, Some(409));
     assert_eq!(
         status.message.as_deref(),
@@ -169,7 +169,7 @@ fn changing_a_field_of_another_manager_is_a_conflict() {
     let causes = status.details.unwrap().causes.unwrap();
     assert_eq!(causes[0].field.as_deref(), Some(".spec.selector"));
     assert_eq!(causes[0].reason.as_deref(), Some("FieldManagerConflict"));
-    let forced = run(Some(&made), other, &ApplyContext { force: true, ..ctx("tool-b", 1) }).unwrap();
+    let forced = run(Some(&created), other, &ApplyContext { force: true, ..ctx("tool-b", 1) }).unwrap();
     assert_eq!(forced["spec"]["selector"], json!({"x": "2"}));
     // The previous manager no longer owns the field, and applying the current value is not a conflict.
     let agreed =
@@ -180,23 +180,23 @@ fn changing_a_field_of_another_manager_is_a_conflict() {
 
 #[test]
 fn several_conflicts_are_listed_by_manager() {
-    let mut made = run(
+    let mut created = run(
         None,
         json!({"selector": {"x": "1"}, "ports": [{"port": 80, "targetPort": 1}]}),
         &ctx("tool-a", 0),
     )
     .unwrap();
-    let old = made.clone();
-    made["spec"]["type"] = "NodePort".into();
+    let old = created.clone();
+    created["spec"]["type"] = "NodePort".into();
     let update = UpdateContext {
         manager: "kubectl-edit",
         subresource: None,
         now: Timestamp::from_second(60).unwrap(),
     };
-    managed_fields::track_update(kind(), Some(&old), &mut made, &update);
+    managed_fields::track_update(kind(), Some(&old), &mut created, &update);
     let other =
         json!({"type": "LoadBalancer", "selector": {"x": "2"}, "ports": [{"port": 80, "targetPort": 2}]});
-    let status = run(Some(&made), other, &ctx("tool-b", 61)).unwrap_err();
+    let status = run(Some(&created), other, &ctx("tool-b", 61)).unwrap_err();
     assert_eq!(
         status.message.as_deref(),
         Some(
@@ -273,8 +273,8 @@ fn a_key_set_twice_is_an_error_or_a_warning() {
 #[test]
 fn a_yaml_body_is_read() {
     let body = b"apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec:\n  ports:\n  - port: 80\n";
-    let made = apply(kind(), None, body, &ctx("t", 0)).unwrap().value;
-    assert_eq!(made["spec"]["ports"], json!([{"port": 80}]));
+    let created = apply(kind(), None, body, &ctx("t", 0)).unwrap().value;
+    assert_eq!(created["spec"]["ports"], json!([{"port": 80}]));
 }
 
 #[test]
@@ -324,11 +324,11 @@ fn kubectl_still_conflicts_with_fields_that_others_changed() {
 
 #[test]
 fn a_status_apply_owns_the_status() {
-    let made = run(None, json!({"ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
+    let created = run(None, json!({"ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
     let body = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a"},
         "status": {"conditions": [{"type": "Ready", "status": "True", "reason": "x", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     let ctx = ApplyContext { subresource: Some("status"), ..ctx("tool-a", 1) };
-    let value = apply(kind(), Some(&made), body.to_string().as_bytes(), &ctx).unwrap().value;
+    let value = apply(kind(), Some(&created), body.to_string().as_bytes(), &ctx).unwrap().value;
     let entries = value["metadata"]["managedFields"].as_array().unwrap();
     assert_eq!(entries.len(), 2);
     assert_eq!(entries[1]["subresource"], "status");

@@ -7,7 +7,7 @@ use service_api::cut::cut;
 
 use crate::managed_fields::compare::{item_element, key_default};
 use crate::managed_fields::set::element_text;
-use crate::patch::PatchFault;
+use crate::patch::PatchFieldError;
 use crate::patch::go::text as go_text;
 use crate::schema::{KindSchema, ListKind, ListType, Scalar, Type};
 
@@ -15,8 +15,11 @@ use crate::schema::{KindSchema, ListKind, ListType, Scalar, Type};
 ///
 /// # Errors
 /// Returns the schema violations in upstream's order.
-pub(in crate::patch) fn validate(kind: &'static KindSchema, object: &Value) -> Result<(), Vec<PatchFault>> {
-    let mut faults = Faults::default();
+pub(in crate::patch) fn validate(
+    kind: &'static KindSchema,
+    object: &Value,
+) -> Result<(), Vec<PatchFieldError>> {
+    let mut faults = TypeErrors::default();
     for (name, value) in object.as_object().into_iter().flatten() {
         let path = At { above: None, part: Part::Member(name) };
         match kind.root().field(name) {
@@ -33,10 +36,10 @@ const TYPE: &str = "FieldValueTypeInvalid";
 const DUPLICATE: &str = "FieldValueDuplicate";
 
 /// Joins the errors into one message, as upstream does.
-pub(in crate::patch) fn joined(faults: &[PatchFault]) -> String {
-    let text = |fault: &PatchFault| match fault.field.as_str() {
-        "" => fault.words.clone(),
-        field => format!(".{field}: {}", fault.words),
+pub(in crate::patch) fn joined(faults: &[PatchFieldError]) -> String {
+    let text = |fault: &PatchFieldError| match fault.field.as_str() {
+        "" => fault.detail.clone(),
+        field => format!(".{field}: {}", fault.detail),
     };
     match faults {
         [one] => text(one),
@@ -48,7 +51,7 @@ pub(in crate::patch) fn joined(faults: &[PatchFault]) -> String {
 }
 
 /// The maximum number of errors that are listed.
-const MAX_FAULTS: usize = 100;
+const MAX_ERRORS: usize = 100;
 
 /// The path of the value that is being checked. It is formatted only for an error, because most values are valid.
 struct At<'a> {
@@ -79,26 +82,26 @@ impl<'a> At<'a> {
 }
 
 #[derive(Default)]
-struct Faults(Vec<PatchFault>);
+struct TypeErrors(Vec<PatchFieldError>);
 
-impl Faults {
-    fn push(&mut self, path: &At<'_>, reason: &'static str, words: &str) {
+impl TypeErrors {
+    fn push(&mut self, path: &At<'_>, reason: &'static str, detail: &str) {
         match self.0.len() {
-            ..MAX_FAULTS => {
+            ..MAX_ERRORS => {
                 let field = path.text();
                 let field = field.strip_prefix('.').unwrap_or(&field).to_owned();
-                self.0.push(PatchFault { field, reason, words: cut(words).to_string() });
+                self.0.push(PatchFieldError { field, reason, detail: cut(detail).to_string() });
             }
-            MAX_FAULTS => {
-                let words = format!("there are more, of which only the first {MAX_FAULTS} are listed");
-                self.0.push(PatchFault { field: String::new(), reason, words });
+            MAX_ERRORS => {
+                let detail = format!("there are more, of which only the first {MAX_ERRORS} are listed");
+                self.0.push(PatchFieldError { field: String::new(), reason, detail });
             }
             _ => {}
         }
     }
 }
 
-fn check(ty: &Type, value: &Value, path: &At<'_>, faults: &mut Faults) {
+fn check(ty: &Type, value: &Value, path: &At<'_>, faults: &mut TypeErrors) {
     if value.is_null() {
         return;
     }
@@ -179,7 +182,7 @@ fn go_syntax(value: &Value) -> String {
     }
 }
 
-fn check_items(list: &ListType, items: &[Value], path: &At<'_>, faults: &mut Faults) {
+fn check_items(list: &ListType, items: &[Value], path: &At<'_>, faults: &mut TypeErrors) {
     let mut seen = HashSet::new();
     for (at, item) in items.iter().enumerate() {
         if list.kind == ListKind::Atomic {

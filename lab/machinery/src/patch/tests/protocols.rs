@@ -180,9 +180,9 @@ fn the_applied_ports_override_the_patch_that_kubectl_computed(#[case] spec: Valu
     live["metadata"]["annotations"] = applied(&ours)["annotations"].clone();
     let body = json!({"metadata": applied(&wanted), "spec": spec});
     let got = run(&live, PatchForm::Strategic, &body).unwrap();
-    let told = |port: &Value| (port["name"].clone(), port["protocol"].clone(), port["nodePort"].clone());
-    let told: Vec<_> = got["spec"]["ports"].as_array().unwrap().iter().map(told).collect();
-    assert_eq!(told, [(json!("t"), json!("TCP"), json!(30080)), (json!("u"), json!("UDP"), json!(30080))]);
+    let summary = |port: &Value| (port["name"].clone(), port["protocol"].clone(), port["nodePort"].clone());
+    let summary: Vec<_> = got["spec"]["ports"].as_array().unwrap().iter().map(summary).collect();
+    assert_eq!(summary, [(json!("t"), json!("TCP"), json!(30080)), (json!("u"), json!("UDP"), json!(30080))]);
 }
 
 #[test]
@@ -206,10 +206,10 @@ fn two_computed_changes_apply_in_reverse_order() {
 
 /// These are the patches that `kubectl edit` sends when one of two ports is removed, or a second one is added after the first.
 #[rstest]
-#[case::udp_goes(json!([udp(), tcp()]), json!([{"port": 80}]), json!([{"$patch": "delete", "port": 80}]), json!([tcp()]))]
-#[case::tcp_goes(json!([udp(), tcp()]), json!([{"port": 80}]),
+#[case::udp_removed(json!([udp(), tcp()]), json!([{"port": 80}]), json!([{"$patch": "delete", "port": 80}]), json!([tcp()]))]
+#[case::tcp_removed(json!([udp(), tcp()]), json!([{"port": 80}]),
     json!([{"name": "u", "port": 80, "protocol": "UDP"}, {"$patch": "delete", "port": 80}]), json!([udp()]))]
-#[case::udp_comes(json!([tcp()]), json!([{"port": 80}, {"port": 80}]),
+#[case::udp_added(json!([tcp()]), json!([{"port": 80}, {"port": 80}]),
     json!([{"name": "u", "port": 80, "protocol": "UDP"}, tcp()]), json!([tcp(), udp()]))]
 fn kubectl_edit_adds_and_removes_the_intended_protocol(
     #[case] ours: Value,

@@ -19,7 +19,7 @@
 //!
 //! The field name `@` refers to the type itself (`@:atomic`).
 
-pub(super) const FACTS: &str = "\
+pub(super) const MARKERS: &str = "\
 meta ObjectMeta creationTimestamp:* deletionTimestamp:* deletionGracePeriodSeconds:* uid:=types.UID finalizers:set,merge[] ownerReferences:map[uid],merge[uid]
 meta OwnerReference @:atomic uid:=types.UID controller:* blockOwnerDeletion:*
 meta ManagedFieldsEntry operation:=v1.ManagedFieldsOperationType time:* fieldsV1:*
