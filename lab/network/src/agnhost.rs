@@ -16,12 +16,12 @@ use crate::sctp;
 /// The program name that selects this emulation.
 pub const NAME: &str = "agnhost";
 /// The default connection timeout.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The subcommands that run to completion.
 const KNOWN: [&str; 5] = ["connect", "dns-suffix", "dns-server-list", "entrypoint-tester", "etc-hosts"];
 
 /// Returns whether a subcommand runs to completion, as opposed to being a server.
-pub(crate) fn ends_by_itself(subcommand: &str) -> bool {
+pub(crate) fn runs_to_completion(subcommand: &str) -> bool {
     KNOWN.contains(&subcommand)
 }
 
@@ -53,19 +53,19 @@ fn listed(text: &str, keyword: &str) -> String {
 
 /// The arguments of `connect`.
 #[derive(Debug, PartialEq, Eq)]
-struct Wanted {
+struct ConnectOptions {
     to: String,
-    patience: Duration,
+    time_limit: Duration,
     sctp: bool,
 }
 
-impl Wanted {
+impl ConnectOptions {
     fn of(words: &[String]) -> Result<Self, String> {
-        let mut wanted = Self { to: String::new(), patience: PATIENCE, sctp: false };
+        let mut options = Self { to: String::new(), time_limit: DEFAULT_TIMEOUT, sctp: false };
         let mut rest = words.iter();
         while let Some(word) = rest.next() {
             let Some(flag) = word.strip_prefix("--") else {
-                wanted.to.clone_from(word);
+                options.to.clone_from(word);
                 continue;
             };
             let (name, value) = match flag.split_once('=') {
@@ -74,30 +74,30 @@ impl Wanted {
             };
             match (name, value) {
                 ("timeout", value) => {
-                    wanted.patience = duration::parse(value)
+                    options.time_limit = duration::parse(value)
                         .ok_or(format!("--timeout: {value:?} is not a valid duration"))?;
                 }
-                ("protocol", "tcp") => wanted.sctp = false,
-                ("protocol", "sctp") => wanted.sctp = true,
+                ("protocol", "tcp") => options.sctp = false,
+                ("protocol", "sctp") => options.sctp = true,
                 ("protocol", other) => {
                     return Err(format!("--protocol: {other:?} is neither tcp nor sctp"));
                 }
                 (other, _) => return Err(format!("unknown flag for connect: --{other}")),
             }
         }
-        if wanted.to.is_empty() { Err("HOST:PORT is required".to_owned()) } else { Ok(wanted) }
+        if options.to.is_empty() { Err("HOST:PORT is required".to_owned()) } else { Ok(options) }
     }
 }
 
 fn connect(words: &[String]) -> Result<(), String> {
-    let wanted = Wanted::of(words).map_err(|why| format!("UNKNOWN: {why}\n"))?;
-    let found = wanted.to.to_socket_addrs().map_err(|error| match error.kind() {
+    let options = ConnectOptions::of(words).map_err(|why| format!("UNKNOWN: {why}\n"))?;
+    let found = options.to.to_socket_addrs().map_err(|error| match error.kind() {
         io::ErrorKind::InvalidInput => format!("UNKNOWN: {error}\n"),
         _ => format!("DNS: {error}\n"),
     })?;
     let mut failed = "DNS: no address\n".to_owned();
     for to in found {
-        match reach(to, &wanted) {
+        match try_connect(to, &options) {
             Ok(()) => return Ok(()),
             Err(why) => failed = why,
         }
@@ -105,11 +105,11 @@ fn connect(words: &[String]) -> Result<(), String> {
     Err(failed)
 }
 
-fn reach(to: SocketAddr, wanted: &Wanted) -> Result<(), String> {
-    let reached = if wanted.sctp {
-        sctp::connect(to, wanted.patience)
+fn try_connect(to: SocketAddr, options: &ConnectOptions) -> Result<(), String> {
+    let reached = if options.sctp {
+        sctp::connect(to, options.time_limit)
     } else {
-        TcpStream::connect_timeout(&to, wanted.patience)
+        TcpStream::connect_timeout(&to, options.time_limit)
     };
     let Err(failed) = reached else { return Ok(()) };
     let word = match failed.kind() {
@@ -144,13 +144,13 @@ mod tests {
     #[case("--protocol=udp web:80", Err(()))]
     #[case("", Err(()))]
     fn connect_arguments_are_parsed(#[case] line: &str, #[case] expected: Result<(&str, u64, bool), ()>) {
-        let wanted = Wanted::of(&words(line)).map_err(|_| ());
-        let expected = expected.map(|(to, seconds, sctp)| Wanted {
+        let options = ConnectOptions::of(&words(line)).map_err(|_| ());
+        let expected = expected.map(|(to, seconds, sctp)| ConnectOptions {
             to: to.to_owned(),
-            patience: Duration::from_secs(seconds),
+            time_limit: Duration::from_secs(seconds),
             sctp,
         });
-        assert_eq!(wanted, expected);
+        assert_eq!(options, expected);
     }
 
     #[test]

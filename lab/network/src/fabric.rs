@@ -13,7 +13,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use crate::{
     error::NetworkError,
     layout::{self, NodePlace, host_bits, machine, shared_bits},
-    leftovers::{self, Mark},
+    leftovers::{self, LockFile},
     links::Links,
     namespace::{self, Namespace},
 };
@@ -35,7 +35,7 @@ pub struct Fabric {
     services: Vec<IpNet>,
     machine: Links,
     pods: AtomicU64,
-    _mark: Mark,
+    _lock_file: LockFile,
 }
 
 #[derive(Debug)]
@@ -67,14 +67,14 @@ impl Fabric {
         let needed = layout::needed(&settings.nodes, &settings.service_ranges);
         layout::free(&needed, &machine.reached().await?)?;
         let id = std::process::id().to_string();
-        let mark = Mark::set(&id)?;
+        let lock_file = LockFile::set(&id)?;
         let mut fabric = Self {
             id,
             nodes: Vec::new(),
             services: settings.service_ranges.clone(),
             machine,
             pods: AtomicU64::new(0),
-            _mark: mark,
+            _lock_file: lock_file,
         };
         match fabric.join(settings).await {
             Ok(()) => Ok(fabric),
@@ -152,8 +152,8 @@ impl Fabric {
             return Ok(None);
         };
         let number = self.pods.fetch_add(1, Ordering::Relaxed);
-        let made = Namespace::make(&layout::pod_namespace(&self.id, number, namespace, name))?;
-        let link = PodLink { namespace: made, link: format!("pod{number}"), node: node_number };
+        let pod_netns = Namespace::make(&layout::pod_namespace(&self.id, number, namespace, name))?;
+        let link = PodLink { namespace: pod_netns, link: format!("pod{number}"), node: node_number };
         match self.join_pod(&link, addresses).await {
             Ok(()) => Ok(Some(link)),
             Err(error) => {
@@ -166,7 +166,7 @@ impl Fabric {
     async fn join_pod(&self, pod: &PodLink, addresses: &[IpAddr]) -> Result<(), NetworkError> {
         let node = &self.nodes[pod.node];
         prepare(&pod.namespace, false)?;
-        let there = node.links.pair(&pod.link, &pod.namespace, None).await?;
+        let pod_index = node.links.pair(&pod.link, &pod.namespace, None).await?;
         let links = Links::of(&pod.namespace)?;
         links.up("lo").await?;
         let eth0 = links.up("eth0").await?;
@@ -175,8 +175,8 @@ impl Fabric {
             let family = |of: &&IpAddr| of.is_ipv4() == ip.is_ipv4();
             let gateway = *node.place.addresses.iter().find(family).ok_or(NetworkError::Family(*ip))?;
             // The node's address is the pod's gateway, so it is added to the node's end of every pod link.
-            node.links.address(there, gateway, host_bits(gateway)).await?;
-            node.links.route(alone(*ip)?, there, None).await?;
+            node.links.address(pod_index, gateway, host_bits(gateway)).await?;
+            node.links.route(alone(*ip)?, pod_index, None).await?;
             links.address(eth0, *ip, host_bits(*ip)).await?;
             links.route(alone(gateway)?, eth0, None).await?;
             links.route(everything(*ip), eth0, Some(gateway)).await?;

@@ -36,7 +36,7 @@ use crate::{
     process,
     program::program,
     sandbox::Place,
-    server::{self, Ended, EndedIn, Served},
+    server::{self, Ended, PodTermination, Served},
     service_links,
     serving::{self, Listen},
     upload::Uploads,
@@ -50,7 +50,7 @@ type Key = (String, String);
 
 /// A pod that is connected to the network.
 #[derive(Debug)]
-struct Joined {
+struct ConnectedPod {
     uid: String,
     /// The pod's hostname.
     host: String,
@@ -73,7 +73,7 @@ struct Joined {
     default_server: Option<Value>,
 }
 
-impl Joined {
+impl ConnectedPod {
     /// Opens the ports that its probes and these Services need, if the pod declares none.
     fn open_undeclared_ports(&mut self, services: &[Value]) {
         if let Some(spec) = &self.default_server
@@ -124,17 +124,17 @@ impl Running {
 
 /// The pods that are connected to the network, and the address of their DNS server.
 #[derive(Clone)]
-pub struct Pods(Arc<Known>);
+pub struct Pods(Arc<PodsState>);
 
-struct Known {
+struct PodsState {
     local: Local,
-    joined: RwLock<HashMap<Key, Joined>>,
+    joined: RwLock<HashMap<Key, ConnectedPod>>,
     resolver: OnceLock<IpAddr>,
     choices: AtomicUsize,
     /// Notified whenever a container starts.
     begun: watch::Sender<()>,
-    exits: mpsc::UnboundedSender<EndedIn>,
-    exited: Mutex<mpsc::UnboundedReceiver<EndedIn>>,
+    exits: mpsc::UnboundedSender<PodTermination>,
+    exited: Mutex<mpsc::UnboundedReceiver<PodTermination>>,
     /// The logs of pods that have terminated but are not deleted yet.
     ended: RwLock<HashMap<Key, Arc<Log>>>,
 }
@@ -143,7 +143,7 @@ impl Pods {
     /// Creates an empty set of pods for the API server behind `local`.
     pub fn new(local: Local) -> Self {
         let (exits, exited) = mpsc::unbounded_channel();
-        Self(Arc::new(Known {
+        Self(Arc::new(PodsState {
             local,
             joined: RwLock::default(),
             resolver: OnceLock::new(),
@@ -160,7 +160,7 @@ impl Pods {
         &self.0.local
     }
 
-    fn of<T>(&self, namespace: &str, name: &str, what: impl FnOnce(&Joined) -> T) -> Option<T> {
+    fn of<T>(&self, namespace: &str, name: &str, what: impl FnOnce(&ConnectedPod) -> T) -> Option<T> {
         let pods = self.0.joined.read();
         pods.get(&(namespace.to_owned(), name.to_owned())).map(what)
     }
@@ -204,7 +204,7 @@ impl Pods {
     }
 
     /// Waits until the container runs, and returns the network namespace of its node and the pod's address.
-    pub(crate) async fn reached(
+    pub(crate) async fn running_target(
         &self,
         (namespace, name): (&str, &str),
         container: &str,
@@ -274,7 +274,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
         let listed: Vec<Value> = listed.iter().map(|pod| parse(&pod.body)).collect();
         follower.keep_only(&listed).await;
         for pod in &listed {
-            follower.see(pod).await;
+            follower.sync_pod(pod).await;
         }
         loop {
             let batch = tokio::select! {
@@ -283,7 +283,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
                 batch = services.next_batch() => {
                     let Ok(events) = batch else { break };
                     for event in events {
-                        follower.see_service(&parse(&event.object.body));
+                        follower.sync_service(&parse(&event.object.body));
                     }
                     continue;
                 }
@@ -294,7 +294,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
                 let pod = parse(&event.object.body);
                 match event.ty {
                     EventType::Deleted => follower.forget(&key(&pod)).await,
-                    _ => follower.see(&pod).await,
+                    _ => follower.sync_pod(&pod).await,
                 }
             }
         }
@@ -333,11 +333,11 @@ struct Follower<'a> {
 
 impl Follower<'_> {
     async fn keep_only(&self, listed: &[Value]) {
-        let there: Vec<Key> = self.pods.0.joined.read().keys().cloned().collect();
-        for gone in there.iter().filter(|there| !listed.iter().any(|pod| key(pod) == **there)) {
+        let connected: Vec<Key> = self.pods.0.joined.read().keys().cloned().collect();
+        for gone in connected.iter().filter(|connected| !listed.iter().any(|pod| key(pod) == **connected)) {
             self.forget(gone).await;
         }
-        self.pods.0.ended.write().retain(|there, _| listed.iter().any(|pod| key(pod) == *there));
+        self.pods.0.ended.write().retain(|connected, _| listed.iter().any(|pod| key(pod) == *connected));
     }
 
     /// Removes the network and the log of a deleted pod.
@@ -346,7 +346,7 @@ impl Follower<'_> {
         self.pods.0.ended.write().remove(key);
     }
 
-    fn see_service(&self, service: &Value) {
+    fn sync_service(&self, service: &Value) {
         let mut pods = self.pods.0.joined.write();
         for (_, pod) in pods.iter_mut().filter(|(key, _)| key.0 == meta(service, "namespace")) {
             pod.open_undeclared_ports(std::slice::from_ref(service));
@@ -363,10 +363,10 @@ impl Follower<'_> {
         services.iter().flat_map(service_links::variables).collect()
     }
 
-    async fn see(&self, pod: &Value) {
+    async fn sync_pod(&self, pod: &Value) {
         let (key, addresses) = (key(pod), addresses(pod));
         let ended = matches!(text(pod, "/status/phase"), "Succeeded" | "Failed");
-        let same = |joined: &Joined| joined.uid == meta(pod, "uid") && joined.addresses == addresses;
+        let same = |joined: &ConnectedPod| joined.uid == meta(pod, "uid") && joined.addresses == addresses;
         if !ended && self.pods.0.joined.read().get(&key).is_some_and(same) {
             return self.run(&key, pod);
         }
@@ -398,7 +398,7 @@ impl Follower<'_> {
         key: &Key,
         pod: &Value,
         addresses: Vec<IpAddr>,
-    ) -> Result<Option<Joined>, crate::NetworkError> {
+    ) -> Result<Option<ConnectedPod>, crate::NetworkError> {
         let node = text(pod, "/spec/nodeName");
         let on_node = pod.pointer("/spec/hostNetwork").and_then(Value::as_bool).unwrap_or_default();
         let (link, namespace) = if on_node {
@@ -415,7 +415,7 @@ impl Follower<'_> {
         let own = Some(text(pod, "/spec/hostname")).filter(|own| !own.is_empty()).unwrap_or(&key.1);
         let host = if on_node { text(pod, "/spec/nodeName") } else { own }.to_owned();
         let service_links = self.service_links(pod);
-        Ok(Some(Joined {
+        Ok(Some(ConnectedPod {
             uid: meta(pod, "uid").to_owned(),
             host,
             addresses,

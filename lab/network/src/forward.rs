@@ -30,7 +30,7 @@ use tokio::{
 
 use crate::{
     namespace::Namespace,
-    parameters::{Parameters, refuse},
+    parameters::{Parameters, error_response},
     spdy::{Outgoing, SPDY, Session, Stream, switching},
 };
 
@@ -41,7 +41,7 @@ const CHUNK: usize = 32 * 1024;
 /// The maximum number of ports in one request.
 const PORTS: usize = 100;
 /// The number of frames that a channel buffers.
-const WAITING: usize = 8;
+const CHANNEL_CAPACITY: usize = 8;
 
 /// Upgrades the request's connection and serves it.
 pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Parameters) -> Response {
@@ -55,10 +55,10 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
     }
     let ports = match ports(query) {
         Ok(ports) => ports,
-        Err(why) => return refuse(StatusCode::BAD_REQUEST, &why),
+        Err(why) => return error_response(StatusCode::BAD_REQUEST, &why),
     };
     let Ok(upgrade) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
-        return refuse(
+        return error_response(
             StatusCode::BAD_REQUEST,
             "port forwarding requires an upgrade to WebSocket or SPDY/3.1",
         );
@@ -74,8 +74,8 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
         Some(false) if !ports.is_empty() => {
             upgrade.on_upgrade(move |socket| channels(socket, namespace, ports)).into_response()
         }
-        Some(false) => refuse(StatusCode::BAD_REQUEST, "query parameter \"ports\" is required"),
-        None => refuse(
+        Some(false) => error_response(StatusCode::BAD_REQUEST, "query parameter \"ports\" is required"),
+        None => error_response(
             StatusCode::BAD_REQUEST,
             &format!("unsupported WebSocket subprotocol; supported: {TUNNEL}, {}", CHANNELS.join(", ")),
         ),
@@ -109,7 +109,7 @@ fn over_spdy(mut request: Request, namespace: Namespace) -> Response {
 async fn tunnel(socket: WebSocket, stream: DuplexStream) {
     let (mut to, mut from) = socket.split();
     let (mut reader, mut writer) = tokio::io::split(stream);
-    let there = async {
+    let to_pod = async {
         while let Some(Ok(message)) = from.next().await {
             match message {
                 Message::Binary(bytes) if writer.write_all(&bytes).await.is_err() => break,
@@ -129,7 +129,7 @@ async fn tunnel(socket: WebSocket, stream: DuplexStream) {
         let _ = to.send(Message::Close(None)).await;
     };
     // The session ends when the client disconnects. Wait for both directions, so that its remaining output is sent.
-    tokio::join!(there, back);
+    tokio::join!(to_pod, back);
 }
 
 /// The two streams of a connection, held until both are open.
@@ -173,7 +173,7 @@ async fn connect(namespace: Namespace, error: Outgoing, data: Stream) {
     let port = data.header("port").unwrap_or_default().to_owned();
     let Stream { incoming, outgoing, .. } = data;
     let done = match port.parse() {
-        Ok(port) => carry(&namespace, port, incoming, &outgoing).await,
+        Ok(port) => relay(&namespace, port, incoming, &outgoing).await,
         Err(_) => Err(io::Error::other("invalid port")),
     };
     if let Err(why) = done {
@@ -195,14 +195,14 @@ impl Sink for Outgoing {
 }
 
 /// Relays bytes between a client and a pod's port until the pod closes its side.
-async fn carry(
+async fn relay(
     namespace: &Namespace,
     port: u16,
     mut incoming: mpsc::Receiver<Vec<u8>>,
     outgoing: &impl Sink,
 ) -> io::Result<()> {
     let (mut from, mut to) = dial(namespace, port).await?.into_split();
-    let there = async {
+    let to_pod = async {
         while let Some(bytes) = incoming.recv().await {
             if to.write_all(&bytes).await.is_err() {
                 break;
@@ -221,7 +221,7 @@ async fn carry(
         }
     };
     tokio::select! {
-        () = there => Ok(()),
+        () = to_pod => Ok(()),
         done = back => done,
     }
 }
@@ -258,11 +258,11 @@ impl Sink for Channel {
 /// Forwards the ports over WebSocket channels. Each port has a data and an error channel, and the first message on both is the port.
 async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
     let (mut to, mut from) = socket.split();
-    let (out, mut queue) = mpsc::channel::<Message>(WAITING);
+    let (out, mut queue) = mpsc::channel::<Message>(CHANNEL_CAPACITY);
     let mut readers = Vec::new();
     let mut connections = JoinSet::new();
     for (place, port) in (0u8..).zip(ports) {
-        let (reader, incoming) = mpsc::channel(WAITING);
+        let (reader, incoming) = mpsc::channel(CHANNEL_CAPACITY);
         readers.push(reader);
         let (namespace, out) = (namespace.clone(), out.clone());
         connections.spawn(async move {
@@ -271,13 +271,13 @@ async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
             for channel in [&data, &error] {
                 channel.send(port.to_le_bytes().to_vec()).await;
             }
-            if let Err(why) = carry(&namespace, port, incoming, &data).await {
+            if let Err(why) = relay(&namespace, port, incoming, &data).await {
                 error.send(format!("error forwarding port {port} to pod: {why}").into_bytes()).await;
             }
         });
     }
     drop(out);
-    let heard = async {
+    let receiving = async {
         while let Some(Ok(message)) = from.next().await {
             match message {
                 Message::Binary(bytes) => {
@@ -293,7 +293,7 @@ async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
             }
         }
     };
-    let said = async {
+    let sending = async {
         while let Some(message) = queue.recv().await {
             if to.send(message).await.is_err() {
                 return;
@@ -302,8 +302,8 @@ async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
         let _ = to.send(Message::Close(None)).await;
     };
     tokio::select! {
-        () = heard => {}
-        () = said => {}
+        () = receiving => {}
+        () = sending => {}
     }
 }
 

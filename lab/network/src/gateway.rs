@@ -20,7 +20,7 @@ impl Fabric {
         let mut tasks = JoinSet::new();
         for (node, namespace) in self.nodes() {
             match listen(&namespace, server.port()) {
-                Ok(listener) => drop(tasks.spawn(pass_on(listener, server))),
+                Ok(listener) => drop(tasks.spawn(forward_connections(listener, server))),
                 Err(error) => {
                     tracing::warn!(node, %error, "failed to expose the API server on the node");
                 }
@@ -36,7 +36,7 @@ fn listen(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
     TcpListener::from_std(listener)
 }
 
-async fn pass_on(listener: TcpListener, server: SocketAddr) {
+async fn forward_connections(listener: TcpListener, server: SocketAddr) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {

@@ -13,9 +13,9 @@ const MACHINE_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 
 const NODES_V4: u8 = 24;
 const NODES_V6: u8 = 64;
 /// With more nodes, their addresses would collide with the host's.
-const MOST_NODES: usize = 30;
+const MAX_NODES: usize = 30;
 /// The maximum length of a namespace's name. It leaves some room below the limit for a file name.
-const LONGEST: usize = 200;
+const MAX_NAME_LENGTH: usize = 200;
 
 /// A node and its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) fn pod_namespace(id: &str, number: u64, namespace: &str, name: &str) 
 }
 
 fn cut(mut name: String) -> String {
-    name.truncate(LONGEST);
+    name.truncate(MAX_NAME_LENGTH);
     name
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn needed(nodes: &[NodePlace], services: &[IpNet]) -> Vec<IpNet> {
 pub(crate) fn check(nodes: &[NodePlace]) -> Result<(), NetworkError> {
     match nodes.len() {
         0 => Err(NetworkError::NoNodes),
-        asked if asked > MOST_NODES => Err(NetworkError::TooManyNodes { asked, most: MOST_NODES }),
+        asked if asked > MAX_NODES => Err(NetworkError::TooManyNodes { asked, most: MAX_NODES }),
         _ => Ok(()),
     }
 }

@@ -12,21 +12,21 @@ use std::{
 use crate::{error::NetworkError, layout, links::Links, namespace};
 
 /// The directory of the lock files.
-pub(crate) const MARKS: &str = "/run/service-controller-manager-lab";
+pub(crate) const LOCK_DIRECTORY: &str = "/run/service-controller-manager-lab";
 
 /// The lock file of this lab. Dropping it removes the file.
 #[derive(Debug)]
-pub(crate) struct Mark {
+pub(crate) struct LockFile {
     path: PathBuf,
     _locked: File,
 }
 
-impl Mark {
+impl LockFile {
     /// Marks the lab with this ID as running.
     pub(crate) fn set(id: &str) -> Result<Self, NetworkError> {
-        let path = Path::new(MARKS).join(id);
+        let path = Path::new(LOCK_DIRECTORY).join(id);
         let locked = || -> io::Result<File> {
-            fs::create_dir_all(MARKS)?;
+            fs::create_dir_all(LOCK_DIRECTORY)?;
             let file = File::create(&path)?;
             file.lock()?;
             Ok(file)
@@ -38,7 +38,7 @@ impl Mark {
     }
 }
 
-impl Drop for Mark {
+impl Drop for LockFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -46,7 +46,7 @@ impl Drop for Mark {
 
 /// Removes the networks of labs that did not exit cleanly.
 pub(crate) async fn remove(links: &Links) {
-    for entry in fs::read_dir(MARKS).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(LOCK_DIRECTORY).into_iter().flatten().flatten() {
         let id = entry.file_name().to_string_lossy().into_owned();
         let free = File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok());
         if !free {

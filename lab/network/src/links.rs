@@ -85,8 +85,8 @@ impl Links {
         if let Some(bridge) = bridge {
             message = message.controller(bridge);
         }
-        let made = self.handle.link().add(message.build()).execute().await;
-        made.map_err(failed(format!("link {name} to {}", other.name())))?;
+        let created = self.handle.link().add(message.build()).execute().await;
+        created.map_err(failed(format!("link {name} to {}", other.name())))?;
         self.index(name).await
     }
 

@@ -34,7 +34,7 @@ impl Namespace {
         fs::create_dir_all(NAMES).map_err(failed)?;
         File::create_new(&path).map_err(failed)?;
         // Use a separate thread, so that all other threads stay in their namespace.
-        let made = thread::scope(|scope| {
+        let created = thread::scope(|scope| {
             let path = path.as_path();
             join(scope.spawn(move || -> io::Result<()> {
                 unshare(CloneFlags::CLONE_NEWNET)?;
@@ -43,7 +43,7 @@ impl Namespace {
                 Ok(())
             }))
         });
-        let opened = made.and_then(|()| File::open(&path));
+        let opened = created.and_then(|()| File::open(&path));
         match opened {
             Ok(file) => Ok(Self { name: name.into(), file: Arc::new(file) }),
             Err(source) => {

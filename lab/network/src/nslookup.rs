@@ -14,7 +14,7 @@ use hickory_proto::{
 /// The program name that selects this emulation.
 pub const NAME: &str = "nslookup";
 const PORT: u16 = 53;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const DATAGRAM: usize = 4096;
 
 /// Looks up the name in the arguments and returns the output.
@@ -87,9 +87,9 @@ impl Resolver {
 fn look_up(server: IpAddr, name: &str) -> Result<String, String> {
     let mut text = String::new();
     for kind in [RecordType::A, RecordType::AAAA] {
-        let answer = ask(server, name, kind).map_err(|error| error.to_string())?;
+        let answer = send_query(server, name, kind).map_err(|error| error.to_string())?;
         match answer.metadata.response_code {
-            ResponseCode::NoError => text += &shown(&answer.answers),
+            ResponseCode::NoError => text += &format_records(&answer.answers),
             code => return Err(words(code)),
         }
     }
@@ -104,14 +104,14 @@ fn words(code: ResponseCode) -> String {
     }
 }
 
-fn ask(server: IpAddr, name: &str, kind: RecordType) -> io::Result<Message> {
+fn send_query(server: IpAddr, name: &str, kind: RecordType) -> io::Result<Message> {
     let mut request = Message::query();
     request.metadata.recursion_desired = true;
     let whole = format!("{}.", name.trim_end_matches('.'));
     request.add_query(Query::query(Name::from_ascii(whole).map_err(io::Error::other)?, kind));
     let any: IpAddr = if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
     let socket = UdpSocket::bind((any, 0))?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect((server, PORT))?;
     socket.send(&request.to_vec().map_err(io::Error::other)?)?;
     let mut buffer = [0; DATAGRAM];
@@ -119,7 +119,7 @@ fn ask(server: IpAddr, name: &str, kind: RecordType) -> io::Result<Message> {
     Message::from_vec(&buffer[..length]).map_err(io::Error::other)
 }
 
-fn shown(records: &[Record]) -> String {
+fn format_records(records: &[Record]) -> String {
     let bare = |name: &Name| name.to_ascii().trim_end_matches('.').to_owned();
     let line = |record: &Record| {
         let name = bare(&record.name);
@@ -163,7 +163,7 @@ mod tests {
             Record::from_rdata(name, 5, RData::from(IpAddr::from([10, 0, 0, 1]))),
         ];
         assert_eq!(
-            shown(&records),
+            format_records(&records),
             "registry.demo.svc.cluster.local\tcanonical name = ghcr.io\nName:\tregistry.demo.svc.cluster.local\nAddress: 10.0.0.1\n"
         );
     }

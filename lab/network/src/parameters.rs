@@ -6,7 +6,7 @@ use axum::{
 };
 
 /// Returns an error response with a `Status` body, as Kubernetes clients expect.
-pub(crate) fn refuse(code: StatusCode, message: &str) -> Response {
+pub(crate) fn error_response(code: StatusCode, message: &str) -> Response {
     let reason = if code == StatusCode::SERVICE_UNAVAILABLE { "ServiceUnavailable" } else { "BadRequest" };
     let status = serde_json::json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": message, "reason": reason, "code": code.as_u16()});

@@ -50,23 +50,23 @@ impl Pods {
         probe: &Value,
     ) -> Result<(), String> {
         let seconds = probe.get("timeoutSeconds").and_then(Value::as_u64).unwrap_or(1).max(1);
-        let patience = Duration::from_secs(seconds);
+        let time_limit = Duration::from_secs(seconds);
         let of = container.get("name").and_then(Value::as_str).unwrap_or_default();
-        let reached = timeout(patience, self.reached((namespace, name), of)).await;
-        let (node, ip) = reached.ok().flatten().ok_or("the container is not running")?;
+        let running_target = timeout(time_limit, self.running_target((namespace, name), of)).await;
+        let (node, ip) = running_target.ok().flatten().ok_or("the container is not running")?;
         if let Some(command) = probe.pointer("/exec/command").and_then(Value::as_array) {
             let command: Vec<&str> = command.iter().filter_map(Value::as_str).collect();
             let place = self.place(namespace, name, of).ok_or("the container is not running")?;
-            return execute(place, &command, patience).await;
+            return execute(place, &command, time_limit).await;
         }
         let from = From { node, ip };
         if let Some(get) = probe.get("httpGet") {
-            http(&from, get, container, patience).await
+            http(&from, get, container, time_limit).await
         } else if let Some(socket) = probe.get("tcpSocket") {
             let to = address(&from, socket, container)?;
-            dial(&from.node, to, patience).await.map(|_| ())
+            dial(&from.node, to, time_limit).await.map(|_| ())
         } else if let Some(asked) = probe.get("grpc") {
-            grpc(&from, asked, patience).await
+            grpc(&from, asked, time_limit).await
         } else {
             Err("missing probe handler".to_owned())
         }
@@ -86,10 +86,10 @@ fn address(from: &From, handler: &Value, container: &Value) -> Result<SocketAddr
     Ok(SocketAddr::new(ip, port))
 }
 
-async fn dial(node: &Namespace, to: SocketAddr, patience: Duration) -> Result<TcpStream, String> {
+async fn dial(node: &Namespace, to: SocketAddr, time_limit: Duration) -> Result<TcpStream, String> {
     let node = node.clone();
     let dialed = tokio::task::spawn_blocking(move || {
-        node.within(|| std::net::TcpStream::connect_timeout(&to, patience))
+        node.within(|| std::net::TcpStream::connect_timeout(&to, time_limit))
     });
     let ready = |stream: std::net::TcpStream| {
         stream.set_nonblocking(true)?;
@@ -104,7 +104,7 @@ async fn dial(node: &Namespace, to: SocketAddr, patience: Duration) -> Result<Tc
     })
 }
 
-async fn http(from: &From, get: &Value, container: &Value, patience: Duration) -> Result<(), String> {
+async fn http(from: &From, get: &Value, container: &Value, time_limit: Duration) -> Result<(), String> {
     let to = address(from, get, container)?;
     let path = get.get("path").and_then(Value::as_str).filter(|path| !path.is_empty()).unwrap_or("/");
     let slash = if path.starts_with('/') { "" } else { "/" };
@@ -126,7 +126,7 @@ async fn http(from: &From, get: &Value, container: &Value, patience: Duration) -
         }
     }
     let asked = async {
-        let stream = dial(&from.node, to, patience).await.map_err(|why| format!("{url}: {why}"))?;
+        let stream = dial(&from.node, to, time_limit).await.map_err(|why| format!("{url}: {why}"))?;
         let stream =
             tls::connection(stream, to.ip(), secure).await.map_err(|error| format!("{url}: {error}"))?;
         let shaken = http1::handshake(TokioIo::new(stream)).await;
@@ -138,7 +138,7 @@ async fn http(from: &From, get: &Value, container: &Value, patience: Duration) -
     };
     let late =
         |_| format!("{url}: context deadline exceeded (Client.Timeout exceeded while awaiting headers)");
-    let code = timeout(patience, asked).await.map_err(late)??.status();
+    let code = timeout(time_limit, asked).await.map_err(late)??.status();
     if code.is_success() || code.is_redirection() {
         return Ok(());
     }
@@ -146,7 +146,7 @@ async fn http(from: &From, get: &Value, container: &Value, patience: Duration) -
 }
 
 /// Runs a probe with the gRPC health checking protocol.
-async fn grpc(from: &From, asked: &Value, patience: Duration) -> Result<(), String> {
+async fn grpc(from: &From, asked: &Value, time_limit: Duration) -> Result<(), String> {
     let port = asked.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
     let to = SocketAddr::new(from.ip, port.unwrap_or_default());
     let service = asked.get("service").and_then(Value::as_str).unwrap_or_default();
@@ -154,18 +154,18 @@ async fn grpc(from: &From, asked: &Value, patience: Duration) -> Result<(), Stri
         format!(
             "timeout: failed to connect service {:?} within {}s: context deadline exceeded",
             to.to_string(),
-            patience.as_secs()
+            time_limit.as_secs()
         )
     };
-    match timeout(patience, health(&from.node, to, service, patience)).await.map_err(late)? {
+    match timeout(time_limit, health(&from.node, to, service, time_limit)).await.map_err(late)? {
         Ok(SERVING) => Ok(()),
         Ok(_) => Err("service unhealthy (responded with \"NOT_SERVING\")".to_owned()),
         Err(why) => Err(why),
     }
 }
 
-async fn health(node: &Namespace, to: SocketAddr, service: &str, patience: Duration) -> Result<u8, String> {
-    let stream = dial(node, to, patience).await?;
+async fn health(node: &Namespace, to: SocketAddr, service: &str, time_limit: Duration) -> Result<u8, String> {
+    let stream = dial(node, to, time_limit).await?;
     let failed = |error: hyper::Error| format!("error: health rpc failed: {error}");
     let (mut sender, connection) =
         http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.map_err(failed)?;
@@ -181,7 +181,7 @@ async fn health(node: &Namespace, to: SocketAddr, service: &str, patience: Durat
     let response = sender.send_request(request).await.map_err(failed)?;
     let read = Limited::new(response.into_body(), OUTPUT).collect().await;
     let read = read.map_err(|error| format!("error: health rpc failed: {error}"))?.to_bytes();
-    Ok(health_answer(&read))
+    Ok(health_response(&read))
 }
 
 /// Encodes a gRPC message, prefixed with a flag and its length, whose field 1 is the service name.
@@ -194,7 +194,7 @@ fn health_request(service: &str) -> Vec<u8> {
 }
 
 /// Returns the status in field 1 of a response, or 0 if it has none.
-fn health_answer(bytes: &[u8]) -> u8 {
+fn health_response(bytes: &[u8]) -> u8 {
     match bytes {
         [0, _, _, _, _, 0x08, state, ..] => *state,
         _ => 0,
@@ -202,7 +202,7 @@ fn health_answer(bytes: &[u8]) -> u8 {
 }
 
 /// Runs a command in the pod.
-async fn execute(place: Place, command: &[&str], patience: Duration) -> Result<(), String> {
+async fn execute(place: Place, command: &[&str], time_limit: Duration) -> Result<(), String> {
     let Some((program, arguments)) = command.split_first() else {
         return Err("the probe has no command".to_owned());
     };
@@ -211,10 +211,12 @@ async fn execute(place: Place, command: &[&str], patience: Duration) -> Result<(
     start.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
     let child =
         sandbox::spawn(place, start).await.map_err(|error| format!("command not started: {error}"))?;
-    match timeout(patience, child.wait_with_output()).await {
-        Err(_) => {
-            Err(format!("command timed out: {:?} timed out after {}s", command.join(" "), patience.as_secs()))
-        }
+    match timeout(time_limit, child.wait_with_output()).await {
+        Err(_) => Err(format!(
+            "command timed out: {:?} timed out after {}s",
+            command.join(" "),
+            time_limit.as_secs()
+        )),
         Ok(Err(error)) => Err(error.to_string()),
         Ok(Ok(output)) if output.status.success() => Ok(()),
         Ok(Ok(output)) => {
@@ -233,8 +235,8 @@ mod tests {
     fn grpc_health_messages_are_encoded_and_decoded() {
         assert_eq!(health_request(""), [0, 0, 0, 0, 0]);
         assert_eq!(health_request("ab"), [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
-        assert_eq!(health_answer(&[0, 0, 0, 0, 2, 0x08, 1]), SERVING);
-        assert_eq!(health_answer(&[0, 0, 0, 0, 2, 0x08, 2]), 2);
-        assert_eq!(health_answer(&[0, 0, 0, 0, 0]), 0);
+        assert_eq!(health_response(&[0, 0, 0, 0, 2, 0x08, 1]), SERVING);
+        assert_eq!(health_response(&[0, 0, 0, 0, 2, 0x08, 2]), 2);
+        assert_eq!(health_response(&[0, 0, 0, 0, 0]), 0);
     }
 }

@@ -20,7 +20,7 @@ const CHUNK: usize = 16 * 1024;
 /// The exit code that the kubelet reports for a command that cannot be started.
 pub(crate) const NOT_STARTED: i64 = 128;
 /// How often storage usage is checked.
-const LOOK: Duration = Duration::from_secs(1);
+const STORAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the command and reports how it terminated.
 pub(crate) async fn run(of: Served, program: Program) {
@@ -30,8 +30,8 @@ pub(crate) async fn run(of: Served, program: Program) {
     let ended = match sandbox::spawn(of.place.clone(), command).await {
         Ok(child) => {
             tokio::select! {
-                code = attend(child, &of.place.sandbox, &of.log) => of.ended(code),
-                message = outgrown(&of.place.sandbox, program.limit) => Ended::Evicted(message),
+                code = log_until_exit(child, &of.place.sandbox, &of.log) => of.ended(code),
+                message = wait_for_storage_limit(&of.place.sandbox, program.limit) => Ended::Evicted(message),
             }
         }
         Err(error) => {
@@ -40,11 +40,11 @@ pub(crate) async fn run(of: Served, program: Program) {
         }
     };
     of.place.sandbox.stop();
-    of.tell(ended);
+    of.report_termination(ended);
 }
 
 /// Writes the command's output to the log until it exits, and returns its exit code.
-async fn attend(mut child: Child, sandbox: &Sandbox, log: &Log) -> i64 {
+async fn log_until_exit(mut child: Child, sandbox: &Sandbox, log: &Log) -> i64 {
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let exited = async {
         let status = child.wait().await;
@@ -52,11 +52,11 @@ async fn attend(mut child: Child, sandbox: &Sandbox, log: &Log) -> i64 {
         sandbox.stop();
         status
     };
-    let (status, (), ()) = tokio::join!(exited, note(stdout, log), note(stderr, log));
+    let (status, (), ()) = tokio::join!(exited, log_output(stdout, log), log_output(stderr, log));
     status.map_or(NOT_STARTED, |status| exec::code(status).into())
 }
 
-async fn note(from: Option<impl AsyncRead + Unpin>, log: &Log) {
+async fn log_output(from: Option<impl AsyncRead + Unpin>, log: &Log) {
     let Some(mut from) = from else { return };
     let (mut lines, mut buffer) = (Lines::default(), vec![0; CHUNK]);
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
@@ -89,12 +89,12 @@ impl Lines {
 }
 
 /// Waits until storage usage exceeds the limit, and returns the kubelet's eviction message.
-async fn outgrown(sandbox: &Sandbox, limit: Option<Limit>) -> String {
+async fn wait_for_storage_limit(sandbox: &Sandbox, limit: Option<Limit>) -> String {
     let Some(limit) = limit else { return std::future::pending().await };
-    let mut looks = interval(LOOK);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut checks = interval(STORAGE_CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        checks.tick().await;
         if sandbox.used_bytes().is_some_and(|used| used > u128::from(limit.bytes)) {
             return limit.exceeded();
         }

@@ -52,7 +52,7 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
             }
             let own = words.first().is_some_and(|word| matches!(word.as_str(), "/agnhost" | agnhost::NAME));
             // The other subcommands are servers, which the lab runs itself.
-            if own && !words.get(1).is_some_and(|word| agnhost::ends_by_itself(word)) {
+            if own && !words.get(1).is_some_and(|word| agnhost::runs_to_completion(word)) {
                 return None;
             }
             if own {

@@ -20,13 +20,13 @@ use service_lab_apiserver::{
 };
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::{parameters::refuse, tls};
+use crate::{parameters::error_response, tls};
 
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 /// The timeout for connecting to a pod.
 const CONNECT: Duration = Duration::from_secs(30);
 /// The hop-by-hop headers (RFC 9110, section 7.6.1), and those that are meant for the API server.
-const NOT_PASSED_ON: [HeaderName; 8] = [
+const DROPPED_HEADERS: [HeaderName; 8] = [
     header::AUTHORIZATION,
     header::CONNECTION,
     header::HOST,
@@ -42,28 +42,35 @@ pub(crate) type Target = (IpAddr, u16);
 
 /// The reason why a request has no target.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Nowhere {
+pub(crate) enum TargetError {
     /// The request is invalid.
-    Wrong(String),
+    Invalid(String),
     /// The Service has no such port or no ready endpoint.
-    Nobody(String),
+    NoEndpoint(String),
 }
 
 /// Returns the target of a request. `choice` is an arbitrary number that selects one of a Service's endpoints.
-pub(crate) fn target(local: &Local, asked: &PodRequest<'_>, choice: usize) -> Result<Target, Nowhere> {
-    match asked.whose {
-        Whose::Pod => of_pod(&local.get(PODS, asked.namespace, asked.name).unwrap_or_default(), asked.port),
+pub(crate) fn target(
+    local: &Local,
+    pod_request: &PodRequest<'_>,
+    choice: usize,
+) -> Result<Target, TargetError> {
+    match pod_request.whose {
+        Whose::Pod => of_pod(
+            &local.get(PODS, pod_request.namespace, pod_request.name).unwrap_or_default(),
+            pod_request.port,
+        ),
         Whose::Service => {
-            let service = local.get(SERVICES, asked.namespace, asked.name).unwrap_or_default();
-            let slices = local.list(SLICES, Some(asked.namespace));
-            of_service(&service, asked.name, &slices, asked.port, choice)
+            let service = local.get(SERVICES, pod_request.namespace, pod_request.name).unwrap_or_default();
+            let slices = local.list(SLICES, Some(pod_request.namespace));
+            of_service(&service, pod_request.name, &slices, pod_request.port, choice)
         }
     }
 }
 
-fn of_pod(pod: &Value, port: &str) -> Result<Target, Nowhere> {
+fn of_pod(pod: &Value, port: &str) -> Result<Target, TargetError> {
     let ip = pod.pointer("/status/podIP").and_then(Value::as_str).and_then(|ip| ip.parse().ok());
-    let ip = ip.ok_or_else(|| Nowhere::Wrong("address not allowed".to_owned()))?;
+    let ip = ip.ok_or_else(|| TargetError::Invalid("address not allowed".to_owned()))?;
     let first = || {
         let containers = pod.pointer("/spec/containers").and_then(Value::as_array).into_iter().flatten();
         let mut ports =
@@ -74,7 +81,7 @@ fn of_pod(pod: &Value, port: &str) -> Result<Target, Nowhere> {
         "" => first().unwrap_or(80),
         port => port
             .parse()
-            .map_err(|_| Nowhere::Wrong(format!("invalid pod port {port:?}: must be a number")))?,
+            .map_err(|_| TargetError::Invalid(format!("invalid pod port {port:?}: must be a number")))?,
     };
     Ok((ip, port))
 }
@@ -86,14 +93,14 @@ fn of_service(
     slices: &[Value],
     port: &str,
     choice: usize,
-) -> Result<Target, Nowhere> {
+) -> Result<Target, TargetError> {
     let name_of = |port: &Value| port["name"].as_str().unwrap_or_default().to_owned();
     let wanted = match port.parse::<u64>() {
         Ok(number) => {
             let mut ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
             let found = ports.find(|of| of["port"] == number).map(name_of);
             found.ok_or_else(|| {
-                Nowhere::Nobody(format!("no service port {number} found for service {name:?}"))
+                TargetError::NoEndpoint(format!("no service port {number} found for service {name:?}"))
             })?
         }
         Err(_) => port.to_owned(),
@@ -112,22 +119,22 @@ fn of_service(
         all.extend(addresses.map(|ip: IpAddr| (ip, number)));
     }
     match all.len() {
-        0 => Err(Nowhere::Nobody(format!("no endpoints available for service {name:?}"))),
+        0 => Err(TargetError::NoEndpoint(format!("no endpoints available for service {name:?}"))),
         count => Ok(all[choice % count]),
     }
 }
 
 /// Forwards the request, over TLS if `secure` is set, and returns the response.
-pub(crate) async fn pass_on(
+pub(crate) async fn forward_request(
     request: Request,
-    to: Result<Target, Nowhere>,
+    to: Result<Target, TargetError>,
     secure: bool,
     rest: &str,
 ) -> Response {
     let (ip, port) = match to {
         Ok(to) => to,
-        Err(Nowhere::Wrong(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
-        Err(Nowhere::Nobody(why)) => return refuse(StatusCode::SERVICE_UNAVAILABLE, &why),
+        Err(TargetError::Invalid(why)) => return error_response(StatusCode::BAD_REQUEST, &why),
+        Err(TargetError::NoEndpoint(why)) => return error_response(StatusCode::SERVICE_UNAVAILABLE, &why),
     };
     let (parts, body) = request.into_parts();
     // Without a trailing slash, the relative links in a page would resolve to the wrong path.
@@ -136,13 +143,15 @@ pub(crate) async fn pass_on(
         let to = [(header::LOCATION, format!("{}/{query}", parts.uri.path()))];
         return (StatusCode::MOVED_PERMANENTLY, to).into_response();
     }
-    match ask(parts, body, (ip, port, secure), rest).await {
+    match exchange(parts, body, (ip, port, secure), rest).await {
         Ok(response) => response,
-        Err(why) => refuse(StatusCode::SERVICE_UNAVAILABLE, &format!("error trying to reach service: {why}")),
+        Err(why) => {
+            error_response(StatusCode::SERVICE_UNAVAILABLE, &format!("error trying to reach service: {why}"))
+        }
     }
 }
 
-async fn ask(
+async fn exchange(
     parts: Parts,
     body: Body,
     (ip, port, secure): (IpAddr, u16, bool),
@@ -151,7 +160,7 @@ async fn ask(
     let host = std::net::SocketAddr::from((ip, port)).to_string();
     let connected = timeout(CONNECT, TcpStream::connect((ip, port))).await;
     let stream = connected.map_err(|_| format!("dial tcp {host}: i/o timeout"))?;
-    let stream = stream.map_err(|error| format!("dial tcp {host}: connect: {}", in_words(&error)))?;
+    let stream = stream.map_err(|error| format!("dial tcp {host}: connect: {}", describe_error(&error)))?;
     let stream = timeout(CONNECT, tls::connection(stream, ip, secure)).await;
     let stream = stream.map_err(|_| format!("dial tcp {host}: TLS handshake timeout"))??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
@@ -159,13 +168,13 @@ async fn ask(
         let _ = connection.await;
     });
     let base = parts.uri.path().strip_suffix(rest).unwrap_or_default().to_owned();
-    let request = passed_on(parts, body, &host, rest)?;
+    let request = forwarded_request(parts, body, &host, rest)?;
     let mut response = sender.send_request(request).await?.map(Body::new);
     relocate(response.headers_mut(), &base);
     Ok(response)
 }
 
-fn in_words(error: &std::io::Error) -> String {
+fn describe_error(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         std::io::ErrorKind::HostUnreachable => "no route to host".to_owned(),
@@ -174,10 +183,10 @@ fn in_words(error: &std::io::Error) -> String {
 }
 
 /// Builds the request that the pod receives.
-fn passed_on(parts: Parts, body: Body, host: &str, rest: &str) -> Result<Request, axum::http::Error> {
+fn forwarded_request(parts: Parts, body: Body, host: &str, rest: &str) -> Result<Request, axum::http::Error> {
     let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let slash = if rest.starts_with('/') { "" } else { "/" };
-    let asked = HeaderValue::from_str(parts.uri.path());
+    let original_path = HeaderValue::from_str(parts.uri.path());
     let mut request =
         Request::builder().method(parts.method).uri(format!("{slash}{rest}{query}")).body(body)?;
     let headers = request.headers_mut();
@@ -185,12 +194,12 @@ fn passed_on(parts: Parts, body: Body, host: &str, rest: &str) -> Result<Request
     if let Some(was) = headers.get(header::HOST).cloned() {
         headers.insert(HeaderName::from_static("x-forwarded-host"), was);
     }
-    for name in &NOT_PASSED_ON {
+    for name in &DROPPED_HEADERS {
         headers.remove(name);
     }
     headers.insert(header::HOST, HeaderValue::from_str(host)?);
-    if let Ok(asked) = asked {
-        headers.insert(HeaderName::from_static("x-forwarded-uri"), asked);
+    if let Ok(original_path) = original_path {
+        headers.insert(HeaderName::from_static("x-forwarded-uri"), original_path);
     }
     headers.insert(HeaderName::from_static("x-forwarded-proto"), HeaderValue::from_static("https"));
     Ok(request)
@@ -220,10 +229,10 @@ mod tests {
     #[rstest]
     #[case("", Ok(at("10.244.1.2", 8080)))]
     #[case("81", Ok(at("10.244.1.2", 81)))]
-    #[case("http", Err(Nowhere::Wrong("invalid pod port \"http\": must be a number".to_owned())))]
+    #[case("http", Err(TargetError::Invalid("invalid pod port \"http\": must be a number".to_owned())))]
     fn a_pod_proxy_uses_the_given_port_or_the_first(
         #[case] port: &str,
-        #[case] expected: Result<Target, Nowhere>,
+        #[case] expected: Result<Target, TargetError>,
     ) {
         let pod = json!({"spec": {"containers": [{"name": "a"}, {"ports": [{"containerPort": 8080}]}]},
             "status": {"podIP": "10.244.1.2"}});
@@ -232,15 +241,15 @@ mod tests {
     }
 
     #[rstest]
-    #[case("", 0, Err(Nowhere::Nobody("no endpoints available for service \"web\"".to_owned())))]
+    #[case("", 0, Err(TargetError::NoEndpoint("no endpoints available for service \"web\"".to_owned())))]
     #[case("http", 0, Ok(at("10.244.1.2", 8080)))]
     #[case("http", 3, Ok(at("10.244.2.2", 8080)))]
     #[case("80", 0, Ok(at("10.244.1.2", 8080)))]
-    #[case("81", 0, Err(Nowhere::Nobody("no service port 81 found for service \"web\"".to_owned())))]
+    #[case("81", 0, Err(TargetError::NoEndpoint("no service port 81 found for service \"web\"".to_owned())))]
     fn a_service_proxy_uses_a_ready_endpoint(
         #[case] port: &str,
         #[case] choice: usize,
-        #[case] expected: Result<Target, Nowhere>,
+        #[case] expected: Result<Target, TargetError>,
     ) {
         let service = json!({"spec": {"ports": [{"name": "http", "port": 80}]}});
         let slice = |name: &str, ips: &[(&str, bool)]| {
@@ -261,13 +270,13 @@ mod tests {
 
     #[test]
     fn the_pod_receives_neither_the_proxy_prefix_nor_the_token() {
-        let asked = Request::builder()
+        let builder = Request::builder()
             .uri("/api/v1/namespaces/a/pods/b/proxy/x%20y?z=1")
             .header(header::AUTHORIZATION, "Bearer secret")
             .header(header::HOST, "127.0.0.1:6443")
             .header("x-own", "kept");
-        let (parts, body) = asked.body(Body::empty()).unwrap().into_parts();
-        let passed = passed_on(parts, body, "10.244.1.2:80", "/x%20y").unwrap();
+        let (parts, body) = builder.body(Body::empty()).unwrap().into_parts();
+        let passed = forwarded_request(parts, body, "10.244.1.2:80", "/x%20y").unwrap();
         assert_eq!(passed.uri(), "/x%20y?z=1");
         let of = |name: &str| passed.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
         assert_eq!((of("authorization"), of("x-own")), (None, Some("kept".to_owned())));

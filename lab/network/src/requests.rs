@@ -15,17 +15,17 @@ use service_lab_apiserver::http::pods::{Answering, PodRequest, PodServer, PodVer
 
 use crate::{
     container::{Container, Workload},
-    exec::{self, Job, Wanted},
+    exec::{self, ExecRequest, Job},
     follow::Pods,
     forward,
     log::Log,
-    parameters::{Parameters, refuse},
+    parameters::{Parameters, error_response},
     proxy,
 };
 
 const NO_TERMINAL: &str = "the lab has no terminals; omit -t and run one command at a time: \
     kubectl exec POD -- curl -s http://SERVICE/";
-const NOTHING_RUNS: &str = "the lab runs neither images nor interactive shells, so there is nothing to attach to; create a pod with \
+const CANNOT_ATTACH: &str = "the lab runs neither images nor interactive shells, so there is nothing to attach to; create a pod with \
     \"kubectl run POD --image=busybox\", then use: kubectl exec POD -- curl -s http://SERVICE/";
 const UNKNOWN_CONTAINER: &str = "the pod has no such container, or it is an ephemeral one, which the lab does not run; \
     use: kubectl exec POD -- curl -s http://SERVICE/";
@@ -36,8 +36,8 @@ impl Pods {
         let log = self.log(pod.0, pod.1)?;
         self.with_container(pod, container, |container| {
             let reason = match container.workload {
-                Workload::Nothing => NOTHING_RUNS,
-                Workload::Servers if container.stdin_once => NOTHING_RUNS,
+                Workload::Nothing => CANNOT_ATTACH,
+                Workload::Servers if container.stdin_once => CANNOT_ATTACH,
                 Workload::Command | Workload::Servers => tty.then_some(NO_TERMINAL)?,
             };
             // After a failed attach, `kubectl run -i` prints the log and waits for the container to terminate.
@@ -51,15 +51,15 @@ impl Pods {
 }
 
 impl PodServer for Pods {
-    fn answer(&self, asked: PodRequest<'_>, request: Request) -> Answering {
-        if asked.verb == PodVerb::Proxy {
-            let to = proxy::target(self.local(), &asked, self.choice());
-            let (rest, secure) = (asked.rest.to_owned(), asked.scheme == "https");
-            return Box::pin(async move { proxy::pass_on(request, to, secure, &rest).await });
+    fn answer(&self, pod_request: PodRequest<'_>, request: Request) -> Answering {
+        if pod_request.verb == PodVerb::Proxy {
+            let to = proxy::target(self.local(), &pod_request, self.choice());
+            let (rest, secure) = (pod_request.rest.to_owned(), pod_request.scheme == "https");
+            return Box::pin(async move { proxy::forward_request(request, to, secure, &rest).await });
         }
         let query = Parameters::of(request.uri().query().unwrap_or_default());
-        let (verb, name) = (asked.verb, asked.name.to_owned());
-        let (pods, namespace) = (self.clone(), asked.namespace.to_owned());
+        let (verb, name) = (pod_request.verb, pod_request.name.to_owned());
+        let (pods, namespace) = (self.clone(), pod_request.namespace.to_owned());
         Box::pin(async move {
             pods.catch_up(&namespace, &name).await;
             let container = query.all("container").last().unwrap_or_default();
@@ -73,26 +73,26 @@ impl PodServer for Pods {
                 PodVerb::PortForward | PodVerb::Proxy | PodVerb::Log => None,
             };
             if let Some(reason) = rejection {
-                return refuse(StatusCode::BAD_REQUEST, reason);
+                return error_response(StatusCode::BAD_REQUEST, reason);
             }
             if let (PodVerb::Log, Some(log)) = (verb, &log) {
                 return match Choice::of(&query, Timestamp::now()) {
                     Ok(choice) => lines(log, choice),
-                    Err(why) => refuse(StatusCode::BAD_REQUEST, &why),
+                    Err(why) => error_response(StatusCode::BAD_REQUEST, &why),
                 };
             }
             let (Some(place), Some(log)) = (place, log) else {
-                return refuse(StatusCode::BAD_REQUEST, &format!("pod {name:?} is not running"));
+                return error_response(StatusCode::BAD_REQUEST, &format!("pod {name:?} is not running"));
             };
             match verb {
-                PodVerb::Exec => match Wanted::of(&query) {
+                PodVerb::Exec => match ExecRequest::of(&query) {
                     Ok(mut wanted) => {
                         let hint =
                             |own: &Container| query.all("command").find_map(|word| own.volume_hint(word));
                         wanted.hint = pods.with_container((&namespace, &name), container, hint).flatten();
                         exec::upgrade(request, Job::Command(Box::new(place), wanted)).await
                     }
-                    Err(why) => refuse(StatusCode::BAD_REQUEST, &why),
+                    Err(why) => error_response(StatusCode::BAD_REQUEST, &why),
                 },
                 PodVerb::Attach => exec::upgrade(request, Job::Follow(log)).await,
                 PodVerb::PortForward | PodVerb::Proxy | PodVerb::Log => {
@@ -153,8 +153,8 @@ impl Choice {
 fn lines(log: &Arc<Log>, choice: Choice) -> Response {
     // Subscribe before reading the lines, so that none is missed.
     let watched = log.watch();
-    let (there, written) = log.after(0);
-    let first = choice.text(&there);
+    let (existing, written) = log.after(0);
+    let first = choice.text(&existing);
     let body = if choice.follow {
         let begin = (Arc::clone(log), watched, written.last);
         let later = stream::unfold(begin, move |(log, mut watched, last)| async move {

@@ -19,12 +19,12 @@ const BACKLOG: i32 = 128;
 
 /// Listens on an address.
 pub(crate) fn listen(at: SocketAddr) -> io::Result<TcpListener> {
-    listen_by(ipproto::SCTP, at)
+    listen_with(ipproto::SCTP, at)
 }
 
 /// Connects to an address, with a timeout.
-pub(crate) fn connect(to: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
-    connect_by(ipproto::SCTP, to, patience)
+pub(crate) fn connect(to: SocketAddr, time_limit: Duration) -> io::Result<TcpStream> {
+    connect_with(ipproto::SCTP, to, time_limit)
 }
 
 fn socket(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
@@ -39,7 +39,7 @@ fn socket(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
     })
 }
 
-fn listen_by(protocol: Protocol, at: SocketAddr) -> io::Result<TcpListener> {
+fn listen_with(protocol: Protocol, at: SocketAddr) -> io::Result<TcpListener> {
     let socket = socket(protocol, at)?;
     set_socket_reuseaddr(&socket, true)?;
     bind(&socket, &at)?;
@@ -47,9 +47,9 @@ fn listen_by(protocol: Protocol, at: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-fn connect_by(protocol: Protocol, to: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
+fn connect_with(protocol: Protocol, to: SocketAddr, time_limit: Duration) -> io::Result<TcpStream> {
     let socket = socket(protocol, to)?;
-    set_socket_timeout(&socket, Timeout::Send, Some(patience))?;
+    set_socket_timeout(&socket, Timeout::Send, Some(time_limit))?;
     match connect_socket(&socket, &to) {
         Ok(()) => Ok(socket.into()),
         // These errors mean that the socket's send timeout expired.
@@ -64,23 +64,23 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
-    fn talk(protocol: Protocol) -> io::Result<String> {
-        let listener = listen_by(protocol, "127.0.0.1:0".parse().unwrap())?;
-        let mut client = connect_by(protocol, listener.local_addr()?, PATIENCE)?;
+    fn round_trip(protocol: Protocol) -> io::Result<String> {
+        let listener = listen_with(protocol, "127.0.0.1:0".parse().unwrap())?;
+        let mut client = connect_with(protocol, listener.local_addr()?, TIMEOUT)?;
         let (mut server, _) = listener.accept()?;
         client.write_all(b"hello")?;
-        let mut heard = [0; 5];
-        server.read_exact(&mut heard)?;
-        Ok(String::from_utf8_lossy(&heard).into_owned())
+        let mut received = [0; 5];
+        server.read_exact(&mut received)?;
+        Ok(String::from_utf8_lossy(&received).into_owned())
     }
 
     #[test]
     fn sockets_become_listeners_and_streams() {
-        assert_eq!(talk(ipproto::TCP).unwrap(), "hello");
-        match talk(ipproto::SCTP) {
-            Ok(heard) => assert_eq!(heard, "hello"),
+        assert_eq!(round_trip(ipproto::TCP).unwrap(), "hello");
+        match round_trip(ipproto::SCTP) {
+            Ok(received) => assert_eq!(received, "hello"),
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 let protocols = std::fs::read_to_string("/proc/net/protocols").unwrap();
                 assert!(!protocols.contains("SCTP"), "{error}, but the kernel lists it");
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn a_port_without_a_listener_refuses_connections() {
         let (_socket, at) = crate::testing::refusing_address();
-        let refused = connect_by(ipproto::TCP, at, PATIENCE).unwrap_err();
+        let refused = connect_with(ipproto::TCP, at, TIMEOUT).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

@@ -12,7 +12,7 @@ const HTTPS_PORT: u16 = 443;
 
 /// The way in which a port responds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Answers {
+pub(crate) enum ResponseMode {
     /// `hello from <pod>`.
     Hello,
     /// That line, and `client_address=<address>`.
@@ -67,14 +67,14 @@ pub(crate) struct Listen {
     /// The port number.
     pub port: u16,
     /// How the port responds.
-    pub answers: Answers,
+    pub response_mode: ResponseMode,
     /// The path and query that replace those of every request (`--http-override`).
     pub instead: Option<String>,
 }
 
 impl Listen {
-    fn new(protocol: Protocol, port: u16, answers: Answers) -> Self {
-        Self { protocol, port, answers, instead: None }
+    fn new(protocol: Protocol, port: u16, response_mode: ResponseMode) -> Self {
+        Self { protocol, port, response_mode, instead: None }
     }
 
     /// Two servers with the same socket cannot run in one pod.
@@ -146,8 +146,10 @@ fn named(container: &Value) -> Vec<Listen> {
 /// The server of an image that Kubernetes' tutorials use.
 fn emulated(container: &Value) -> Option<Listen> {
     match name_of_image(container["image"].as_str()?) {
-        "echoserver" => Some(Listen::new(Protocol::Http, 8080, Answers::ClientAddress)),
-        "serve_hostname" | "serve-hostname" => Some(Listen::new(Protocol::Http, 9376, Answers::HostnameLine)),
+        "echoserver" => Some(Listen::new(Protocol::Http, 8080, ResponseMode::ClientAddress)),
+        "serve_hostname" | "serve-hostname" => {
+            Some(Listen::new(Protocol::Http, 9376, ResponseMode::HostnameLine))
+        }
         _ => None,
     }
 }
@@ -161,7 +163,11 @@ fn server(container: &Value, port: &Value, protocol: Option<&str>) -> Option<Lis
         "SCTP" => Protocol::Sctp,
         _ => return None,
     };
-    Some(Listen::new(protocol, port, emulated(container).map_or(Answers::Hello, |own| own.answers)))
+    Some(Listen::new(
+        protocol,
+        port,
+        emulated(container).map_or(ResponseMode::Hello, |own| own.response_mode),
+    ))
 }
 
 fn uses_tls(container: &Value, port: u16) -> bool {
@@ -177,9 +183,9 @@ fn probes<'a>(container: &'a Value, handler: &'a str) -> impl Iterator<Item = &'
 }
 
 /// The arguments of a command line, with methods that read its flags.
-struct Words<'a>(Vec<&'a str>);
+struct Arguments<'a>(Vec<&'a str>);
 
-impl<'a> Words<'a> {
+impl<'a> Arguments<'a> {
     fn of(container: &'a Value) -> Self {
         let words = |field: &str| {
             let words = container.get(field).and_then(Value::as_array).into_iter().flatten();
@@ -219,13 +225,13 @@ fn agnhost(container: &Value) -> Option<Vec<Listen>> {
     if name_of_image(image) != "agnhost" {
         return None;
     }
-    let words = Words::of(container);
+    let words = Arguments::of(container);
     Some(match words.0.first() {
         Some(&"netexec") => {
             let instead = words.flag("http-override").map(str::to_owned);
             let secure = words.flag("tls-cert-file").is_some_and(|file| !file.is_empty());
             let http = if secure { Protocol::Https } else { Protocol::Http };
-            let of = |protocol| move |port| Listen::new(protocol, port, Answers::Netexec);
+            let of = |protocol| move |port| Listen::new(protocol, port, ResponseMode::Netexec);
             let http = words.port("http-port", 8080).map(of(http)).map(|listen| Listen { instead, ..listen });
             let udp = words.port("udp-port", 8081).map(of(Protocol::Udp));
             let sctp = words.flag("sctp-port").and_then(|port| port.parse().ok()).map(of(Protocol::Sctp));
@@ -236,17 +242,17 @@ fn agnhost(container: &Value) -> Option<Vec<Listen>> {
             let kinds = [(Protocol::Tcp, tcp), (Protocol::Udp, udp), (Protocol::Http, !tcp && !udp)];
             let port = words.port("port", 9376).unwrap_or(9376);
             let chosen = kinds.into_iter().filter(|(_, chosen)| *chosen);
-            chosen.map(|(kind, _)| Listen::new(kind, port, Answers::Hostname)).collect()
+            chosen.map(|(kind, _)| Listen::new(kind, port, ResponseMode::Hostname)).collect()
         }
         Some(&"porter") => porter(container),
-        Some(&"liveness") => vec![Listen::new(Protocol::Http, 8080, Answers::Liveness)],
+        Some(&"liveness") => vec![Listen::new(Protocol::Http, 8080, ResponseMode::Liveness)],
         Some(&"no-snat-test") => {
             let port = words.port("port", 8080).unwrap_or(8080);
-            vec![Listen::new(Protocol::Http, port, Answers::NoSnat)]
+            vec![Listen::new(Protocol::Http, port, ResponseMode::NoSnat)]
         }
         Some(&"tcp-reset") => {
             let port = words.port("port", 8080).unwrap_or(8080);
-            vec![Listen::new(Protocol::Tcp, port, Answers::Reset)]
+            vec![Listen::new(Protocol::Tcp, port, ResponseMode::Reset)]
         }
         Some(&"pause") | None => Vec::new(),
         Some(_) => named(container),
@@ -267,7 +273,7 @@ fn porter(container: &Value) -> Vec<Listen> {
             |(prefix, protocol): (&str, Protocol)| Some((name.strip_prefix(prefix)?.parse().ok()?, protocol));
         let (port, protocol) = KINDS.into_iter().find_map(of)?;
         let text = variable.get("value").and_then(Value::as_str).unwrap_or_default();
-        Some(Listen::new(protocol, port, Answers::Text(text.to_owned())))
+        Some(Listen::new(protocol, port, ResponseMode::Text(text.to_owned())))
     };
     variables.filter_map(one).collect()
 }
@@ -287,32 +293,33 @@ mod tests {
 
     #[rstest]
     #[case(json!({"image": "nginx", "ports": [{"containerPort": 80}, {"containerPort": 53, "protocol": "UDP"},
-        {"containerPort": 80}, {"containerPort": 7, "protocol": "SCTP"}]}), &[(HTTP, 80, Answers::Hello), (UDP, 53, Answers::Hello), (SCTP, 7, Answers::Hello)])]
+        {"containerPort": 80}, {"containerPort": 7, "protocol": "SCTP"}]}),
+        &[(HTTP, 80, ResponseMode::Hello), (UDP, 53, ResponseMode::Hello), (SCTP, 7, ResponseMode::Hello)])]
     #[case(json!({"image": "busybox"}), &[])]
     #[case(json!({"image": "r.example/e2e/agnhost:2.53", "args": ["netexec", "--http-port=8083", "--udp-port", "9000"]}),
-        &[(HTTP, 8083, Answers::Netexec), (UDP, 9000, Answers::Netexec)])]
+        &[(HTTP, 8083, ResponseMode::Netexec), (UDP, 9000, ResponseMode::Netexec)])]
     #[case(json!({"image": "agnhost@sha256:00", "command": ["/agnhost", "netexec"]}),
-        &[(HTTP, 8080, Answers::Netexec), (UDP, 8081, Answers::Netexec)])]
-    #[case(json!({"image": "agnhost", "args": ["netexec", "--http-port=80", "--udp-port=-1"]}), &[(HTTP, 80, Answers::Netexec)])]
+        &[(HTTP, 8080, ResponseMode::Netexec), (UDP, 8081, ResponseMode::Netexec)])]
+    #[case(json!({"image": "agnhost", "args": ["netexec", "--http-port=80", "--udp-port=-1"]}), &[(HTTP, 80, ResponseMode::Netexec)])]
     #[case(json!({"image": "agnhost", "args": ["netexec", "--tls-cert-file=/localhost.crt", "--udp-port=-1", "--sctp-port=8082"]}),
-        &[(HTTPS, 8080, Answers::Netexec), (SCTP, 8082, Answers::Netexec)])]
-    #[case(json!({"image": "agnhost", "args": ["liveness"]}), &[(HTTP, 8080, Answers::Liveness)])]
-    #[case(json!({"image": "agnhost", "args": ["no-snat-test", "--port", "81"]}), &[(HTTP, 81, Answers::NoSnat)])]
-    #[case(json!({"image": "agnhost", "args": ["tcp-reset", "--port=9"]}), &[(TCP, 9, Answers::Reset)])]
-    #[case(json!({"image": "agnhost", "args": ["serve-hostname"]}), &[(HTTP, 9376, Answers::Hostname)])]
+        &[(HTTPS, 8080, ResponseMode::Netexec), (SCTP, 8082, ResponseMode::Netexec)])]
+    #[case(json!({"image": "agnhost", "args": ["liveness"]}), &[(HTTP, 8080, ResponseMode::Liveness)])]
+    #[case(json!({"image": "agnhost", "args": ["no-snat-test", "--port", "81"]}), &[(HTTP, 81, ResponseMode::NoSnat)])]
+    #[case(json!({"image": "agnhost", "args": ["tcp-reset", "--port=9"]}), &[(TCP, 9, ResponseMode::Reset)])]
+    #[case(json!({"image": "agnhost", "args": ["serve-hostname"]}), &[(HTTP, 9376, ResponseMode::Hostname)])]
     #[case(json!({"image": "agnhost", "args": ["serve-hostname", "--tcp", "--udp=true", "--http=false", "--port", "80"]}),
-        &[(TCP, 80, Answers::Hostname), (UDP, 80, Answers::Hostname)])]
+        &[(TCP, 80, ResponseMode::Hostname), (UDP, 80, ResponseMode::Hostname)])]
     #[case(json!({"image": "agnhost", "args": ["pause"], "ports": [{"containerPort": 80}]}), &[])]
     #[case(json!({"image": "agnhost", "args": ["porter"], "env": [{"name": "SERVE_PORT_80", "value": "eighty"}, {"name": "HOME"},
         {"name": "SERVE_TLS_PORT_443", "value": "x"}, {"name": "SERVE_SCTP_PORT_7", "value": "y"}]}),
-        &[(HTTP, 80, Answers::Text("eighty".to_owned())), (HTTPS, 443, Answers::Text("x".to_owned())),
-        (SCTP, 7, Answers::Text("y".to_owned()))])]
+        &[(HTTP, 80, ResponseMode::Text("eighty".to_owned())), (HTTPS, 443, ResponseMode::Text("x".to_owned())),
+        (SCTP, 7, ResponseMode::Text("y".to_owned()))])]
     fn ports_follow_the_container_spec(
         #[case] container: Value,
-        #[case] expected: &[(Protocol, u16, Answers)],
+        #[case] expected: &[(Protocol, u16, ResponseMode)],
     ) {
         let found: Vec<_> =
-            listens(&container).into_iter().map(|of| (of.protocol, of.port, of.answers)).collect();
+            listens(&container).into_iter().map(|of| (of.protocol, of.port, of.response_mode)).collect();
         assert_eq!(found, expected);
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// The maximum total size of a pod's files, in bytes.
-pub(crate) const MOST: usize = 32 << 20;
+pub(crate) const MAX_UPLOAD_BYTES: usize = 32 << 20;
 
 /// The files of a pod, by name.
 #[derive(Debug, Clone, Default)]
@@ -19,9 +19,9 @@ impl Uploads {
     /// Fails if the pod's files would exceed the size limit.
     pub(crate) fn keep(&self, file: Bytes) -> Result<String, String> {
         let mut files = self.0.lock();
-        let there: usize = files.values().map(Bytes::len).sum();
-        if there + file.len() > MOST {
-            return Err(format!("upload limit exceeded: {there} of {MOST} bytes used"));
+        let used: usize = files.values().map(Bytes::len).sum();
+        if used + file.len() > MAX_UPLOAD_BYTES {
+            return Err(format!("upload limit exceeded: {used} of {MAX_UPLOAD_BYTES} bytes used"));
         }
         let name = format!("upload{}", files.len() + 1);
         files.insert(name.clone(), file);
@@ -99,7 +99,7 @@ mod tests {
         let uploads = Uploads::default();
         assert_eq!(uploads.keep(Bytes::from("a")), Ok("upload1".to_owned()));
         assert_eq!(uploads.keep(Bytes::from("b")), Ok("upload2".to_owned()));
-        assert!(uploads.keep(Bytes::from(vec![0; MOST])).is_err());
+        assert!(uploads.keep(Bytes::from(vec![0; MAX_UPLOAD_BYTES])).is_err());
         assert_eq!(uploads.all().len(), 2);
     }
 }

@@ -14,7 +14,7 @@ use axum::http::Uri;
 /// The program name that selects this emulation.
 pub const NAME: &str = "wget";
 /// The default timeout in seconds, as in busybox.
-const PATIENCE: u64 = 900;
+const DEFAULT_TIMEOUT_SECONDS: u64 = 900;
 const LARGEST: u64 = 64 << 20;
 
 /// Fetches the URL in the arguments and returns the output.
@@ -22,31 +22,31 @@ const LARGEST: u64 = 64 << 20;
 /// # Errors
 /// Returns the error output.
 pub fn run(words: &[String]) -> Result<String, String> {
-    let wanted = Wanted::of(words)?;
-    let body = fetch(&wanted)?;
-    let file = match wanted.file.as_deref() {
+    let options = Options::of(words)?;
+    let body = fetch(&options)?;
+    let file = match options.file.as_deref() {
         Some("-") => return Ok(String::from_utf8_lossy(&body).into_owned()),
         Some(file) => file.to_owned(),
         None => {
-            let last = wanted.url.path().rsplit('/').next().unwrap_or_default();
+            let last = options.url.path().rsplit('/').next().unwrap_or_default();
             if last.is_empty() { "index.html".to_owned() } else { last.to_owned() }
         }
     };
     fs::write(&file, body).map_err(|error| format!("wget: can't open '{file}': {error}\n"))?;
-    Ok(if wanted.quiet { String::new() } else { format!("'{file}' saved\n") })
+    Ok(if options.quiet { String::new() } else { format!("'{file}' saved\n") })
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Wanted {
+struct Options {
     url: Uri,
     file: Option<String>,
-    patience: Duration,
+    time_limit: Duration,
     quiet: bool,
 }
 
-impl Wanted {
+impl Options {
     fn of(words: &[String]) -> Result<Self, String> {
-        let (mut url, mut file, mut seconds, mut quiet) = (None, None, PATIENCE, false);
+        let (mut url, mut file, mut seconds, mut quiet) = (None, None, DEFAULT_TIMEOUT_SECONDS, false);
         let mut rest = words.iter();
         while let Some(word) = rest.next() {
             let Some(mut letters) = word.strip_prefix('-').filter(|letters| !letters.is_empty()) else {
@@ -79,43 +79,43 @@ impl Wanted {
         let parsed: Option<Uri> = whole.parse().ok();
         let url = parsed.filter(|url| url.scheme_str() == Some("http") && url.host().is_some());
         let url = url.ok_or_else(|| format!("wget: not an http URL: {whole}\n"))?;
-        Ok(Self { url, file, patience: Duration::from_secs(seconds.max(1)), quiet })
+        Ok(Self { url, file, time_limit: Duration::from_secs(seconds.max(1)), quiet })
     }
 }
 
-fn fetch(wanted: &Wanted) -> Result<Vec<u8>, String> {
-    let host = wanted.url.host().unwrap_or_default();
-    let port = wanted.url.port_u16().unwrap_or(80);
+fn fetch(options: &Options) -> Result<Vec<u8>, String> {
+    let host = options.url.host().unwrap_or_default();
+    let port = options.url.port_u16().unwrap_or(80);
     let found = (host.trim_matches(['[', ']']), port).to_socket_addrs();
     let to =
         found.ok().and_then(|mut all| all.next()).ok_or_else(|| format!("wget: bad address '{host}'\n"))?;
-    let answer = ask(wanted, host, to).map_err(|error| match error.kind() {
+    let response = send_request(options, host, to).map_err(|error| match error.kind() {
         io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => "wget: download timed out\n".to_owned(),
         io::ErrorKind::ConnectionRefused => {
             format!("wget: can't connect to remote host ({}): Connection refused\n", to.ip())
         }
         _ => format!("wget: can't connect to remote host ({}): {error}\n", to.ip()),
     })?;
-    let end = answer.windows(4).position(|part| part == b"\r\n\r\n");
+    let end = response.windows(4).position(|part| part == b"\r\n\r\n");
     let end = end.ok_or("wget: error getting response\n")?;
-    let head = String::from_utf8_lossy(&answer[..end]);
+    let head = String::from_utf8_lossy(&response[..end]);
     let status = head.lines().next().unwrap_or_default();
     if status.split(' ').nth(1).is_some_and(|code| code.starts_with('2')) {
-        return Ok(answer[end + 4..].to_vec());
+        return Ok(response[end + 4..].to_vec());
     }
     Err(format!("wget: server returned error: {status}\n"))
 }
 
-fn ask(wanted: &Wanted, host: &str, to: SocketAddr) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect_timeout(&to, wanted.patience)?;
-    stream.set_read_timeout(Some(wanted.patience))?;
-    let path = wanted.url.path_and_query().map_or("/", |path| path.as_str());
+fn send_request(options: &Options, host: &str, to: SocketAddr) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect_timeout(&to, options.time_limit)?;
+    stream.set_read_timeout(Some(options.time_limit))?;
+    let path = options.url.path_and_query().map_or("/", |path| path.as_str());
     let named = if to.port() == 80 { host.to_owned() } else { format!("{host}:{}", to.port()) };
     // An HTTP/1.0 response ends when the connection closes.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {named}\r\nUser-Agent: Wget\r\nConnection: close\r\n\r\n")?;
-    let mut answer = Vec::new();
-    stream.take(LARGEST).read_to_end(&mut answer)?;
-    Ok(answer)
+    let mut response = Vec::new();
+    stream.take(LARGEST).read_to_end(&mut response)?;
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -139,18 +139,18 @@ mod tests {
     #[case("https://hello/", None)]
     #[case("-q", None)]
     fn flags_are_parsed(#[case] line: &str, #[case] expected: Option<(&str, Option<&str>, u64, bool)>) {
-        let found = Wanted::of(&words(line)).ok();
-        let expected = expected.map(|(url, file, seconds, quiet)| Wanted {
+        let found = Options::of(&words(line)).ok();
+        let expected = expected.map(|(url, file, seconds, quiet)| Options {
             url: url.parse().unwrap(),
             file: file.map(str::to_owned),
-            patience: Duration::from_secs(seconds),
+            time_limit: Duration::from_secs(seconds),
             quiet,
         });
         assert_eq!(found, expected);
     }
 
     /// Starts a server that responds to one request.
-    fn serve(answer: &'static str) -> SocketAddr {
+    fn serve(response: &'static str) -> SocketAddr {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap();
         thread::spawn(move || {
@@ -160,7 +160,7 @@ mod tests {
             while reader.read_line(&mut line).unwrap() > 2 {
                 line.clear();
             }
-            stream.write_all(answer.as_bytes()).unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
         });
         address
     }
@@ -170,10 +170,10 @@ mod tests {
         let good = serve("HTTP/1.0 200 OK\r\nA: b\r\n\r\nhello from one\n");
         assert_eq!(run(&words(&format!("-qO- http://{good}/"))), Ok("hello from one\n".to_owned()));
         let bad = serve("HTTP/1.1 404 Not Found\r\n\r\nno\n");
-        let told = run(&words(&format!("-qO- http://{bad}/"))).unwrap_err();
-        assert_eq!(told, "wget: server returned error: HTTP/1.1 404 Not Found\n");
-        let (_socket, nobody) = crate::testing::refusing_address();
-        let told = run(&words(&format!("-qO- -T 3 http://{nobody}/"))).unwrap_err();
-        assert_eq!(told, "wget: can't connect to remote host (127.0.0.1): Connection refused\n");
+        let stderr = run(&words(&format!("-qO- http://{bad}/"))).unwrap_err();
+        assert_eq!(stderr, "wget: server returned error: HTTP/1.1 404 Not Found\n");
+        let (_socket, closed_port) = crate::testing::refusing_address();
+        let stderr = run(&words(&format!("-qO- -T 3 http://{closed_port}/"))).unwrap_err();
+        assert_eq!(stderr, "wget: can't connect to remote host (127.0.0.1): Connection refused\n");
     }
 }

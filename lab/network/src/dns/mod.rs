@@ -29,7 +29,7 @@ use tokio::{
     time::timeout,
 };
 
-use names::{Asked, Said};
+use names::{LookupResult, QueryTarget};
 
 pub(crate) use names::resolver_file;
 
@@ -38,7 +38,7 @@ const PORT: u16 = 53;
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "kube-dns";
 /// The index of the DNS Service's cluster IP in the Service range. It is the tenth address, as with kubeadm.
-const PLACE: usize = 9;
+const CLUSTER_IP_INDEX: usize = 9;
 /// The TTL of a record, in seconds.
 const TTL: u32 = 5;
 /// The timeout for a query to the host's resolver.
@@ -53,7 +53,7 @@ pub(crate) fn publish(
     addresses: &[IpAddr],
     ranges: &[ipnet::IpNet],
 ) -> Result<Option<IpAddr>, ApiError> {
-    let wanted = ranges.first().and_then(|range| range.hosts().nth(PLACE));
+    let wanted = ranges.first().and_then(|range| range.hosts().nth(CLUSTER_IP_INDEX));
     let mut spec = json!({"ports": [
         {"name": "dns", "port": PORT, "protocol": "UDP"}, {"name": "dns-tcp", "port": PORT, "protocol": "TCP"}]});
     if let Some(ip) = wanted {
@@ -62,7 +62,7 @@ pub(crate) fn publish(
     let labels =
         json!({"k8s-app": NAME, "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS"});
     let service = json!({"metadata": {"name": NAME, "namespace": NAMESPACE, "labels": labels}, "spec": spec});
-    unless_there(local.create(SERVICES, NAMESPACE, &service))?;
+    ignore_already_exists(local.create(SERVICES, NAMESPACE, &service))?;
     for ip in addresses {
         let (kind, suffix) = if ip.is_ipv4() { ("IPv4", "v4") } else { ("IPv6", "v6") };
         let labels = json!({"kubernetes.io/service-name": NAME, "endpointslice.kubernetes.io/managed-by": "lab-network"});
@@ -70,13 +70,13 @@ pub(crate) fn publish(
             "addressType": kind, "ports": [{"name": "dns", "port": PORT, "protocol": "UDP"},
             {"name": "dns-tcp", "port": PORT, "protocol": "TCP"}],
             "endpoints": [{"addresses": [ip], "conditions": {"ready": true}}]});
-        unless_there(local.create(SLICES, NAMESPACE, &slice))?;
+        ignore_already_exists(local.create(SLICES, NAMESPACE, &slice))?;
     }
-    let made = local.get(SERVICES, NAMESPACE, NAME);
-    Ok(made.and_then(|made| made["spec"]["clusterIP"].as_str()?.parse().ok()))
+    let created = local.get(SERVICES, NAMESPACE, NAME);
+    Ok(created.and_then(|created| created["spec"]["clusterIP"].as_str()?.parse().ok()))
 }
 
-fn unless_there<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
+fn ignore_already_exists<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
     match done {
         Err(error) if error.code() == 409 => Ok(()),
         done => done.map(|_| ()),
@@ -115,10 +115,10 @@ impl Resolver {
         let mut buffer = vec![0; DATAGRAM];
         loop {
             let Ok((length, peer)) = socket.recv_from(&mut buffer).await else { continue };
-            let (resolver, socket, asked) =
+            let (resolver, socket, query_bytes) =
                 (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
             tokio::spawn(async move {
-                if let Some(answer) = resolver.answer(&asked).await {
+                if let Some(answer) = resolver.answer(&query_bytes).await {
                     let _ = socket.send_to(&answer, peer).await;
                 }
             });
@@ -130,18 +130,18 @@ impl Resolver {
             let Ok((stream, _)) = listener.accept().await else { continue };
             let resolver = Arc::clone(&self);
             tokio::spawn(async move {
-                let _ = resolver.converse(stream).await;
+                let _ = resolver.serve_connection(stream).await;
             });
         }
     }
 
     /// Serves one TCP connection, on which each message is prefixed with its length.
-    async fn converse(&self, mut stream: TcpStream) -> io::Result<()> {
+    async fn serve_connection(&self, mut stream: TcpStream) -> io::Result<()> {
         loop {
             let length = timeout(IDLE, stream.read_u16()).await??;
-            let mut asked = vec![0; length.into()];
-            timeout(IDLE, stream.read_exact(&mut asked)).await??;
-            let Some(answer) = self.answer(&asked).await else { return Ok(()) };
+            let mut query_bytes = vec![0; length.into()];
+            timeout(IDLE, stream.read_exact(&mut query_bytes)).await??;
+            let Some(answer) = self.answer(&query_bytes).await else { return Ok(()) };
             let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
             stream.write_u16(length).await?;
             stream.write_all(&answer).await?;
@@ -149,26 +149,28 @@ impl Resolver {
     }
 
     /// Returns the response to a message, or `None` if the message is not a valid query.
-    async fn answer(&self, asked: &[u8]) -> Option<Vec<u8>> {
-        let request = Message::from_vec(asked).ok()?;
+    async fn answer(&self, query_bytes: &[u8]) -> Option<Vec<u8>> {
+        let request = Message::from_vec(query_bytes).ok()?;
         let query = request.queries.first()?.clone();
-        let said = match names::asked(&query.name.to_ascii()) {
-            Asked::Foreign => return self.ask_upstream(asked).await.or_else(|| failed(&request)),
-            Asked::Nothing => Said::Unknown,
-            Asked::Service { service, namespace, host } => {
+        let lookup_result = match names::parse_name(&query.name.to_ascii()) {
+            QueryTarget::Foreign => {
+                return self.query_upstream(query_bytes).await.or_else(|| failed(&request));
+            }
+            QueryTarget::Nothing => LookupResult::Unknown,
+            QueryTarget::Service { service, namespace, host } => {
                 self.of_service(&service, &namespace, host.as_deref())
             }
         };
         let mut response = response(&request, ResponseCode::NoError);
         response.metadata.authoritative = true;
-        match said {
-            Said::Unknown => response.metadata.response_code = ResponseCode::NXDomain,
-            Said::Addresses(ips) => {
+        match lookup_result {
+            LookupResult::Unknown => response.metadata.response_code = ResponseCode::NXDomain,
+            LookupResult::Addresses(ips) => {
                 for ip in ips.into_iter().filter(|ip| fits(*ip, query.query_type)) {
                     response.add_answer(Record::from_rdata(query.name.clone(), TTL, RData::from(ip)));
                 }
             }
-            Said::Alias(name) => {
+            LookupResult::Alias(name) => {
                 let target = Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).ok()?;
                 let alias = RData::CNAME(rdata::CNAME(target.clone()));
                 response.add_answer(Record::from_rdata(query.name.clone(), TTL, alias));
@@ -178,8 +180,8 @@ impl Resolver {
         response.to_vec().ok()
     }
 
-    fn of_service(&self, name: &str, namespace: &str, host: Option<&str>) -> Said {
-        let Some(service) = self.local.get(SERVICES, namespace, name) else { return Said::Unknown };
+    fn of_service(&self, name: &str, namespace: &str, host: Option<&str>) -> LookupResult {
+        let Some(service) = self.local.get(SERVICES, namespace, name) else { return LookupResult::Unknown };
         let ours = |slice: &Value| {
             slice.pointer("/metadata/labels/kubernetes.io~1service-name").and_then(Value::as_str)
                 == Some(name)
@@ -196,20 +198,20 @@ impl Resolver {
         request.metadata.id = id;
         request.metadata.recursion_desired = true;
         request.add_query(Query::query(name, kind));
-        let Ok(asked) = request.to_vec() else { return Vec::new() };
-        let answer = self.ask_upstream(&asked).await;
+        let Ok(query_bytes) = request.to_vec() else { return Vec::new() };
+        let answer = self.query_upstream(&query_bytes).await;
         answer
             .and_then(|answer| Message::from_vec(&answer).ok())
             .map(|answer| answer.answers)
             .unwrap_or_default()
     }
 
-    async fn ask_upstream(&self, asked: &[u8]) -> Option<Vec<u8>> {
+    async fn query_upstream(&self, query_bytes: &[u8]) -> Option<Vec<u8>> {
         let upstream = self.upstream?;
         let any: IpAddr = if upstream.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
         let socket = UdpSocket::bind((any, 0)).await.ok()?;
         socket.connect(upstream).await.ok()?;
-        socket.send(asked).await.ok()?;
+        socket.send(query_bytes).await.ok()?;
         let mut buffer = vec![0; DATAGRAM];
         let length = timeout(UPSTREAM, socket.recv(&mut buffer)).await.ok()?.ok()?;
         buffer.truncate(length);

@@ -9,7 +9,7 @@ pub(super) const DOMAIN: &str = "cluster.local";
 
 /// The object that a queried name refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum QueryTarget {
     /// A Service, or one of its pods by hostname.
     Service {
         /// The Service's name.
@@ -27,7 +27,7 @@ pub(super) enum Asked {
 
 /// The result of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum LookupResult {
     /// The addresses of the name, in both IP families. There may be none.
     Addresses(Vec<IpAddr>),
     /// The name is an alias (CNAME) for another name.
@@ -37,37 +37,41 @@ pub(super) enum Said {
 }
 
 /// Parses a name. Case and a trailing dot are ignored.
-pub(super) fn asked(name: &str) -> Asked {
+pub(super) fn parse_name(name: &str) -> QueryTarget {
     let name = name.trim_end_matches('.').to_lowercase();
-    let Some(rest) = name.strip_suffix(DOMAIN) else { return Asked::Foreign };
+    let Some(rest) = name.strip_suffix(DOMAIN) else { return QueryTarget::Foreign };
     if !rest.is_empty() && !rest.ends_with('.') {
-        return Asked::Foreign;
+        return QueryTarget::Foreign;
     }
     let labels: Vec<&str> = rest.split('.').filter(|label| !label.is_empty()).collect();
     match labels[..] {
         [service, namespace, "svc"] => {
-            Asked::Service { service: service.to_owned(), namespace: namespace.to_owned(), host: None }
+            QueryTarget::Service { service: service.to_owned(), namespace: namespace.to_owned(), host: None }
         }
-        [host, service, namespace, "svc"] => Asked::Service {
+        [host, service, namespace, "svc"] => QueryTarget::Service {
             service: service.to_owned(),
             namespace: namespace.to_owned(),
             host: Some(host.to_owned()),
         },
-        _ => Asked::Nothing,
+        _ => QueryTarget::Nothing,
     }
 }
 
 /// Resolves the name of a Service, or of its pod with the hostname `host`.
-pub(super) fn of_service(service: &Value, slices: &[Value], host: Option<&str>) -> Said {
+pub(super) fn of_service(service: &Value, slices: &[Value], host: Option<&str>) -> LookupResult {
     let spec = &service["spec"];
     let text = |field: &str| spec.get(field).and_then(Value::as_str).unwrap_or_default();
     if text("type") == "ExternalName" {
-        return if host.is_none() { Said::Alias(text("externalName").to_owned()) } else { Said::Unknown };
+        return if host.is_none() {
+            LookupResult::Alias(text("externalName").to_owned())
+        } else {
+            LookupResult::Unknown
+        };
     }
     if text("clusterIP") != "None" {
         let ips = spec.get("clusterIPs").and_then(Value::as_array).into_iter().flatten();
         let ips = ips.filter_map(|ip| ip.as_str()?.parse().ok());
-        return if host.is_none() { Said::Addresses(ips.collect()) } else { Said::Unknown };
+        return if host.is_none() { LookupResult::Addresses(ips.collect()) } else { LookupResult::Unknown };
     }
     let endpoints = slices.iter().filter_map(|slice| slice.get("endpoints")?.as_array()).flatten();
     let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
@@ -76,7 +80,7 @@ pub(super) fn of_service(service: &Value, slices: &[Value], host: Option<&str>) 
     });
     let addresses = named.filter_map(|endpoint| endpoint.get("addresses")?.as_array()).flatten();
     let ips: Vec<IpAddr> = addresses.filter_map(|ip| ip.as_str()?.parse().ok()).collect();
-    if ips.is_empty() && host.is_some() { Said::Unknown } else { Said::Addresses(ips) }
+    if ips.is_empty() && host.is_some() { LookupResult::Unknown } else { LookupResult::Addresses(ips) }
 }
 
 /// Returns the `/etc/resolv.conf` of a pod in this namespace.
@@ -91,8 +95,8 @@ mod tests {
 
     use super::*;
 
-    fn service(name: &str, host: Option<&str>) -> Asked {
-        Asked::Service {
+    fn service(name: &str, host: Option<&str>) -> QueryTarget {
+        QueryTarget::Service {
             service: name.to_owned(),
             namespace: "demo".to_owned(),
             host: host.map(str::to_owned),
@@ -103,22 +107,23 @@ mod tests {
     #[case("hello.demo.svc.cluster.local.", service("hello", None))]
     #[case("HELLO.demo.svc.cluster.local", service("hello", None))]
     #[case("web-0.hello.demo.svc.cluster.local.", service("hello", Some("web-0")))]
-    #[case("hello.demo.cluster.local.", Asked::Nothing)]
-    #[case("cluster.local.", Asked::Nothing)]
-    #[case("notcluster.local.", Asked::Foreign)]
-    #[case("ghcr.io.", Asked::Foreign)]
-    fn names_are_parsed(#[case] name: &str, #[case] expected: Asked) {
-        assert_eq!(asked(name), expected);
+    #[case("hello.demo.cluster.local.", QueryTarget::Nothing)]
+    #[case("cluster.local.", QueryTarget::Nothing)]
+    #[case("notcluster.local.", QueryTarget::Foreign)]
+    #[case("ghcr.io.", QueryTarget::Foreign)]
+    fn names_are_parsed(#[case] name: &str, #[case] expected: QueryTarget) {
+        assert_eq!(parse_name(name), expected);
     }
 
     #[test]
     fn cluster_ip_external_name_and_headless_services_resolve() {
-        let ips = |texts: &[&str]| Said::Addresses(texts.iter().map(|ip| ip.parse().unwrap()).collect());
+        let ips =
+            |texts: &[&str]| LookupResult::Addresses(texts.iter().map(|ip| ip.parse().unwrap()).collect());
         let cluster = json!({"spec": {"clusterIP": "10.96.0.1", "clusterIPs": ["10.96.0.1", "fd00::1"]}});
         assert_eq!(of_service(&cluster, &[], None), ips(&["10.96.0.1", "fd00::1"]));
-        assert_eq!(of_service(&cluster, &[], Some("web-0")), Said::Unknown);
+        assert_eq!(of_service(&cluster, &[], Some("web-0")), LookupResult::Unknown);
         let external = json!({"spec": {"type": "ExternalName", "externalName": "ghcr.io"}});
-        assert_eq!(of_service(&external, &[], None), Said::Alias("ghcr.io".to_owned()));
+        assert_eq!(of_service(&external, &[], None), LookupResult::Alias("ghcr.io".to_owned()));
         let headless = json!({"spec": {"clusterIP": "None", "clusterIPs": ["None"]}});
         let slice = json!({"endpoints": [
             {"addresses": ["10.244.1.2"], "hostname": "web-0", "conditions": {"ready": true}},
@@ -127,7 +132,7 @@ mod tests {
         let slices = [slice];
         assert_eq!(of_service(&headless, &slices, None), ips(&["10.244.1.2", "10.244.1.4"]));
         assert_eq!(of_service(&headless, &slices, Some("web-0")), ips(&["10.244.1.2"]));
-        assert_eq!(of_service(&headless, &slices, Some("web-1")), Said::Unknown);
+        assert_eq!(of_service(&headless, &slices, Some("web-1")), LookupResult::Unknown);
         assert_eq!(of_service(&headless, &[], None), ips(&[]));
     }
 }

@@ -27,7 +27,7 @@ use crate::{
 
 const CHUNK: usize = 16 * 1024;
 /// The capacity of the input and output channels, in chunks.
-const WAITING: usize = 4;
+const CHANNEL_CAPACITY: usize = 4;
 
 /// An output stream of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ type Input = mpsc::Receiver<Vec<u8>>;
 
 /// The command that a client requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct ExecRequest {
     program: String,
     arguments: Vec<String>,
     stdin: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Wanted {
     pub hint: Option<String>,
 }
 
-impl Wanted {
+impl ExecRequest {
     /// Parses the query parameters of a request.
     pub(crate) fn of(query: &Parameters) -> Result<Self, String> {
         let mut words = query.all("command").map(str::to_owned);
@@ -65,7 +65,7 @@ impl Wanted {
 #[derive(Debug)]
 pub(crate) enum Job {
     /// Runs a command in a pod (`kubectl exec`).
-    Command(Box<Place>, Wanted),
+    Command(Box<Place>, ExecRequest),
     /// Streams a pod's new log lines (`kubectl attach`).
     Follow(Arc<Log>),
 }
@@ -73,25 +73,25 @@ pub(crate) enum Job {
 impl Job {
     /// Whether the client sends input.
     const fn takes_input(&self) -> bool {
-        matches!(self, Self::Command(_, Wanted { stdin: true, .. }))
+        matches!(self, Self::Command(_, ExecRequest { stdin: true, .. }))
     }
 }
 
 /// Upgrades the connection and runs the job.
 pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
-    if spdy::is_asked_for(request.headers()) {
+    if spdy::is_requested(request.headers()) {
         return spdy::upgrade(request, job);
     }
     websocket::upgrade(request, job).await
 }
 
 /// Runs the job and returns the final `Status` for the client. Dropping the future kills the command.
-async fn work(job: Job, input: Input, outputs: Outputs) -> Value {
+async fn run_job(job: Job, input: Input, outputs: Outputs) -> Value {
     match job {
-        Job::Follow(log) => tell(&log, &outputs).await,
+        Job::Follow(log) => stream_log(&log, &outputs).await,
         Job::Command(place, wanted) => {
             let status = match sandbox::spawn(*place, command(&wanted)).await {
-                Ok(child) => attend(child, input, outputs.clone()).await,
+                Ok(child) => relay_until_exit(child, input, outputs.clone()).await,
                 Err(error) => failure(&format!("command not started: {}: {error}", wanted.program), None),
             };
             if let Some(hint) = wanted.hint.filter(|_| status != succeeded()) {
@@ -103,7 +103,7 @@ async fn work(job: Job, input: Input, outputs: Outputs) -> Value {
 }
 
 /// Sends each new line of a log until the log closes or the client disconnects.
-async fn tell(log: &Log, outputs: &Outputs) -> Value {
+async fn stream_log(log: &Log, outputs: &Outputs) -> Value {
     let mut watched = log.watch();
     let mut last = log.after(0).1.last;
     loop {
@@ -120,7 +120,7 @@ async fn tell(log: &Log, outputs: &Outputs) -> Value {
     }
 }
 
-fn command(wanted: &Wanted) -> Command {
+fn command(wanted: &ExecRequest) -> Command {
     let mut command = Command::new(&wanted.program);
     command
         .args(&wanted.arguments)
@@ -132,14 +132,14 @@ fn command(wanted: &Wanted) -> Command {
 }
 
 /// Relays input and output until the command exits, and returns its `Status`.
-async fn attend(mut child: Child, input: Input, outputs: Outputs) -> Value {
+async fn relay_until_exit(mut child: Child, input: Input, outputs: Outputs) -> Value {
     let (stdout, stderr, stdin) = (child.stdout.take(), child.stderr.take(), child.stdin.take());
-    let out = async { carry(Output::Stdout, stdout, &outputs).await };
-    let err = async { carry(Output::Stderr, stderr, &outputs).await };
+    let out = async { relay_output(Output::Stdout, stdout, &outputs).await };
+    let err = async { relay_output(Output::Stderr, stderr, &outputs).await };
     // If the command exits before its input ends, the remaining input is discarded.
     tokio::select! {
         _ = async { tokio::join!(out, err) } => {}
-        () = async { feed(stdin, input).await; std::future::pending().await } => {}
+        () = async { write_stdin(stdin, input).await; std::future::pending().await } => {}
     }
     match child.wait().await.map(code) {
         Ok(0) => succeeded(),
@@ -151,7 +151,7 @@ async fn attend(mut child: Child, input: Input, outputs: Outputs) -> Value {
 }
 
 /// Writes the input to the command's standard input, and then closes it.
-async fn feed(stdin: Option<ChildStdin>, mut input: Input) {
+async fn write_stdin(stdin: Option<ChildStdin>, mut input: Input) {
     let Some(mut stdin) = stdin else { return };
     while let Some(bytes) = input.recv().await {
         if stdin.write_all(&bytes).await.is_err() {
@@ -160,7 +160,7 @@ async fn feed(stdin: Option<ChildStdin>, mut input: Input) {
     }
 }
 
-async fn carry(output: Output, from: Option<impl AsyncRead + Unpin>, to: &Outputs) {
+async fn relay_output(output: Output, from: Option<impl AsyncRead + Unpin>, to: &Outputs) {
     let Some(mut from) = from else { return };
     loop {
         let mut buffer = vec![0; CHUNK];
@@ -205,10 +205,10 @@ mod tests {
     #[test]
     fn a_command_is_read_from_the_query() {
         let wanted =
-            Wanted::of(&Parameters::of("command=sh&command=-c&command=echo%20a&stdin=true")).unwrap();
+            ExecRequest::of(&Parameters::of("command=sh&command=-c&command=echo%20a&stdin=true")).unwrap();
         assert_eq!((wanted.program.as_str(), wanted.stdin), ("sh", true));
         assert_eq!(wanted.arguments, ["-c", "echo a"]);
-        assert!(Wanted::of(&Parameters::of("stdout=true")).is_err());
+        assert!(ExecRequest::of(&Parameters::of("stdout=true")).is_err());
     }
 
     #[test]
@@ -219,37 +219,37 @@ mod tests {
 
     #[test]
     fn an_exit_code_is_reported_in_the_format_of_kubectl() {
-        let told = failure("x", Some(3));
-        assert_eq!(told["details"]["causes"][0]["message"], "3");
-        assert_eq!(told["reason"], "NonZeroExitCode");
+        let status_body = failure("x", Some(3));
+        assert_eq!(status_body["details"]["causes"][0]["message"], "3");
+        assert_eq!(status_body["reason"], "NonZeroExitCode");
     }
 
     async fn run(line: &str, input: &[&str]) -> (Value, String) {
         let arguments = vec!["-c".to_owned(), line.to_owned()];
-        let child = command(&Wanted { program: "sh".to_owned(), arguments, stdin: true, hint: None })
+        let child = command(&ExecRequest { program: "sh".to_owned(), arguments, stdin: true, hint: None })
             .spawn()
             .unwrap();
-        let (outputs, mut said): (Outputs, _) = mpsc::channel(WAITING);
-        let (sender, heard) = mpsc::channel(input.len() + 1);
+        let (outputs, mut outgoing): (Outputs, _) = mpsc::channel(CHANNEL_CAPACITY);
+        let (sender, incoming) = mpsc::channel(input.len() + 1);
         for text in input {
             sender.send(text.as_bytes().to_vec()).await.unwrap();
         }
         drop(sender);
-        let hear = async {
+        let collect_output = async {
             let mut all = [String::new(), String::new()];
-            while let Some((output, bytes)) = said.recv().await {
+            while let Some((output, bytes)) = outgoing.recv().await {
                 all[output as usize] += &String::from_utf8_lossy(&bytes);
             }
             all.join("|")
         };
-        tokio::join!(attend(child, heard, outputs), hear)
+        tokio::join!(relay_until_exit(child, incoming, outputs), collect_output)
     }
 
     #[tokio::test]
     async fn stdin_stdout_and_stderr_are_relayed() {
-        let (ended, said) = run("cat; echo no >&2; exit 3", &["as it", " came"]).await;
+        let (ended, printed) = run("cat; echo no >&2; exit 3", &["as it", " came"]).await;
         assert_eq!(ended["details"]["causes"][0]["message"], "3");
-        assert_eq!(said, "as it came|no\n");
+        assert_eq!(printed, "as it came|no\n");
         // A command that does not read its input still exits.
         assert_eq!(run("exit 0", &["x"]).await, (succeeded(), "|".to_owned()));
     }

@@ -17,9 +17,9 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Job, Output, WAITING, work};
+use super::{CHANNEL_CAPACITY, Job, Output, run_job};
 use crate::{
-    parameters::{Parameters, refuse},
+    parameters::{Parameters, error_response},
     spdy::{Outgoing, SPDY, Session, Stream, VERSION_HEADER, switching},
 };
 
@@ -28,7 +28,7 @@ const PROTOCOL: &str = "v4.channel.k8s.io";
 const OPENING: Duration = Duration::from_secs(30);
 
 /// Returns whether a request asks for an upgrade to SPDY.
-pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
     headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(SPDY.as_bytes()))
 }
 
@@ -40,7 +40,7 @@ pub(super) fn upgrade(mut request: Request, job: Job) -> Response {
     if !offered.iter().any(|protocol| protocol.trim() == PROTOCOL) {
         let why =
             format!("exec over SPDY supports only {PROTOCOL}; the client offered: {}", offered.join(", "));
-        return refuse(StatusCode::FORBIDDEN, &why);
+        return error_response(StatusCode::FORBIDDEN, &why);
     }
     let query = Parameters::of(request.uri().query().unwrap_or_default());
     let outputs = ["stdout", "stderr"].into_iter().filter(|name| query.flag(name));
@@ -72,11 +72,11 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
     let Some(errors) = take("error") else { return Ok(()) };
     let input = take("stdin").map_or_else(|| mpsc::channel(1).1, |stream| stream.incoming);
     let to = [take("stdout"), take("stderr")].map(|stream| stream.map(|stream| stream.outgoing));
-    let (outputs, said) = mpsc::channel(WAITING);
+    let (outputs, outgoing) = mpsc::channel(CHANNEL_CAPACITY);
     let ended = tokio::select! {
-        (ended, ()) = async { tokio::join!(work(job, input, outputs), say(to, said)) } => ended,
+        (ended, ()) = async { tokio::join!(run_job(job, input, outputs), send_output(to, outgoing)) } => ended,
         // The client has disconnected.
-        () = gone(&mut session) => return Ok(()),
+        () = wait_for_disconnect(&mut session) => return Ok(()),
     };
     errors.outgoing.send(ended.to_string().into_bytes()).await;
     errors.outgoing.finish().await;
@@ -100,7 +100,7 @@ async fn open<T: AsyncRead + AsyncWrite + Send + 'static>(
 }
 
 /// Keeps reading the client's frames until it disconnects.
-async fn gone<T: AsyncRead + AsyncWrite + Send + 'static>(session: &mut Session<T>) {
+async fn wait_for_disconnect<T: AsyncRead + AsyncWrite + Send + 'static>(session: &mut Session<T>) {
     // A stream that opens later is for terminal resizing, and the lab has no terminals.
     while let Ok(Some(stream)) = session.next().await {
         drop(stream);
@@ -108,7 +108,10 @@ async fn gone<T: AsyncRead + AsyncWrite + Send + 'static>(session: &mut Session<
 }
 
 /// Sends the output, and then closes the output streams.
-async fn say([stdout, stderr]: [Option<Outgoing>; 2], mut outputs: mpsc::Receiver<(Output, Vec<u8>)>) {
+async fn send_output(
+    [stdout, stderr]: [Option<Outgoing>; 2],
+    mut outputs: mpsc::Receiver<(Output, Vec<u8>)>,
+) {
     while let Some((output, bytes)) = outputs.recv().await {
         let to = if output == Output::Stdout { &stdout } else { &stderr };
         if let Some(to) = to

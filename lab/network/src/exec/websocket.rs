@@ -14,14 +14,14 @@ use axum::{
 use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::sync::mpsc;
 
-use super::{Job, Output, WAITING, work};
-use crate::parameters::refuse;
+use super::{CHANNEL_CAPACITY, Job, Output, run_job};
+use crate::parameters::error_response;
 
 const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
-const ENDED: u8 = 3;
+const ERROR_CHANNEL: u8 = 3;
 const CLOSE: u8 = 255;
 
 /// Upgrades the connection and runs the job.
@@ -31,30 +31,31 @@ pub(super) async fn upgrade(request: Request, job: Job) -> Response {
         Ok(upgrade) => {
             upgrade.protocols(PROTOCOLS).on_upgrade(move |socket| serve(socket, job)).into_response()
         }
-        Err(_) => {
-            refuse(StatusCode::BAD_REQUEST, "exec and attach require an upgrade to WebSocket or SPDY/3.1")
-        }
+        Err(_) => error_response(
+            StatusCode::BAD_REQUEST,
+            "exec and attach require an upgrade to WebSocket or SPDY/3.1",
+        ),
     }
 }
 
 async fn serve(socket: WebSocket, job: Job) {
     let (mut to, from) = socket.split();
-    let (input, heard) = mpsc::channel(WAITING);
-    let (outputs, said) = mpsc::channel(WAITING);
-    let done = async { tokio::join!(work(job, heard, outputs), say(&mut to, said)).0 };
+    let (input, incoming) = mpsc::channel(CHANNEL_CAPACITY);
+    let (outputs, outgoing) = mpsc::channel(CHANNEL_CAPACITY);
+    let done = async { tokio::join!(run_job(job, incoming, outputs), send_output(&mut to, outgoing)).0 };
     let ended = tokio::select! {
         ended = done => ended,
         // The client has disconnected.
-        () = hear(from, input) => return,
+        () = read_input(from, input) => return,
     };
-    let _ = to.send(message(ENDED, ended.to_string().as_bytes())).await;
+    let _ = to.send(message(ERROR_CHANNEL, ended.to_string().as_bytes())).await;
     // Clients treat a close frame without a code as a failure.
     let normal = CloseFrame { code: close_code::NORMAL, reason: "".into() };
     let _ = to.send(Message::Close(Some(normal))).await;
 }
 
 /// Sends the outputs.
-async fn say(to: &mut (impl Sink<Message> + Unpin), mut outputs: mpsc::Receiver<(Output, Vec<u8>)>) {
+async fn send_output(to: &mut (impl Sink<Message> + Unpin), mut outputs: mpsc::Receiver<(Output, Vec<u8>)>) {
     while let Some((output, bytes)) = outputs.recv().await {
         let channel = if output == Output::Stdout { STDOUT } else { STDERR };
         if to.send(message(channel, &bytes)).await.is_err() {
@@ -64,13 +65,13 @@ async fn say(to: &mut (impl Sink<Message> + Unpin), mut outputs: mpsc::Receiver<
 }
 
 /// Reads the client's messages until it disconnects.
-async fn hear(
+async fn read_input(
     mut from: impl Stream<Item = Result<Message, axum::Error>> + Unpin,
     input: mpsc::Sender<Vec<u8>>,
 ) {
     let mut input = Some(input);
-    while let Some(Ok(said)) = from.next().await {
-        match said {
+    while let Some(Ok(received)) = from.next().await {
+        match received {
             Message::Close(_) => return,
             Message::Binary(bytes) => match bytes.split_first() {
                 Some((&STDIN, bytes)) => {
@@ -101,11 +102,11 @@ mod tests {
     #[tokio::test]
     async fn stdin_is_relayed_until_the_client_closes_it() {
         let binary = |bytes: &[u8]| Ok(Message::Binary(bytes.to_vec().into()));
-        let said =
+        let received =
             [binary(&[STDIN, b'a']), binary(&[9, b'x']), binary(&[CLOSE, STDIN]), binary(&[STDIN, b'b'])];
-        let (input, mut heard) = mpsc::channel(WAITING);
-        hear(futures::stream::iter(said), input).await;
-        assert_eq!(heard.recv().await, Some(vec![b'a']));
-        assert_eq!(heard.recv().await, None);
+        let (input, mut incoming) = mpsc::channel(CHANNEL_CAPACITY);
+        read_input(futures::stream::iter(received), input).await;
+        assert_eq!(incoming.recv().await, Some(vec![b'a']));
+        assert_eq!(incoming.recv().await, None);
     }
 }

@@ -18,7 +18,7 @@ use nix::{
 };
 
 use super::mounts::{bind, protect_below};
-use crate::{agnhost, leftovers::MARKS, nslookup, program::name_of_image, upload::Uploads, wget};
+use crate::{agnhost, leftovers::LOCK_DIRECTORY, nslookup, program::name_of_image, upload::Uploads, wget};
 
 const RESOLVER: &str = "/etc/resolv.conf";
 const BUSYBOX: &str = "busybox";
@@ -29,13 +29,13 @@ const PRIVATE: [&str; 7] = ["dev", "dev/shm", "proc", "run", "tmp", PROGRAMS, UP
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 const TMPFS_OPTIONS: &str = "size=256m,mode=755";
 /// The kernel's limit for a chain of symbolic links.
-const MOST_LINKS: usize = 40;
+const MAX_SYMLINKS: usize = 40;
 
 /// Builds a root directory and returns its path. The calling thread must have its own mount namespace.
 pub(super) fn assemble(image: &str) -> io::Result<PathBuf> {
     // With propagation, a file system that the host mounts later would appear here, and be writable.
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
-    let root = fs::canonicalize(MARKS)?;
+    let root = fs::canonicalize(LOCK_DIRECTORY)?;
     mount(Some("tmpfs"), &root, Some("tmpfs"), MsFlags::empty(), Some(TMPFS_OPTIONS))?;
     for name in PRIVATE {
         fs::create_dir(root.join(name))?;
@@ -156,7 +156,7 @@ fn find_busybox() -> Option<(PathBuf, Vec<String>)> {
 /// Replaces `/etc/resolv.conf`. On many hosts it is a link into `/run`, which is empty here.
 fn set_resolver(text: &str) -> io::Result<()> {
     let mut path = PathBuf::from(RESOLVER);
-    for _ in 0..MOST_LINKS {
+    for _ in 0..MAX_SYMLINKS {
         let Ok(target) = fs::read_link(&path) else { break };
         path.pop();
         path.push(target);

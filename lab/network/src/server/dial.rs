@@ -21,23 +21,23 @@ const TRIES: usize = 100;
 
 /// The parameters of a `/dial` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Wanted {
+struct DialRequest {
     host: String,
     port: u16,
     request: String,
-    over: Over,
+    over: DialProtocol,
     tries: usize,
 }
 
 /// The protocol that is used to reach the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Over {
+enum DialProtocol {
     Http,
     Udp,
     Sctp,
 }
 
-impl Wanted {
+impl DialRequest {
     fn of(query: &HashMap<String, String>) -> Result<Self, String> {
         let of = |name: &str| query.get(name).map(|text| text.trim()).unwrap_or_default();
         let (host, request) = (of("host").trim_matches(['[', ']']), of("request"));
@@ -49,9 +49,9 @@ impl Wanted {
         }
         let port = of("port").parse().map_err(|_| format!("port: {:?} is not a valid port", of("port")))?;
         let over = match of("protocol") {
-            "" | "http" => Over::Http,
-            "udp" => Over::Udp,
-            "sctp" => Over::Sctp,
+            "" | "http" => DialProtocol::Http,
+            "udp" => DialProtocol::Udp,
+            "sctp" => DialProtocol::Sctp,
             other => return Err(format!("protocol: {other:?} is neither http, udp nor sctp")),
         };
         let tries = match of("tries") {
@@ -67,35 +67,35 @@ impl Wanted {
 
 /// Sends a request to another pod `tries` times. Returns the responses and errors, with a status that shows whether the last try succeeded.
 pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (StatusCode, Value) {
-    let wanted = match Wanted::of(query) {
+    let wanted = match DialRequest::of(query) {
         Ok(wanted) => wanted,
         Err(why) => return (StatusCode::BAD_REQUEST, json!({"errors": [why]})),
     };
     let (mut responses, mut errors, mut last) = (Vec::new(), Vec::new(), StatusCode::OK);
     for _ in 0..wanted.tries {
-        let asked = namespace.within(|| {
+        let outcome = namespace.within(|| {
             let to = address(&wanted)?;
             match wanted.over {
-                Over::Http => ask_http(to, &wanted.request),
-                Over::Udp => ask_udp(to, &wanted.request),
-                Over::Sctp => ask_sctp(to, &wanted.request),
+                DialProtocol::Http => dial_http(to, &wanted.request),
+                DialProtocol::Udp => dial_udp(to, &wanted.request),
+                DialProtocol::Sctp => dial_sctp(to, &wanted.request),
             }
         });
-        last = if asked.is_ok() { StatusCode::OK } else { StatusCode::EXPECTATION_FAILED };
-        match asked {
+        last = if outcome.is_ok() { StatusCode::OK } else { StatusCode::EXPECTATION_FAILED };
+        match outcome {
             Ok(text) => responses.push(text),
             Err(error) => errors.push(error.to_string()),
         }
     }
-    let mut answer = json!({"responses": responses});
+    let mut reply = json!({"responses": responses});
     if !errors.is_empty() {
-        answer["errors"] = json!(errors);
+        reply["errors"] = json!(errors);
     }
-    (last, answer)
+    (last, reply)
 }
 
 /// Checks that the pods in the comma-separated list `ips` see one of this pod's addresses as the source of its requests.
-pub(super) fn seen_with_own_address(
+pub(super) fn check_source_address(
     namespace: &Namespace,
     own: &[IpAddr],
     ips: &str,
@@ -103,8 +103,8 @@ pub(super) fn seen_with_own_address(
 ) -> Result<(), String> {
     for ip in ips.split(',').map(str::trim) {
         let to: IpAddr = ip.parse().map_err(|_| format!("{ip:?} is not a valid IP address\n"))?;
-        let asked = namespace.within(|| ask_http(SocketAddr::new(to, port), "whoami"));
-        let seen = asked.map_err(|error| format!("{ip}: {error}\n"))?;
+        let outcome = namespace.within(|| dial_http(SocketAddr::new(to, port), "whoami"));
+        let seen = outcome.map_err(|error| format!("{ip}: {error}\n"))?;
         if !seen.trim().parse().is_ok_and(|seen: IpAddr| own.contains(&seen)) {
             return Err(format!("{ip} sees {seen:?}, which is not an address of this pod\n"));
         }
@@ -112,7 +112,7 @@ pub(super) fn seen_with_own_address(
     Ok(())
 }
 
-fn address(wanted: &Wanted) -> io::Result<SocketAddr> {
+fn address(wanted: &DialRequest) -> io::Result<SocketAddr> {
     if let Ok(ip) = wanted.host.parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, wanted.port));
     }
@@ -120,14 +120,14 @@ fn address(wanted: &Wanted) -> io::Result<SocketAddr> {
     found.next().ok_or_else(|| io::Error::other(format!("lookup {}: no such host", wanted.host)))
 }
 
-fn ask_http(to: SocketAddr, request: &str) -> io::Result<String> {
+fn dial_http(to: SocketAddr, request: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&to, DIAL)?;
     stream.set_read_timeout(Some(DIAL))?;
     let path: Uri = format!("/{}", request.trim_start_matches('/')).parse().map_err(io::Error::other)?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {to}\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.take(OUTPUT as u64).read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let mut reply = String::new();
+    stream.take(OUTPUT as u64).read_to_string(&mut reply)?;
+    let (head, body) = reply.split_once("\r\n\r\n").unwrap_or((&reply, ""));
     if head.split(' ').nth(1) == Some("200") {
         Ok(body.to_owned())
     } else {
@@ -135,7 +135,7 @@ fn ask_http(to: SocketAddr, request: &str) -> io::Result<String> {
     }
 }
 
-fn ask_udp(to: SocketAddr, request: &str) -> io::Result<String> {
+fn dial_udp(to: SocketAddr, request: &str) -> io::Result<String> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = std::net::UdpSocket::bind((any, 0))?;
     socket.set_read_timeout(Some(DIAL))?;
@@ -145,7 +145,7 @@ fn ask_udp(to: SocketAddr, request: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
-fn ask_sctp(to: SocketAddr, request: &str) -> io::Result<String> {
+fn dial_sctp(to: SocketAddr, request: &str) -> io::Result<String> {
     let mut stream = sctp::connect(to, DIAL)?;
     stream.set_read_timeout(Some(DIAL))?;
     stream.write_all(request.as_bytes())?;
@@ -166,16 +166,16 @@ mod tests {
     }
 
     #[rstest]
-    #[case("host=10.0.0.1&port=80&request=hostname", Some((Over::Http, 1)))]
-    #[case("host=[fd00::1]&port=80&request=hostname&protocol=udp&tries=3", Some((Over::Udp, 3)))]
-    #[case("host=10.0.0.1&port=80&request=hostname&protocol=sctp", Some((Over::Sctp, 1)))]
+    #[case("host=10.0.0.1&port=80&request=hostname", Some((DialProtocol::Http, 1)))]
+    #[case("host=[fd00::1]&port=80&request=hostname&protocol=udp&tries=3", Some((DialProtocol::Udp, 3)))]
+    #[case("host=10.0.0.1&port=80&request=hostname&protocol=sctp", Some((DialProtocol::Sctp, 1)))]
     #[case("host=10.0.0.1&port=80", None)]
     #[case("port=80&request=hostname", None)]
     #[case("host=10.0.0.1&port=x&request=hostname", None)]
     #[case("host=10.0.0.1&port=80&request=hostname&protocol=smtp", None)]
     #[case("host=10.0.0.1&port=80&request=hostname&tries=0", None)]
     #[case("host=10.0.0.1&port=80&request=hostname&tries=101", None)]
-    fn dial_parameters_are_parsed(#[case] text: &str, #[case] expected: Option<(Over, usize)>) {
-        assert_eq!(Wanted::of(&query(text)).ok().map(|wanted| (wanted.over, wanted.tries)), expected);
+    fn dial_parameters_are_parsed(#[case] text: &str, #[case] expected: Option<(DialProtocol, usize)>) {
+        assert_eq!(DialRequest::of(&query(text)).ok().map(|wanted| (wanted.over, wanted.tries)), expected);
     }
 }

@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     log::Log,
     sandbox::Place,
-    serving::{Answers, Listen, Protocol},
+    serving::{Listen, Protocol, ResponseMode},
     upload::Uploads,
 };
 
@@ -42,7 +42,7 @@ const ABSENT: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
 const OUTPUT: usize = 1 << 20;
 const DATAGRAM: usize = 2048;
 /// How long `agnhost liveness` reports healthy.
-const WELL: Duration = Duration::from_secs(10);
+const HEALTHY_FOR: Duration = Duration::from_secs(10);
 
 /// A termination in a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub enum Ended {
 }
 
 /// The namespace and name of a pod, and a termination in it.
-pub(crate) type EndedIn = (String, String, Ended);
+pub(crate) type PodTermination = (String, String, Ended);
 
 /// The data about a container that its servers need.
 #[derive(Debug, Clone)]
@@ -77,7 +77,7 @@ pub(crate) struct Served {
     /// Whether the pod is being deleted.
     pub ending: Arc<AtomicBool>,
     /// The channel on which terminations are reported.
-    pub exits: mpsc::UnboundedSender<EndedIn>,
+    pub exits: mpsc::UnboundedSender<PodTermination>,
     /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
     /// The files that were uploaded to the pod.
@@ -91,7 +91,7 @@ struct ContainerServer {
     listen: Arc<Listen>,
     begun: Instant,
     /// Whether all of the container's ports could be opened.
-    whole: Arc<AtomicBool>,
+    all_ports_open: Arc<AtomicBool>,
     /// Cancelled to stop accepting connections. `closed` is cancelled once all connections have finished.
     closing: CancellationToken,
     closed: CancellationToken,
@@ -112,7 +112,7 @@ impl Served {
     }
 
     /// Reports a termination. The ports are closed when the pod's status shows it.
-    pub(crate) fn tell(&self, ended: Ended) {
+    pub(crate) fn report_termination(&self, ended: Ended) {
         let _ = self.exits.send((self.namespace.to_string(), self.name.to_string(), ended));
     }
 }
@@ -120,19 +120,19 @@ impl Served {
 impl ContainerServer {
     /// Terminates the container.
     fn exit(&self, code: i64) {
-        self.tell(self.ended(code));
+        self.report_termination(self.ended(code));
     }
 }
 
 /// Serves a container's ports until the returned set is dropped.
 pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    let (whole, begun) = (Arc::new(AtomicBool::new(true)), Instant::now());
+    let (all_ports_open, begun) = (Arc::new(AtomicBool::new(true)), Instant::now());
     for listen in listens {
         let (port, protocol) = (listen.port, listen.protocol);
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
-        let (whole, listen) = (Arc::clone(&whole), Arc::new(listen));
-        let server = ContainerServer { of: of.clone(), listen, begun, whole, closing, closed };
+        let (all_ports_open, listen) = (Arc::clone(&all_ports_open), Arc::new(listen));
+        let server = ContainerServer { of: of.clone(), listen, begun, all_ports_open, closing, closed };
         let namespace = of.place.namespace.clone();
         let started = match protocol {
             Protocol::Http => {
@@ -151,8 +151,8 @@ pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
             Protocol::Udp => udp(&mut tasks, server.clone()),
         };
         if let Err(error) = started {
-            server.whole.store(false, Ordering::Relaxed);
-            of.log.write(format!("failed to listen on {} port {port}: {error}", when()));
+            server.all_ports_open.store(false, Ordering::Relaxed);
+            of.log.write(format!("{} failed to listen on port {port}: {error}", log_timestamp()));
             tracing::warn!(pod = %of.name, port, %error, "failed to listen on pod port");
         }
     }
@@ -191,17 +191,17 @@ fn http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer)
 async fn tcp(listener: TcpListener, server: ContainerServer) {
     loop {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
-        server.log.write(format!("{} {} connected", when(), canonical(peer)));
-        match server.listen.answers {
-            Answers::Reset => drop(tokio::spawn(cut_off(stream))),
+        server.log.write(format!("{} {} connected", log_timestamp(), canonical(peer)));
+        match server.listen.response_mode {
+            ResponseMode::Reset => drop(tokio::spawn(reset_connection(stream))),
             _ => drop(stream.write_all(server.place.host.as_bytes()).await),
         }
     }
 }
 
 /// Reads one byte and closes the connection. The kernel resets a connection that is closed with unread data.
-async fn cut_off(mut stream: TcpStream) {
-    let _ = tokio::time::timeout(WELL, stream.read(&mut [0])).await;
+async fn reset_connection(mut stream: TcpStream) {
+    let _ = tokio::time::timeout(HEALTHY_FOR, stream.read(&mut [0])).await;
 }
 
 /// Responds to each message of an SCTP association as to a UDP datagram.
@@ -213,7 +213,7 @@ async fn sctp(listener: TcpListener, server: ContainerServer) {
             let mut buffer = vec![0; DATAGRAM];
             while let Ok(length @ 1..) = stream.read(&mut buffer).await {
                 if stream
-                    .write_all(said_to(&server, &buffer[..length], peer, "SCTP").as_bytes())
+                    .write_all(reply_to(&server, &buffer[..length], peer, "SCTP").as_bytes())
                     .await
                     .is_err()
                 {
@@ -233,27 +233,34 @@ fn udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()> {
         let mut buffer = vec![0; DATAGRAM];
         loop {
             let Ok((length, peer)) = socket.recv_from(&mut buffer).await else { continue };
-            let said = said_to(&server, &buffer[..length], canonical(peer), "UDP");
-            let _ = socket.send_to(said.as_bytes(), peer).await;
+            let reply = reply_to(&server, &buffer[..length], canonical(peer), "UDP");
+            let _ = socket.send_to(reply.as_bytes(), peer).await;
         }
     });
     Ok(())
 }
 
 /// Logs a message and returns the response to it.
-fn said_to(server: &ContainerServer, asked: &[u8], peer: SocketAddr, transport: &str) -> String {
-    let asked = String::from_utf8_lossy(asked).trim().to_owned();
-    server.log.write(format!("{} {peer} {asked:?} over {transport}", when()));
-    to_datagram(&server.listen.answers, (&server.name, &server.place.host), &asked, peer)
+fn reply_to(server: &ContainerServer, received: &[u8], peer: SocketAddr, transport: &str) -> String {
+    let received = String::from_utf8_lossy(received).trim().to_owned();
+    server.log.write(format!("{} {peer} {received:?} over {transport}", log_timestamp()));
+    to_datagram(&server.listen.response_mode, (&server.name, &server.place.host), &received, peer)
 }
 
 /// Returns the response to a datagram, for a pod with this name and hostname.
-fn to_datagram(answers: &Answers, (name, host): (&str, &str), asked: &str, peer: SocketAddr) -> String {
-    match (answers, asked.split_once(' ')) {
-        (Answers::Netexec, Some((command, text))) if command.eq_ignore_ascii_case("echo") => text.to_owned(),
-        (Answers::Netexec, None) if asked.eq_ignore_ascii_case("clientip") => peer.to_string(),
-        (Answers::Hello | Answers::ClientAddress, _) => format!("hello from {name}\n"),
-        (Answers::Text(text), _) => text.clone(),
+fn to_datagram(
+    response_mode: &ResponseMode,
+    (name, host): (&str, &str),
+    received: &str,
+    peer: SocketAddr,
+) -> String {
+    match (response_mode, received.split_once(' ')) {
+        (ResponseMode::Netexec, Some((command, text))) if command.eq_ignore_ascii_case("echo") => {
+            text.to_owned()
+        }
+        (ResponseMode::Netexec, None) if received.eq_ignore_ascii_case("clientip") => peer.to_string(),
+        (ResponseMode::Hello | ResponseMode::ClientAddress, _) => format!("hello from {name}\n"),
+        (ResponseMode::Text(text), _) => text.clone(),
         _ => host.to_owned(),
     }
 }
@@ -264,7 +271,7 @@ fn canonical(peer: SocketAddr) -> SocketAddr {
 }
 
 /// Returns the timestamp that starts a log line.
-fn when() -> String {
+fn log_timestamp() -> String {
     jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string()
 }
 
@@ -275,22 +282,22 @@ async fn answer(
 ) -> Response {
     let peer = canonical(peer);
     let (method, path) = (request.method(), request.uri().path());
-    server.log.write(format!("{} {peer} {method} {path}", when()));
+    server.log.write(format!("{} {peer} {method} {path}", log_timestamp()));
     if ABSENT.contains(&path.trim_end_matches('/')) {
         return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
     }
-    match &server.listen.answers {
-        Answers::Hello => format!("hello from {}\n", server.name).into_response(),
-        Answers::ClientAddress => {
+    match &server.listen.response_mode {
+        ResponseMode::Hello => format!("hello from {}\n", server.name).into_response(),
+        ResponseMode::ClientAddress => {
             format!("hello from {}\nclient_address={}\n", server.name, peer.ip()).into_response()
         }
-        Answers::HostnameLine => format!("{}\n", server.place.host).into_response(),
-        Answers::Hostname => server.place.host.clone().into_response(),
-        Answers::Text(text) => text.clone().into_response(),
-        Answers::Netexec => netexec::answer(&server, peer, request).await,
-        Answers::Liveness => liveness(server.begun.elapsed()).into_response(),
-        Answers::NoSnat => no_snat(&server, peer, request.uri()).await,
-        Answers::Reset => StatusCode::NOT_FOUND.into_response(),
+        ResponseMode::HostnameLine => format!("{}\n", server.place.host).into_response(),
+        ResponseMode::Hostname => server.place.host.clone().into_response(),
+        ResponseMode::Text(text) => text.clone().into_response(),
+        ResponseMode::Netexec => netexec::answer(&server, peer, request).await,
+        ResponseMode::Liveness => liveness(server.begun.elapsed()).into_response(),
+        ResponseMode::NoSnat => no_snat(&server, peer, request.uri()).await,
+        ResponseMode::Reset => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
@@ -302,8 +309,9 @@ async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Respon
             let query = Query::<HashMap<String, String>>::try_from_uri(to).map(|Query(query)| query);
             let ips = query.ok().and_then(|mut query| query.remove("ips")).unwrap_or_default();
             let (of, port) = (server.of.clone(), server.listen.port);
-            let asked = move || dial::seen_with_own_address(&of.place.namespace, &of.addresses, &ips, port);
-            match tokio::task::spawn_blocking(asked).await {
+            let check_source =
+                move || dial::check_source_address(&of.place.namespace, &of.addresses, &ips, port);
+            match tokio::task::spawn_blocking(check_source).await {
                 Ok(Ok(())) => StatusCode::OK.into_response(),
                 Ok(Err(why)) => (StatusCode::INTERNAL_SERVER_ERROR, why).into_response(),
                 Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
@@ -315,7 +323,7 @@ async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Respon
 
 /// Returns the response of `agnhost liveness`, on `/healthz` or any other path, when it has run for `after`.
 fn liveness(after: Duration) -> (StatusCode, String) {
-    if after > WELL {
+    if after > HEALTHY_FOR {
         (StatusCode::INTERNAL_SERVER_ERROR, format!("error: {}", after.as_secs_f64()))
     } else {
         (StatusCode::OK, "ok".to_owned())
@@ -329,24 +337,24 @@ mod tests {
     use super::*;
 
     #[rstest]
-    #[case(Answers::Netexec, "hostname", "h")]
-    #[case(Answers::Netexec, "hostName", "h")]
-    #[case(Answers::Netexec, "echo some text", "some text")]
-    #[case(Answers::Netexec, "clientip", "10.0.0.1:9")]
-    #[case(Answers::Hostname, "whatever", "h")]
-    #[case(Answers::Hello, "whatever", "hello from p\n")]
-    #[case(Answers::Text("always".to_owned()), "whatever", "always")]
+    #[case(ResponseMode::Netexec, "hostname", "h")]
+    #[case(ResponseMode::Netexec, "hostName", "h")]
+    #[case(ResponseMode::Netexec, "echo some text", "some text")]
+    #[case(ResponseMode::Netexec, "clientip", "10.0.0.1:9")]
+    #[case(ResponseMode::Hostname, "whatever", "h")]
+    #[case(ResponseMode::Hello, "whatever", "hello from p\n")]
+    #[case(ResponseMode::Text("always".to_owned()), "whatever", "always")]
     fn a_datagram_gets_the_response_of_its_server_type(
-        #[case] answers: Answers,
-        #[case] asked: &str,
-        #[case] said: &str,
+        #[case] response_mode: ResponseMode,
+        #[case] received: &str,
+        #[case] reply: &str,
     ) {
-        assert_eq!(to_datagram(&answers, ("p", "h"), asked, "10.0.0.1:9".parse().unwrap()), said);
+        assert_eq!(to_datagram(&response_mode, ("p", "h"), received, "10.0.0.1:9".parse().unwrap()), reply);
     }
 
     #[test]
     fn liveness_fails_after_ten_seconds() {
-        assert_eq!(liveness(WELL).0, StatusCode::OK);
-        assert_eq!(liveness(WELL + Duration::from_millis(1)).0, StatusCode::INTERNAL_SERVER_ERROR);
+        assert_eq!(liveness(HEALTHY_FOR).0, StatusCode::OK);
+        assert_eq!(liveness(HEALTHY_FOR + Duration::from_millis(1)).0, StatusCode::INTERNAL_SERVER_ERROR);
     }
 }

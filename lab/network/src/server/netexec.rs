@@ -12,7 +12,7 @@ use axum::{
 use serde_json::{Value, json};
 use tokio::{process::Command, time::sleep};
 
-use super::{ContainerServer, OUTPUT, dial, when};
+use super::{ContainerServer, OUTPUT, dial, log_timestamp};
 use service_api::duration;
 
 use crate::{exec, sandbox, upload};
@@ -35,13 +35,13 @@ async fn at(server: &ContainerServer, peer: SocketAddr, request: Request, to: &U
     let code = |default| code(of("code"), default);
     match to.path() {
         "/upload" => upload(server, request).await,
-        "/" => format!("NOW: {}", when()).into_response(),
+        "/" => format!("NOW: {}", log_timestamp()).into_response(),
         "/hostname" | "/hostName" => server.place.host.clone().into_response(),
         "/clientip" => peer.to_string().into_response(),
         "/serverport" => server.listen.port.to_string().into_response(),
         // A terminating pod should get no new connections.
         "/readyz" if server.ending.load(Ordering::Relaxed) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
-        "/healthz" if !server.whole.load(Ordering::Relaxed) => {
+        "/healthz" if !server.all_ports_open.load(Ordering::Relaxed) => {
             StatusCode::PRECONDITION_FAILED.into_response()
         }
         "/readyz" | "/healthz" => StatusCode::OK.into_response(),
@@ -58,12 +58,12 @@ async fn at(server: &ContainerServer, peer: SocketAddr, request: Request, to: &U
         }
         "/shell" => {
             let command = query.get("shellCommand").or(query.get("cmd")).cloned().unwrap_or_default();
-            told(shell(server, &command).await)
+            json_response(shell(server, &command).await)
         }
         "/dial" => {
             let (namespace, query) = (server.place.namespace.clone(), query.clone());
             let dialed = tokio::task::spawn_blocking(move || dial::dial(&namespace, &query)).await;
-            told(dialed.unwrap_or_else(|error| failed(&error.to_string())))
+            json_response(dialed.unwrap_or_else(|error| failed(&error.to_string())))
         }
         _ => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
     }
@@ -73,7 +73,7 @@ fn code(text: &str, default: StatusCode) -> StatusCode {
     text.parse().ok().and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(default)
 }
 
-fn told((code, what): (StatusCode, Value)) -> Response {
+fn json_response((code, what): (StatusCode, Value)) -> Response {
     (code, what.to_string()).into_response()
 }
 
@@ -133,7 +133,9 @@ async fn upload(server: &ContainerServer, request: Request) -> Response {
         .to_owned();
     let kept = async {
         let boundary = upload::boundary(&kind).ok_or("request Content-Type isn't multipart/form-data")?;
-        let form = to_bytes(request.into_body(), upload::MOST).await.map_err(|error| error.to_string())?;
+        let form = to_bytes(request.into_body(), upload::MAX_UPLOAD_BYTES)
+            .await
+            .map_err(|error| error.to_string())?;
         let file = upload::field(&form, boundary, "file").ok_or("the form has no field \"file\"")?;
         server.uploads.keep(file)
     };

@@ -28,7 +28,7 @@ impl Reader {
     pub(super) fn read(&mut self, mut compressed: &[u8]) -> io::Result<Headers> {
         let mut plain = Vec::new();
         loop {
-            let (taken, made) = (self.0.total_in(), plain.len());
+            let (taken, produced) = (self.0.total_in(), plain.len());
             plain.reserve(CHUNK);
             let status = match self.0.decompress_vec(compressed, &mut plain, FlushDecompress::Sync) {
                 Ok(status) => status,
@@ -43,7 +43,7 @@ impl Reader {
             if plain.len() > LARGEST {
                 return Err(malformed(format_args!("more than {LARGEST} bytes")));
             }
-            let idle = took == 0 && plain.len() == made && status == Status::BufError;
+            let idle = took == 0 && plain.len() == produced && status == Status::BufError;
             if idle || (compressed.is_empty() && plain.len() < plain.capacity()) {
                 return parse(&plain);
             }

@@ -29,7 +29,7 @@ pub(crate) const SPDY: &str = "SPDY/3.1";
 /// The header with which client and server negotiate the subprotocol.
 pub(crate) const VERSION_HEADER: &str = "x-stream-protocol-version";
 /// The number of frames that are buffered for each stream's reader, and for the connection's writer.
-const WAITING: usize = 8;
+const CHANNEL_CAPACITY: usize = 8;
 /// The maximum number of concurrently open streams.
 const STREAMS: usize = 256;
 
@@ -105,7 +105,7 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
     /// Starts a session on a connection that has been upgraded to SPDY.
     pub(crate) fn new(io: T) -> io::Result<Self> {
         let (from, to) = tokio::io::split(io);
-        let (out, queue) = mpsc::channel(WAITING);
+        let (out, queue) = mpsc::channel(CHANNEL_CAPACITY);
         let headers = headers::Writer::new()?;
         let writing = tokio::spawn(write(to, queue, headers));
         Ok(Self { from, headers: Reader::new(), open: HashMap::new(), out, writing })
@@ -120,13 +120,13 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
                     let headers = self.headers.read(&headers)?;
                     self.open.retain(|_, reader| !reader.is_closed());
                     if self.open.len() < STREAMS {
-                        return Ok(Some(self.take(stream, fin, headers).await));
+                        return Ok(Some(self.accept_stream(stream, fin, headers).await));
                     }
-                    self.say(Out::Frame(Frame::RstStream { stream })).await;
+                    self.send_frame(Out::Frame(Frame::RstStream { stream })).await;
                 }
-                Frame::Data { stream, fin, bytes } => self.hear(stream, fin, bytes).await,
+                Frame::Data { stream, fin, bytes } => self.receive_data(stream, fin, bytes).await,
                 Frame::RstStream { stream } => drop(self.open.remove(&stream)),
-                Frame::Ping(number) => self.say(Out::Frame(Frame::Ping(number))).await,
+                Frame::Ping(number) => self.send_frame(Out::Frame(Frame::Ping(number))).await,
                 Frame::GoAway => return Ok(None),
                 Frame::SynReply { .. } | Frame::Other => {}
             }
@@ -134,16 +134,16 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         Ok(None)
     }
 
-    async fn take(&mut self, stream: u32, fin: bool, headers: headers::Headers) -> Stream {
-        let (reader, incoming) = mpsc::channel(WAITING);
+    async fn accept_stream(&mut self, stream: u32, fin: bool, headers: headers::Headers) -> Stream {
+        let (reader, incoming) = mpsc::channel(CHANNEL_CAPACITY);
         if !fin {
             self.open.insert(stream, reader);
         }
-        self.say(Out::Reply(stream)).await;
+        self.send_frame(Out::Reply(stream)).await;
         Stream { headers, incoming, outgoing: Outgoing { stream, out: self.out.clone() } }
     }
 
-    async fn hear(&mut self, stream: u32, fin: bool, bytes: Vec<u8>) {
+    async fn receive_data(&mut self, stream: u32, fin: bool, bytes: Vec<u8>) {
         if let Some(reader) = self.open.get(&stream)
             && !bytes.is_empty()
         {
@@ -155,7 +155,7 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         }
     }
 
-    async fn say(&mut self, out: Out) {
+    async fn send_frame(&mut self, out: Out) {
         let _ = self.out.send(out).await;
     }
 
