@@ -8,7 +8,7 @@ use crate::registry::object::meta;
 
 /// The involved object and the source of an Event.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct About<'a> {
+pub(crate) struct EventSubject<'a> {
     /// The object.
     pub(crate) object: &'a Value,
     /// The component, such as `kubelet`.
@@ -30,9 +30,9 @@ pub(crate) struct Repeated<'a> {
 
 /// Emits an Event with this type and reason. A `repeated` occurrence updates the count of the existing Event instead of creating another. A
 /// failure to create the Event is only logged.
-pub(crate) fn tell(
+pub(crate) fn emit_event(
     local: &Local,
-    about: &About<'_>,
+    about: &EventSubject<'_>,
     (kind, reason): (&str, &str),
     message: &str,
     repeated: Option<Repeated<'_>>,

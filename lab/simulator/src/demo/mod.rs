@@ -35,7 +35,7 @@ const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 /// The label that names the manager of a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// How long the demo waits for values, pods or endpoints before it continues without them.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(200);
 /// How many endpoints are listed besides the terminating ones.
 const MAX_ROWS: usize = 4;
@@ -189,12 +189,12 @@ pub fn shell_path(path: &Path) -> String {
 struct Demo {
     local: Local,
     /// The limit of each wait.
-    patience: Duration,
+    wait_timeout: Duration,
 }
 
 impl Demo {
     fn new(api: &Arc<Api>) -> Self {
-        Self { local: Local::new(Arc::clone(api), "lab-demo"), patience: PATIENCE }
+        Self { local: Local::new(Arc::clone(api), "lab-demo"), wait_timeout: WAIT_TIMEOUT }
     }
 
     fn create(
@@ -246,12 +246,15 @@ impl Demo {
                 tokio::time::sleep(POLL).await;
             }
         };
-        tokio::time::timeout(self.patience, wait).await.is_ok()
+        tokio::time::timeout(self.wait_timeout, wait).await.is_ok()
     }
 
     /// Shows the endpoints while one of their pods is deleted.
     async fn show_endpoints(&self, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
-        if !self.wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && agree(slices)).await {
+        if !self
+            .wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && have_same_pods(slices))
+            .await
+        {
             return self.explain_missing_endpoints(out);
         }
         // The first node shares its zone with the third, so both zones keep a ready endpoint.
@@ -280,7 +283,7 @@ impl Demo {
         writeln!(
             out,
             "\nAfter {} s Service hello has {count} ready endpoints, not three:\n",
-            PATIENCE.as_secs()
+            WAIT_TIMEOUT.as_secs()
         )?;
         self.show(out, "EndpointSlice", SLICES)
     }
@@ -300,7 +303,7 @@ impl Demo {
             |slices: &[Value]| conditions_of(slices, uid).is_some_and(|found| found["terminating"] == true);
         self.show_endpoints_once(out, terminating).await?;
         let replaced = |slices: &[Value]| {
-            conditions_of(slices, uid).is_none() && ready_endpoints(slices) >= 3 && agree(slices)
+            conditions_of(slices, uid).is_none() && ready_endpoints(slices) >= 3 && have_same_pods(slices)
         };
         let outcome =
             if self.wait(SLICES, Some(NAMESPACE), replaced).await { "has been" } else { "has not been" };
@@ -338,7 +341,7 @@ impl Demo {
             writeln!(out, "(and {} more)", omitted.len())?;
         }
         if !seen {
-            writeln!(out, "(The change did not arrive within {} s.)", PATIENCE.as_secs())?;
+            writeln!(out, "(The change did not arrive within {} s.)", WAIT_TIMEOUT.as_secs())?;
         }
         Ok(())
     }
@@ -385,7 +388,7 @@ fn endpoints(slices: &[Value]) -> impl Iterator<Item = &Value> {
 }
 
 /// Whether the demo's Services list the same pods. Each is reconciled separately.
-fn agree(slices: &[Value]) -> bool {
+fn have_same_pods(slices: &[Value]) -> bool {
     let pods = |service| -> BTreeSet<_> {
         endpoints_of(slices, service).map(|endpoint| endpoint["targetRef"]["uid"].as_str()).collect()
     };

@@ -22,7 +22,7 @@ const REPLICAS: usize = 101;
 /// # Errors
 /// If the lab rejects an object, or the output is closed.
 pub async fn show_slicing(api: &Arc<Api>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
-    let demo = Demo { patience: Duration::from_mins(1), ..Demo::new(api) };
+    let demo = Demo { wait_timeout: Duration::from_mins(1), ..Demo::new(api) };
     demo.create_namespace(NAMESPACE).await?;
     demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &objects::large_deployment(REPLICAS))?;
     // Pods that arrive in several batches could start a second slice before the first is full.

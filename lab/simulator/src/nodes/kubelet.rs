@@ -12,24 +12,24 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::clock::Clock;
-use super::lifecycle::{self, Moment, PodEvent};
+use super::lifecycle::{self, PodEvent, PodState};
 use super::probes::ProbeKind;
 use super::probing::{Due, Ended, Found, Probing};
 use super::taints::Readiness;
 use super::{Key, SimulatedNode};
-use crate::events::{self, About, Repeated};
+use crate::events::{self, EventSubject, Repeated};
 use crate::local::{Local, PODS};
 use crate::registry::error::ApiError;
 use crate::registry::object::{meta, meta_list};
 
 /// A kubelet's state for one pod.
-struct Known {
+struct PodRecord {
     uid: String,
     node: usize,
     addresses: Vec<IpAddr>,
     start: Timestamp,
     clock: Clock,
-    told: HashMap<String, i64>,
+    emitted: HashMap<String, i64>,
     /// The probe results, if the pod's probes really run.
     probing: Option<Probing>,
     /// The time of the next sync that was last returned to the caller.
@@ -42,19 +42,19 @@ struct Known {
 pub(super) struct Kubelets {
     local: Local,
     pub(super) simulated_nodes: Vec<SimulatedNode>,
-    pods: HashMap<Key, Known>,
+    pods: HashMap<Key, PodRecord>,
     used: BTreeSet<IpAddr>,
     /// For each node, the offset at which the search for a free address resumes, so that a released address is not reused immediately.
     last: Vec<u32>,
     load: Vec<usize>,
-    /// Whether probes really run. `asked` holds the probes that are due.
-    asks: bool,
-    asked: Vec<Ask>,
+    /// Whether probes really run. `due_probes` holds the probes that are due.
+    runs_probes: bool,
+    due_probes: Vec<DueProbe>,
 }
 
 /// A probe that is due to run.
 #[derive(Debug)]
-pub(super) struct Ask {
+pub(super) struct DueProbe {
     /// The pod.
     pub key: Key,
     /// The pod's UID, which distinguishes pods with the same name.
@@ -71,29 +71,29 @@ pub(super) struct Ask {
 pub(super) struct Full;
 
 impl Kubelets {
-    /// Creates the kubelets of these nodes. `asks` is true if the pods really run and can be probed.
-    pub(super) fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, asks: bool) -> Self {
+    /// Creates the kubelets of these nodes. `runs_probes` is true if the pods really run and can be probed.
+    pub(super) fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, runs_probes: bool) -> Self {
         let (last, load) = (vec![0; simulated_nodes.len()], vec![0; simulated_nodes.len()]);
-        let (pods, used, asked) = (HashMap::new(), BTreeSet::new(), Vec::new());
-        Self { local, simulated_nodes, pods, used, last, load, asks, asked }
+        let (pods, used, due_probes) = (HashMap::new(), BTreeSet::new(), Vec::new());
+        Self { local, simulated_nodes, pods, used, last, load, runs_probes, due_probes }
     }
 
     /// Takes the probes that are due. Each is returned only once.
-    pub(super) fn asked(&mut self) -> Vec<Ask> {
-        std::mem::take(&mut self.asked)
+    pub(super) fn due_probes(&mut self) -> Vec<DueProbe> {
+        std::mem::take(&mut self.due_probes)
     }
 
     /// Records a probe result. The caller must then sync the pod.
-    pub(super) fn found(&mut self, ask: &Ask, found: &Found, now: Timestamp) {
-        let known = self.pods.get_mut(&ask.key).filter(|known| known.uid == ask.uid);
-        if let Some(Known { probing: Some(probing), clock, .. }) = known {
-            probing.found(&ask.due, found, clock.read(now));
+    pub(super) fn record_result(&mut self, due_probe: &DueProbe, found: &Found, now: Timestamp) {
+        let known = self.pods.get_mut(&due_probe.key).filter(|known| known.uid == due_probe.uid);
+        if let Some(PodRecord { probing: Some(probing), clock, .. }) = known {
+            probing.record_result(&due_probe.due, found, clock.read(now));
         }
     }
 
     /// Records a container exit or an eviction. The caller must then sync the pod.
     pub(super) fn ended(&mut self, key: &Key, what: &Ended, now: Timestamp) {
-        if let Some(Known { probing: Some(probing), clock, .. }) = self.pods.get_mut(key) {
+        if let Some(PodRecord { probing: Some(probing), clock, .. }) = self.pods.get_mut(key) {
             let now = clock.read(now);
             match what {
                 Ended::Container { name, code } => probing.exited(name, *code, now),
@@ -134,7 +134,7 @@ impl Kubelets {
     }
 
     /// Syncs a pod on a node to its state at `now`. Returns the time of the next sync.
-    pub(super) fn see(
+    pub(super) fn sync_pod(
         &mut self,
         key: &Key,
         pod: &Value,
@@ -150,7 +150,7 @@ impl Kubelets {
         self.count(key, pod);
         let deleted = !meta(pod, "deletionTimestamp").is_empty();
         let acts = match readiness {
-            Readiness::Ready | Readiness::Unsaid => true,
+            Readiness::Ready | Readiness::Unreported => true,
             Readiness::NotReady => deleted,
             Readiness::Unknown => false,
         };
@@ -211,14 +211,14 @@ impl Kubelets {
             self.used.extend(&addresses);
         }
         let start: Timestamp = started.unwrap_or(now);
-        let known = Known {
+        let known = PodRecord {
             uid: meta(pod, "uid").to_owned(),
             node,
             addresses,
             start,
             clock: Clock::starting_at(start.max(now)),
-            told: HashMap::new(),
-            probing: self.asks.then(|| Probing::of(pod)),
+            emitted: HashMap::new(),
+            probing: self.runs_probes.then(|| Probing::of(pod)),
             wake: None,
             active: false,
         };
@@ -233,7 +233,7 @@ impl Kubelets {
         let place = (known.addresses.as_slice(), known.start);
         let mut moment = lifecycle::at(pod, simulated, place, known.probing.as_ref(), now);
         if let Some(probing) = &mut known.probing {
-            self.asked.extend(ask(probing, (key, pod), &moment, now));
+            self.due_probes.extend(collect_due_probes(probing, (key, pod), &moment, now));
             moment.next = [moment.next, probing.next()].into_iter().flatten().min();
         }
         // A pod that a finalizer keeps must first get a status that shows its containers as terminated. Other pods are deleted directly.
@@ -243,12 +243,12 @@ impl Kubelets {
             }
             return Ok(moment.next);
         }
-        let about = About { object: pod, component: "kubelet", host: &simulated.name };
+        let about = EventSubject { object: pod, component: "kubelet", host: &simulated.name };
         for event in &moment.happened {
-            let count = known.told.entry(event.key.clone()).or_default();
+            let count = known.emitted.entry(event.key.clone()).or_default();
             if event.count > *count {
                 *count = event.count;
-                tell(&self.local, &about, event);
+                emit_event(&self.local, &about, event);
             }
         }
         if differs(pod, &moment) {
@@ -259,7 +259,7 @@ impl Kubelets {
             })?;
             if phase(pod) == "Pending" && phase(&after) == "Running" {
                 let text = "Started the pod's containers";
-                events::tell(&self.local, &about, ("Normal", "Started"), text, None);
+                events::emit_event(&self.local, &about, ("Normal", "Started"), text, None);
             }
         }
         if moment.ended {
@@ -270,7 +270,12 @@ impl Kubelets {
 }
 
 /// Returns the probes of a pod that are due.
-fn ask(probing: &mut Probing, (key, pod): (&Key, &Value), moment: &Moment, now: Timestamp) -> Vec<Ask> {
+fn collect_due_probes(
+    probing: &mut Probing,
+    (key, pod): (&Key, &Value),
+    moment: &PodState,
+    now: Timestamp,
+) -> Vec<DueProbe> {
     let deleted = !meta(pod, "deletionTimestamp").is_empty();
     probing.run(moment.running.iter().map(|(name, begun)| (name.as_str(), *begun)), deleted, now);
     let spec = |name: &str| {
@@ -279,17 +284,17 @@ fn ask(probing: &mut Probing, (key, pod): (&Key, &Value), moment: &Moment, now: 
         all.find(|container| container["name"] == name).cloned()
     };
     let due = probing.due(now).into_iter();
-    let asks = due.filter_map(|due| {
+    let due_probes = due.filter_map(|due| {
         let container = spec(probing.name(due.container))?;
         let probe = container.get(ProbeKind::field(due.kind))?.clone();
-        Some(Ask { key: key.clone(), uid: meta(pod, "uid").to_owned(), due, container, probe })
+        Some(DueProbe { key: key.clone(), uid: meta(pod, "uid").to_owned(), due, container, probe })
     });
-    asks.collect()
+    due_probes.collect()
 }
 
-fn tell(local: &Local, about: &About<'_>, event: &PodEvent) {
+fn emit_event(local: &Local, about: &EventSubject<'_>, event: &PodEvent) {
     let repeated = Repeated { path: event.path.clone(), key: &event.key, count: event.count };
-    events::tell(local, about, (event.kind, event.reason), &event.message, Some(repeated));
+    events::emit_event(local, about, (event.kind, event.reason), &event.message, Some(repeated));
 }
 
 fn phase(pod: &Value) -> &str {
@@ -300,7 +305,7 @@ fn has_ended(pod: &Value) -> bool {
     matches!(phase(pod), "Failed" | "Succeeded")
 }
 
-fn differs(pod: &Value, moment: &Moment) -> bool {
+fn differs(pod: &Value, moment: &PodState) -> bool {
     let mut new = pod.clone();
     merge(&mut new, moment);
     new != *pod
@@ -308,7 +313,7 @@ fn differs(pod: &Value, moment: &Moment) -> bool {
 
 /// Merges the kubelet's part of the status into the pod. It keeps other components' conditions, and the transition time of a condition
 /// whose status is unchanged.
-fn merge(pod: &mut Value, moment: &Moment) {
+fn merge(pod: &mut Value, moment: &PodState) {
     let Value::Object(fields) = &moment.status else { return };
     for (field, value) in fields {
         if field != "conditions" {

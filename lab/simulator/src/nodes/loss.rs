@@ -1,8 +1,8 @@
 //! Handles the pods of a lost node. It replaces upstream's node lifecycle controller, taint eviction controller and pod garbage collector.
 //!
 //! A node whose `Ready` condition is not `True` is tainted, and its pods are marked unready. A pod is deleted if it does not tolerate a
-//! `NoExecute` taint or its toleration has expired. The pods of a deleted node are removed after a delay. A pure function ([`judge`]) makes
-//! these decisions. Heartbeats are not monitored: a node is lost only when a client changes its `Ready` condition or deletes it.
+//! `NoExecute` taint or its toleration has expired. The pods of a deleted node are removed after a delay. A pure function ([`decide`])
+//! makes these decisions. Heartbeats are not monitored: a node is lost only when a client changes its `Ready` condition or deletes it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::Key;
 use super::taints::{self, Readiness};
-use crate::events::{self, About};
+use crate::events::{self, EventSubject};
 use crate::local::{Local, NODES, PODS};
 use crate::registry::error::ApiError;
 use crate::registry::object::{meta, parse, time_text};
@@ -43,29 +43,29 @@ pub async fn run(local: &Local, times: Times, stop: impl Future<Output = ()>) ->
     loop {
         let (nodes, mut node_watch) = local.list_and_watch(NODES)?;
         let (pods, mut pod_watch) = local.list_and_watch(PODS)?;
-        let mut keeper = Keeper::new(local.clone(), times);
+        let mut loss_controller = NodeLossController::new(local.clone(), times);
         for pod in &pods {
-            keeper.place(&parse(&pod.body));
+            loss_controller.place(&parse(&pod.body));
         }
         for node in &nodes {
-            keeper.see_node(parse(&node.body), Timestamp::now());
+            loss_controller.observe_node(parse(&node.body), Timestamp::now());
         }
-        keeper.look_at_all(Timestamp::now());
+        loss_controller.check_all_pods(Timestamp::now());
         loop {
             let followed = tokio::select! {
                 () = &mut stop => return Ok(()),
                 batch = node_watch.next_batch() => batch.map(|events| {
                     for event in events {
-                        keeper.follow_node(&event, Timestamp::now());
+                        loss_controller.follow_node(&event, Timestamp::now());
                     }
                 }),
                 batch = pod_watch.next_batch() => batch.map(|events| {
                     for event in events {
-                        keeper.follow_pod(&event, Timestamp::now());
+                        loss_controller.follow_pod(&event, Timestamp::now());
                     }
                 }),
-                () = tokio::time::sleep(keeper.time_to_wake(Timestamp::now())) => {
-                    keeper.wake(Timestamp::now());
+                () = tokio::time::sleep(loss_controller.time_to_wake(Timestamp::now())) => {
+                    loss_controller.wake(Timestamp::now());
                     Ok(())
                 }
             };
@@ -79,65 +79,65 @@ pub async fn run(local: &Local, times: Times, stop: impl Future<Output = ()>) ->
 
 /// The last observed state of a node.
 #[derive(Clone, Debug)]
-enum Seen {
+enum NodeState {
     /// The Node object, and the time at which its current taints were first seen.
-    Here(Value, Timestamp),
+    Present(Value, Timestamp),
     /// The Node has been missing since this time.
     Gone(Timestamp),
 }
 
 /// The action to take for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum PodAction {
     /// The pod stays, and is checked again at this time, if any.
-    Stays(Option<Timestamp>),
+    Keep(Option<Timestamp>),
     /// Its Node no longer exists, so the pod is force-deleted.
     Orphaned,
     /// Its node is out of service and the pod is already being deleted, so it is force-deleted.
-    GivenUp,
+    OutOfService,
     /// It does not tolerate its node's taints, so it is deleted gracefully.
     Evicted,
 }
 
 /// The actions that the state of its node requires for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Judgement {
+struct Decision {
     /// Whether the pod must be marked unready, because it reports ready on a lost node.
     unready: bool,
-    fate: Fate,
+    action: PodAction,
 }
 
-fn judge(pod: &Value, node: &Seen, times: Times, now: Timestamp) -> Judgement {
+fn decide(pod: &Value, node: &NodeState, times: Times, now: Timestamp) -> Decision {
     let deleted = !meta(pod, "deletionTimestamp").is_empty();
     match node {
-        Seen::Gone(since) => {
+        NodeState::Gone(since) => {
             let end = since.saturating_add(times.quarantine).unwrap_or(Timestamp::MAX);
-            let fate = if end <= now { Fate::Orphaned } else { Fate::Stays(Some(end)) };
-            Judgement { unready: false, fate }
+            let action = if end <= now { PodAction::Orphaned } else { PodAction::Keep(Some(end)) };
+            Decision { unready: false, action }
         }
-        Seen::Here(node, since) => {
+        NodeState::Present(node, since) => {
             let lost = matches!(taints::readiness(node), Readiness::NotReady | Readiness::Unknown);
-            let fate = match taints::evicted_at(node, pod, *since) {
-                _ if deleted && taints::is_given_up(node) => Fate::GivenUp,
-                Some(end) if end <= now && !deleted => Fate::Evicted,
-                end => Fate::Stays(end.filter(|_| !deleted)),
+            let action = match taints::evicted_at(node, pod, *since) {
+                _ if deleted && taints::is_out_of_service(node) => PodAction::OutOfService,
+                Some(end) if end <= now && !deleted => PodAction::Evicted,
+                end => PodAction::Keep(end.filter(|_| !deleted)),
             };
-            Judgement { unready: lost && is_ready(pod), fate }
+            Decision { unready: lost && is_ready(pod), action }
         }
     }
 }
 
-struct Keeper {
+struct NodeLossController {
     local: Local,
     times: Times,
-    nodes: HashMap<String, Seen>,
+    nodes: HashMap<String, NodeState>,
     /// The pods by node name, whether or not that Node exists.
     pods: HashMap<String, BTreeSet<Key>>,
     /// The scheduled checks of pods. Every watch event checks its pod, so this is a set that keeps one entry for each time and pod.
     wakes: BTreeSet<(Timestamp, Key)>,
 }
 
-impl Keeper {
+impl NodeLossController {
     fn new(local: Local, times: Times) -> Self {
         Self { local, times, nodes: HashMap::new(), pods: HashMap::new(), wakes: BTreeSet::new() }
     }
@@ -163,7 +163,7 @@ impl Keeper {
             return;
         }
         self.place(&pod);
-        self.look(&key, now);
+        self.check_pod(&key, now);
     }
 
     fn follow_node(&mut self, event: &Event, now: Timestamp) {
@@ -171,42 +171,41 @@ impl Keeper {
         if event.ty == EventType::Deleted {
             self.nodes.remove(&name);
         } else {
-            self.see_node(parse(&event.object.body), now);
+            self.observe_node(parse(&event.object.body), now);
         }
-        self.look_at_pods_of(&name, now);
+        self.check_pods_on(&name, now);
     }
 
-    fn see_node(&mut self, node: Value, now: Timestamp) {
+    fn observe_node(&mut self, node: Value, now: Timestamp) {
         let name = meta(&node, "name").to_owned();
         let before = self.nodes.get(&name);
         let since = match before {
-            Some(Seen::Here(before, since)) if taints::of(before) == taints::of(&node) => *since,
+            Some(NodeState::Present(before, since)) if taints::of(before) == taints::of(&node) => *since,
             _ => now,
         };
-        let was_ready =
-            matches!(before, Some(Seen::Here(before, _)) if taints::readiness(before) == Readiness::Ready);
+        let was_ready = matches!(before, Some(NodeState::Present(before, _)) if taints::readiness(before) == Readiness::Ready);
         let lost = matches!(taints::readiness(&node), Readiness::NotReady | Readiness::Unknown);
         if was_ready && lost {
-            let about = About { object: &node, component: "node-controller", host: "" };
+            let about = EventSubject { object: &node, component: "node-controller", host: "" };
             let text = format!("Node {name} status is now: NodeNotReady");
-            events::tell(&self.local, &about, ("Normal", "NodeNotReady"), &text, None);
+            events::emit_event(&self.local, &about, ("Normal", "NodeNotReady"), &text, None);
         }
         if let Some(taints) = taints::corrected(&node, now) {
             let done = self.local.update(NODES, ("", &name), |node| node["spec"]["taints"] = json!(taints));
-            told(&name, done);
+            log_failure(&name, done);
         }
-        self.nodes.insert(name, Seen::Here(node, since));
+        self.nodes.insert(name, NodeState::Present(node, since));
     }
 
-    fn look_at_all(&mut self, now: Timestamp) {
+    fn check_all_pods(&mut self, now: Timestamp) {
         for node in self.pods.keys().cloned().collect::<Vec<_>>() {
-            self.look_at_pods_of(&node, now);
+            self.check_pods_on(&node, now);
         }
     }
 
-    fn look_at_pods_of(&mut self, node: &str, now: Timestamp) {
+    fn check_pods_on(&mut self, node: &str, now: Timestamp) {
         for key in self.pods.get(node).cloned().unwrap_or_default() {
-            self.look(&key, now);
+            self.check_pod(&key, now);
         }
     }
 
@@ -222,38 +221,38 @@ impl Keeper {
             due.extend(self.wakes.pop_first().map(|(_, key)| key));
         }
         for key in due {
-            self.look(&key, now);
+            self.check_pod(&key, now);
         }
     }
 
     /// Checks a pod and takes the actions that are due.
-    fn look(&mut self, key: &Key, now: Timestamp) {
+    fn check_pod(&mut self, key: &Key, now: Timestamp) {
         let Some(pod) = self.local.get(PODS, &key.0, &key.1) else { return };
         let name = node_of(&pod);
         if name.is_empty() {
             return;
         }
-        let node = self.nodes.entry(name.to_owned()).or_insert(Seen::Gone(now));
-        let judgement = judge(&pod, node, self.times, now);
-        if judgement.unready {
+        let node = self.nodes.entry(name.to_owned()).or_insert(NodeState::Gone(now));
+        let decision = decide(&pod, node, self.times, now);
+        if decision.unready {
             let done = self.local.update_status(PODS, (&key.0, &key.1), |pod| mark_unready(pod, now));
-            told(&key.1, done);
-            let about = About { object: &pod, component: "node-controller", host: "" };
-            events::tell(&self.local, &about, ("Warning", "NodeNotReady"), "Node is not ready", None);
+            log_failure(&key.1, done);
+            let about = EventSubject { object: &pod, component: "node-controller", host: "" };
+            events::emit_event(&self.local, &about, ("Warning", "NodeNotReady"), "Node is not ready", None);
         }
-        match judgement.fate {
-            Fate::Stays(None) => {}
-            Fate::Stays(Some(again)) => {
+        match decision.action {
+            PodAction::Keep(None) => {}
+            PodAction::Keep(Some(again)) => {
                 self.wakes.insert((again, key.clone()));
             }
             // When a Node is recreated, a pod's watch event may arrive before the Node's, so check the store.
-            Fate::Orphaned if self.local.get(NODES, "", name).is_some() => {}
-            Fate::Orphaned => {
+            PodAction::Orphaned if self.local.get(NODES, "", name).is_some() => {}
+            PodAction::Orphaned => {
                 let why = ("DeletionByPodGC", "PodGC: node no longer exists");
                 self.remove(key, &pod, Some(why), now);
             }
-            Fate::GivenUp => self.remove(key, &pod, None, now),
-            Fate::Evicted => self.evict(key, &pod, now),
+            PodAction::OutOfService => self.remove(key, &pod, None, now),
+            PodAction::Evicted => self.evict(key, &pod, now),
         }
     }
 
@@ -268,24 +267,24 @@ impl Keeper {
                     mark_disrupted(pod, why, now);
                 }
             });
-            told(place.1, done);
+            log_failure(place.1, done);
         }
-        told(place.1, self.local.delete(PODS, place, Some(0), Some(meta(pod, "uid"))));
+        log_failure(place.1, self.local.delete(PODS, place, Some(0), Some(meta(pod, "uid"))));
     }
 
     fn evict(&self, key: &Key, pod: &Value, now: Timestamp) {
         let place = (&*key.0, &*key.1);
-        let about = About { object: pod, component: "taint-eviction-controller", host: "" };
+        let about = EventSubject { object: pod, component: "taint-eviction-controller", host: "" };
         let text = format!("Marking for deletion Pod {}/{}", place.0, place.1);
-        events::tell(&self.local, &about, ("Normal", "TaintManagerEviction"), &text, None);
+        events::emit_event(&self.local, &about, ("Normal", "TaintManagerEviction"), &text, None);
         let why = ("DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint");
-        told(place.1, self.local.update_status(PODS, place, |pod| mark_disrupted(pod, why, now)));
-        told(place.1, self.local.delete(PODS, place, None, Some(meta(pod, "uid"))));
+        log_failure(place.1, self.local.update_status(PODS, place, |pod| mark_disrupted(pod, why, now)));
+        log_failure(place.1, self.local.delete(PODS, place, None, Some(meta(pod, "uid"))));
     }
 }
 
 /// Logs a failed write, unless the object has been deleted in the meantime.
-fn told<T>(name: &str, done: Result<T, ApiError>) {
+fn log_failure<T>(name: &str, done: Result<T, ApiError>) {
     if let Err(error) = done
         && error.code() != 404
     {
@@ -349,18 +348,19 @@ mod tests {
             let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i:1"}]});
             local.create(PODS, "default", &json!({"metadata": {"name": name}, "spec": spec})).unwrap();
         }
-        let mut keeper = Keeper::new(local.clone(), Times { quarantine: SignedDuration::ZERO });
+        let mut loss_controller =
+            NodeLossController::new(local.clone(), Times { quarantine: SignedDuration::ZERO });
         for pod in local.list(PODS, None) {
-            keeper.place(&pod);
+            loss_controller.place(&pod);
         }
-        keeper.look_at_all(at(100));
+        loss_controller.check_all_pods(at(100));
         let pods = local.list(PODS, None);
         assert_eq!(pods.iter().map(|pod| meta(pod, "name")).collect::<Vec<_>>(), ["kept"]);
     }
 
-    fn node(ready: &str, taints: &Value) -> Seen {
+    fn node(ready: &str, taints: &Value) -> NodeState {
         let conditions = json!([{"type": "Ready", "status": ready}]);
-        Seen::Here(json!({"spec": {"taints": taints}, "status": {"conditions": conditions}}), at(100))
+        NodeState::Present(json!({"spec": {"taints": taints}, "status": {"conditions": conditions}}), at(100))
     }
 
     fn pod(deleted: bool) -> Value {
@@ -376,26 +376,26 @@ mod tests {
     }
 
     #[rstest]
-    #[case::ready(node("True", &json!([])), false, 1000, (false, Fate::Stays(None)))]
-    #[case::unknown(node("Unknown", &json!([])), false, 1000, (true, Fate::Stays(None)))]
+    #[case::ready(node("True", &json!([])), false, 1000, (false, PodAction::Keep(None)))]
+    #[case::unknown(node("Unknown", &json!([])), false, 1000, (true, PodAction::Keep(None)))]
     #[case::tolerated_for_a_while(node("Unknown", &json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])),
-        false, 399, (true, Fate::Stays(Some(at(400)))))]
+        false, 399, (true, PodAction::Keep(Some(at(400)))))]
     #[case::no_longer_tolerated(node("Unknown", &json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])),
-        false, 400, (true, Fate::Evicted))]
+        false, 400, (true, PodAction::Evicted))]
     #[case::evicted_once(node("Unknown", &json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])),
-        true, 400, (true, Fate::Stays(None)))]
-    #[case::not_tolerated(node("True", &json!([{"key": "mine", "effect": "NoExecute"}])), false, 100, (false, Fate::Evicted))]
-    #[case::given_up(node("Unknown", &json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}])),
-        true, 100, (true, Fate::GivenUp))]
-    #[case::gone_a_moment_ago(Seen::Gone(at(100)), false, 139, (false, Fate::Stays(Some(at(140)))))]
-    #[case::gone(Seen::Gone(at(100)), false, 140, (false, Fate::Orphaned))]
-    #[case::gone_while_it_ended(Seen::Gone(at(100)), true, 140, (false, Fate::Orphaned))]
+        true, 400, (true, PodAction::Keep(None)))]
+    #[case::not_tolerated(node("True", &json!([{"key": "mine", "effect": "NoExecute"}])), false, 100, (false, PodAction::Evicted))]
+    #[case::out_of_service(node("Unknown", &json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}])),
+        true, 100, (true, PodAction::OutOfService))]
+    #[case::node_just_deleted(NodeState::Gone(at(100)), false, 139, (false, PodAction::Keep(Some(at(140)))))]
+    #[case::gone(NodeState::Gone(at(100)), false, 140, (false, PodAction::Orphaned))]
+    #[case::node_deleted_while_terminating(NodeState::Gone(at(100)), true, 140, (false, PodAction::Orphaned))]
     fn node_state_decides_readiness_eviction_and_removal(
-        #[case] node: Seen,
+        #[case] node: NodeState,
         #[case] deleted: bool,
         #[case] now: i64,
-        #[case] (unready, fate): (bool, Fate),
+        #[case] (unready, action): (bool, PodAction),
     ) {
-        assert_eq!(judge(&pod(deleted), &node, Times::default(), at(now)), Judgement { unready, fate });
+        assert_eq!(decide(&pod(deleted), &node, Times::default(), at(now)), Decision { unready, action });
     }
 }

@@ -28,7 +28,7 @@ pub use registration::stored;
 pub use runner::{ProbeRequest, Prober, run};
 pub(crate) use scheduler::selects;
 pub use simulated_node::{SIMULATED, Settings, SettingsError, SimulatedNode, simulated_nodes};
-pub(crate) use taints::repels;
+pub(crate) use taints::untolerated_taint;
 
 /// Namespace and name of a pod.
 type Key = (Arc<str>, Arc<str>);

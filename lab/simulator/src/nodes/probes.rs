@@ -62,12 +62,12 @@ pub(super) struct Failing {
     /// The number of consecutive failures after which the probe counts as failed.
     pub threshold: i64,
     /// The way in which each attempt fails.
-    pub finds: Finding,
+    pub finds: FailureKind,
 }
 
 /// The way in which a probe fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum FailureKind {
     /// A 404 response.
     NotFound,
     /// A command that exits with a non-zero status and prints nothing.
@@ -81,7 +81,7 @@ impl Failing {
     }
 
     /// Returns the time at which the probe reaches its failure threshold.
-    pub(super) fn verdict(self) -> i64 {
+    pub(super) fn threshold_time(self) -> i64 {
         self.first.saturating_add(self.period.saturating_mul(self.threshold - 1))
     }
 }
@@ -107,22 +107,22 @@ pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
     )
 }
 
-fn fails(probe: &Value) -> Option<Finding> {
+fn fails(probe: &Value) -> Option<FailureKind> {
     if let Some(path) = probe.pointer("/httpGet/path").and_then(Value::as_str) {
         let path = path.split('?').next().unwrap_or_default().trim_end_matches('/');
-        return ABSENT.contains(&path).then_some(Finding::NotFound);
+        return ABSENT.contains(&path).then_some(FailureKind::NotFound);
     }
     let command = probe.pointer("/exec/command").and_then(Value::as_array)?;
     let word = command.last().and_then(Value::as_str).unwrap_or_default().trim();
     let exits = word.strip_prefix("exit ").is_some_and(|code| code.trim() != "0");
-    (exits || matches!(word, "false" | "/bin/false" | "/usr/bin/false")).then_some(Finding::CommandFailed)
+    (exits || matches!(word, "false" | "/bin/false" | "/usr/bin/false")).then_some(FailureKind::CommandFailed)
 }
 
 /// Returns the kubelet's message for a probe failure.
-pub(super) fn words(finds: Finding) -> &'static str {
+pub(super) fn words(finds: FailureKind) -> &'static str {
     match finds {
-        Finding::NotFound => "HTTP probe failed with statuscode: 404",
-        Finding::CommandFailed => "",
+        FailureKind::NotFound => "HTTP probe failed with statuscode: 404",
+        FailureKind::CommandFailed => "",
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    fn never(first: i64, period: i64, threshold: i64, finds: Finding) -> Probe {
+    fn never(first: i64, period: i64, threshold: i64, finds: FailureKind) -> Probe {
         Probe::NeverPasses(Failing { first, period, threshold, finds })
     }
 
@@ -152,10 +152,10 @@ mod tests {
     #[case(json!({"readinessProbe": {"httpGet": {"path": "/ok"}, "successThreshold": 3, "periodSeconds": 5}}),
         Probe::PassesAfter(10_000))]
     #[case(json!({"readinessProbe": {"httpGet": {"path": "/nope"}, "periodSeconds": 5, "failureThreshold": 3}}),
-        never(1000, 5000, 3, Finding::NotFound))]
-    #[case(json!({"readinessProbe": {"httpGet": {"path": "/fail/?a=b"}}}), never(1000, 1000, 1, Finding::NotFound))]
+        never(1000, 5000, 3, FailureKind::NotFound))]
+    #[case(json!({"readinessProbe": {"httpGet": {"path": "/fail/?a=b"}}}), never(1000, 1000, 1, FailureKind::NotFound))]
     #[case(json!({"readinessProbe": {"exec": {"command": ["sh", "-c", "exit 1"]}}}),
-        never(1000, 1000, 1, Finding::CommandFailed))]
+        never(1000, 1000, 1, FailureKind::CommandFailed))]
     #[case(json!({"readinessProbe": {"exec": {"command": ["sh", "-c", "exit 0"]}}}), Probe::PassesAfter(0))]
     #[case(json!({"readinessProbe": {"tcpSocket": {"port": 80}}}), Probe::PassesAfter(0))]
     fn probe_outcomes_are_predicted_from_the_spec(#[case] container: Value, #[case] comes_to: Probe) {
@@ -165,10 +165,10 @@ mod tests {
 
     #[test]
     fn failures_are_counted_up_to_the_threshold() {
-        let failing = Failing { first: 1000, period: 5000, threshold: 3, finds: Finding::NotFound };
+        let failing = Failing { first: 1000, period: 5000, threshold: 3, finds: FailureKind::NotFound };
         let counts: Vec<i64> =
             [999, 1000, 5999, 6000, 11_000].iter().map(|age| failing.failures(*age)).collect();
         assert_eq!(counts, [0, 1, 1, 2, 3]);
-        assert_eq!(failing.verdict(), 11_000);
+        assert_eq!(failing.threshold_time(), 11_000);
     }
 }

@@ -73,7 +73,7 @@ pub(super) struct Observed {
 }
 
 #[derive(Debug)]
-struct Watched {
+struct ProbeState {
     kind: ProbeKind,
     /// The initial delay in milliseconds. `period` has the same unit.
     delay: i64,
@@ -107,7 +107,7 @@ struct Container {
     run: i64,
     begun: Option<Timestamp>,
     stop: Option<Stop>,
-    probes: Vec<Watched>,
+    probes: Vec<ProbeState>,
 }
 
 /// The probes of a pod.
@@ -119,7 +119,7 @@ pub(super) struct Probing {
     eviction: Option<(Timestamp, String)>,
 }
 
-impl Watched {
+impl ProbeState {
     fn of(container: &Value, kind: ProbeKind) -> Option<Self> {
         let probe = container.get(kind.field()).filter(|probe| probe.is_object())?;
         let number = |field: &str, default: i64, least: i64| {
@@ -174,7 +174,7 @@ impl Container {
             run: 0,
             begun: None,
             stop: None,
-            probes: kinds.into_iter().filter_map(|kind| Watched::of(spec, kind)).collect(),
+            probes: kinds.into_iter().filter_map(|kind| ProbeState::of(spec, kind)).collect(),
         }
     }
 
@@ -198,7 +198,7 @@ impl Container {
         let resumes = again.then(|| after(now, pause));
         self.stop = Some(Stop { begun, ended: now, exit_code, resumes });
         self.run += 1;
-        self.probes.iter_mut().for_each(Watched::reset);
+        self.probes.iter_mut().for_each(ProbeState::reset);
     }
 }
 
@@ -233,7 +233,7 @@ impl Probing {
                 continue;
             };
             if container.begun != Some(begun) {
-                container.probes.iter_mut().for_each(Watched::reset);
+                container.probes.iter_mut().for_each(ProbeState::reset);
                 container.begun = Some(begun);
                 container.begin(now);
             }
@@ -261,7 +261,7 @@ impl Probing {
     }
 
     /// Records the result of a probe.
-    pub(super) fn found(&mut self, asked: &Due, found: &Found, now: Timestamp) {
+    pub(super) fn record_result(&mut self, asked: &Due, found: &Found, now: Timestamp) {
         let deleted = self.deleted;
         let Some(container) = self.containers.get_mut(asked.container) else { return };
         if container.run != asked.run || container.begun.is_none() {
@@ -308,14 +308,14 @@ impl Probing {
         let container = self.containers.iter().find(|container| container.name == name)?;
         let readiness = container.probes.iter().find(|probe| probe.kind == ProbeKind::Readiness);
         let startup = container.probes.iter().find(|probe| probe.kind == ProbeKind::Startup);
-        let told = |probe: &Watched| (probe.kind, probe.failed, probe.kills, probe.found.clone());
+        let summary = |probe: &ProbeState| (probe.kind, probe.failed, probe.kills, probe.found.clone());
         Some(Observed {
             stops: container.run,
             stop: container.stop,
             started: container.started(),
             ready: container.started() && readiness.is_none_or(|probe| probe.passes == Some(true)),
             since: readiness.or(startup).and_then(|probe| probe.since),
-            failures: container.probes.iter().map(told).collect(),
+            failures: container.probes.iter().map(summary).collect(),
         })
     }
 }
@@ -348,7 +348,7 @@ mod tests {
         while let Some(next) = probing.next().filter(|next| *next <= at(until)) {
             for due in probing.due(next) {
                 asked += 1;
-                probing.found(&due, found, next);
+                probing.record_result(&due, found, next);
             }
         }
         (asked, probing.observed("c").unwrap())
@@ -408,7 +408,7 @@ mod tests {
         let mut probing = probing(json!({"readinessProbe": {}}));
         let due = probing.due(at(1000)).remove(0);
         probing.exited("c", 3, at(2000));
-        probing.found(&due, &Found::Passed, at(2500));
+        probing.record_result(&due, &Found::Passed, at(2500));
         let seen = probing.observed("c").unwrap();
         assert_eq!((seen.ready, seen.stop.map(|stop| stop.exit_code)), (false, Some(3)));
         assert_eq!(probing.next(), None);

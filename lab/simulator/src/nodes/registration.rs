@@ -47,14 +47,14 @@ pub(super) fn register(
     for simulated in simulated_nodes {
         match local.get(NODES, "", &simulated.name) {
             None => create(local, simulated, now)?,
-            Some(node) => bring_in_line(local, simulated, &node, now)?,
+            Some(node) => reconcile_node(local, simulated, &node, now)?,
         }
     }
     let wanted = |node: &Value| simulated_nodes.iter().any(|simulated| simulated.name == meta(node, "name"));
     for node in local.list(NODES, None).iter().filter(|node| is_simulated(node) && !wanted(node)) {
         let name = meta(node, "name");
         tracing::warn!(node = name, nodes = simulated_nodes.len(), "removing a node that exceeds --nodes");
-        unless_gone(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
+        ignore_not_found(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
     }
     Ok(())
 }
@@ -65,7 +65,7 @@ pub(super) fn register(
 /// Fails if the API server rejects an update.
 pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiError> {
     for node in local.list(NODES, None).iter().filter(|node| is_simulated(node)) {
-        unless_gone(local.update(NODES, ("", meta(node, "name")), |node| {
+        ignore_not_found(local.update(NODES, ("", meta(node, "name")), |node| {
             if has_network {
                 forget(node, "/metadata/labels", NO_NETWORK);
             } else {
@@ -82,7 +82,7 @@ pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiE
 /// Fails if the API server rejects an update.
 pub(super) fn report(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<(), ApiError> {
     let place = ("", simulated.name.as_str());
-    unless_gone(local.update(NODES, place, |node| {
+    ignore_not_found(local.update(NODES, place, |node| {
         if let Value::Object(labels) = simulated.labels() {
             for (label, value) in labels {
                 let known = &mut node["metadata"]["labels"][label];
@@ -102,7 +102,7 @@ pub(super) fn report(local: &Local, simulated: &SimulatedNode, now: Timestamp) -
             node["spec"]["podCIDRs"] = ranges;
         }
     }))?;
-    unless_gone(local.update_status(NODES, place, |node| node["status"] = simulated.status(now)))
+    ignore_not_found(local.update_status(NODES, place, |node| node["status"] = simulated.status(now)))
 }
 
 fn create(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<(), ApiError> {
@@ -112,7 +112,7 @@ fn create(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<()
     }
 }
 
-fn bring_in_line(
+fn reconcile_node(
     local: &Local,
     simulated: &SimulatedNode,
     node: &Value,
@@ -125,7 +125,7 @@ fn bring_in_line(
             node = name,
             "recreating a node whose pod CIDRs do not match the cluster's IP families"
         );
-        unless_gone(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
+        ignore_not_found(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
         return create(local, simulated, now);
     }
     if let Some(change) = zone_change(simulated, node) {
@@ -135,7 +135,7 @@ fn bring_in_line(
             to = change.to,
             "moving a node to the zone set by --zones"
         );
-        unless_gone(local.update(NODES, ("", name), |node| move_to_zone(simulated, node)))?;
+        ignore_not_found(local.update(NODES, ("", name), |node| move_to_zone(simulated, node)))?;
     }
     Ok(())
 }
@@ -182,7 +182,7 @@ fn is_simulated(node: &Value) -> bool {
 }
 
 /// Ignores the error for an object that has been deleted in the meantime.
-fn unless_gone<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
+fn ignore_not_found<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
     match done {
         Err(error) if error.code() == 404 => Ok(()),
         done => done.map(|_| ()),

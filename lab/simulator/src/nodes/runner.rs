@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::kubelet::{Ask, Kubelets};
+use super::kubelet::{DueProbe, Kubelets};
 use super::probing::{Ended, Found};
 use super::scheduler::{self, Candidate, Unschedulable};
 use super::taints::{self, Readiness};
 use super::{Key, SimulatedNode, registration};
-use crate::events::{self, About};
+use crate::events::{self, EventSubject};
 use crate::local::{Local, NODES, PODS};
 use crate::registry::error::ApiError;
 use crate::registry::object::{meta, parse, time_text};
@@ -66,7 +66,7 @@ pub async fn run(
     registration::label_network(local, prober.is_some())?;
     let mut stop = pin!(stop);
     let mut simulation = Simulation::new(local.clone(), simulated_nodes, prober.is_some());
-    let mut answers = JoinSet::new();
+    let mut probe_results = JoinSet::new();
     loop {
         let (nodes, mut node_watch) = local.list_and_watch(NODES)?;
         let (pods, mut pod_watch) = local.list_and_watch(PODS)?;
@@ -78,20 +78,20 @@ pub async fn run(
         let mut pods: Vec<Value> = pods.iter().map(|pod| parse(&pod.body)).collect();
         pods.sort_by_key(|pod| pod["status"]["podIPs"][0].is_null());
         for pod in pods {
-            simulation.see(&pod, Timestamp::now());
+            simulation.sync_pod(&pod, Timestamp::now());
         }
         loop {
             if let Some(prober) = &prober {
-                for ask in simulation.kubelets.asked() {
-                    answers.spawn(answer(Arc::clone(prober), ask));
+                for due_probe in simulation.kubelets.due_probes() {
+                    probe_results.spawn(run_probe(Arc::clone(prober), due_probe));
                 }
             }
             let next_wake = simulation.next_wake();
             let followed = tokio::select! {
                 () = &mut stop => return Ok(()),
-                Some(answered) = answers.join_next() => {
-                    if let Ok((ask, found)) = answered {
-                        simulation.found(&ask, &found);
+                Some(completed) = probe_results.join_next() => {
+                    if let Ok((due_probe, found)) = completed {
+                        simulation.record_result(&due_probe, &found);
                     }
                     Ok(())
                 }
@@ -128,11 +128,16 @@ pub async fn run(
 }
 
 /// Runs a probe.
-async fn answer(prober: Arc<dyn Prober>, ask: Ask) -> (Ask, Found) {
-    let (namespace, pod) = (ask.key.0.to_string(), ask.key.1.to_string());
-    let request = ProbeRequest { namespace, pod, container: ask.container.clone(), probe: ask.probe.clone() };
+async fn run_probe(prober: Arc<dyn Prober>, due_probe: DueProbe) -> (DueProbe, Found) {
+    let (namespace, pod) = (due_probe.key.0.to_string(), due_probe.key.1.to_string());
+    let request = ProbeRequest {
+        namespace,
+        pod,
+        container: due_probe.container.clone(),
+        probe: due_probe.probe.clone(),
+    };
     let found = prober.ask(request).await;
-    (ask, found)
+    (due_probe, found)
 }
 
 /// Waits for the next termination. Without a prober, it never completes.
@@ -156,9 +161,9 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, asks: bool) -> Self {
+    fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, runs_probes: bool) -> Self {
         let nodes = vec![None; simulated_nodes.len()];
-        let kubelets = Kubelets::new(local.clone(), simulated_nodes, asks);
+        let kubelets = Kubelets::new(local.clone(), simulated_nodes, runs_probes);
         Self { local, kubelets, nodes, pending: HashMap::new(), last: None, wakes: BinaryHeap::new() }
     }
 
@@ -175,20 +180,20 @@ impl Simulation {
             self.forget(&key);
         } else {
             // The pod may have changed again since this event, so sync its latest version.
-            self.look(&key, Timestamp::now());
+            self.sync_by_key(&key, Timestamp::now());
         }
     }
 
-    fn found(&mut self, ask: &Ask, found: &Found) {
+    fn record_result(&mut self, due_probe: &DueProbe, found: &Found) {
         let now = Timestamp::now();
-        self.kubelets.found(ask, found, now);
-        self.look(&ask.key, now);
+        self.kubelets.record_result(due_probe, found, now);
+        self.sync_by_key(&due_probe.key, now);
     }
 
     fn ended(&mut self, key: &Key, what: &Ended) {
         let now = Timestamp::now();
         self.kubelets.ended(key, what, now);
-        self.look(key, now);
+        self.sync_by_key(key, now);
     }
 
     fn follow_node(&mut self, event: &Event) {
@@ -203,7 +208,7 @@ impl Simulation {
     /// Records a Node. Its readiness may affect its pods, and pending pods may now fit.
     fn see_node(&mut self, node: Value, now: Timestamp) {
         let Some(number) = self.kubelets.number(meta(&node, "name")) else { return };
-        if taints::readiness(&node) == Readiness::Unsaid {
+        if taints::readiness(&node) == Readiness::Unreported {
             // A client recreated the Node without a status, so its kubelet reports one.
             let simulated = &self.kubelets.simulated_nodes[number];
             if let Err(error) = registration::report(&self.local, simulated, now) {
@@ -214,17 +219,17 @@ impl Simulation {
         self.nodes[number] = Some(node);
         if before != self.readiness(number) {
             for key in self.kubelets.pods_on(number) {
-                self.look(&key, now);
+                self.sync_by_key(&key, now);
             }
         }
         for key in self.pending.keys().cloned().collect::<Vec<_>>() {
-            self.look(&key, now);
+            self.sync_by_key(&key, now);
         }
     }
 
     /// Returns a node's readiness. The kubelet keeps running if its Node object is missing.
     fn readiness(&self, number: usize) -> Readiness {
-        self.nodes[number].as_ref().map_or(Readiness::Unsaid, taints::readiness)
+        self.nodes[number].as_ref().map_or(Readiness::Unreported, taints::readiness)
     }
 
     fn next_wake(&self) -> Instant {
@@ -236,13 +241,13 @@ impl Simulation {
         let instant = Instant::now();
         while self.wakes.peek().is_some_and(|Reverse((at, _))| *at <= instant) {
             let Some(Reverse((_, key))) = self.wakes.pop() else { return };
-            self.look(&key, now);
+            self.sync_by_key(&key, now);
         }
     }
 
-    fn look(&mut self, key: &Key, now: Timestamp) {
+    fn sync_by_key(&mut self, key: &Key, now: Timestamp) {
         match self.local.get(PODS, &key.0, &key.1) {
-            Some(pod) => self.see(&pod, now),
+            Some(pod) => self.sync_pod(&pod, now),
             None => self.forget(key),
         }
     }
@@ -253,9 +258,9 @@ impl Simulation {
     }
 
     /// Schedules one pod, or syncs it to its state at `now`.
-    fn see(&mut self, pod: &Value, now: Timestamp) {
+    fn sync_pod(&mut self, pod: &Value, now: Timestamp) {
         let key: Key = (meta(pod, "namespace").into(), meta(pod, "name").into());
-        if scheduler::waits(pod) {
+        if scheduler::needs_scheduling(pod) {
             self.schedule(pod, &key, now);
             return;
         }
@@ -263,7 +268,7 @@ impl Simulation {
         let node = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
         let Some(number) = self.kubelets.number(node) else { return };
         let readiness = self.readiness(number);
-        if let Ok(next) = self.kubelets.see(&key, pod, (number, readiness), now) {
+        if let Ok(next) = self.kubelets.sync_pod(&key, pod, (number, readiness), now) {
             self.wakes.extend(next.map(|next| Reverse((next, key))));
         } else {
             tracing::warn!(pod = %key.1, node, "the node's pod range is full");
@@ -289,10 +294,10 @@ impl Simulation {
             Ok(()) => {
                 self.last = Some(number);
                 let text = format!("Successfully assigned {}/{} to {node}", key.0, key.1);
-                let about = About { object: pod, component: "default-scheduler", host: "" };
-                events::tell(&self.local, &about, ("Normal", "Scheduled"), &text, None);
+                let about = EventSubject { object: pod, component: "default-scheduler", host: "" };
+                events::emit_event(&self.local, &about, ("Normal", "Scheduled"), &text, None);
                 // Count the pod against the node's capacity immediately, without waiting for its watch event.
-                self.look(key, now);
+                self.sync_by_key(key, now);
             }
             Err(error) => tracing::debug!(pod = %key.1, %error, "failed to bind a pod"),
         }
@@ -312,8 +317,8 @@ impl Simulation {
         if previous.is_some_and(|(reported, _)| reported == *message) {
             return;
         }
-        let about = About { object: pod, component: "default-scheduler", host: "" };
-        events::tell(&self.local, &about, ("Warning", "FailedScheduling"), message, None);
+        let about = EventSubject { object: pod, component: "default-scheduler", host: "" };
+        events::emit_event(&self.local, &about, ("Warning", "FailedScheduling"), message, None);
         let noted = self.local.update_status(PODS, (&key.0, &key.1), |pod| {
             mark_unschedulable(pod, message, now);
         });
@@ -358,13 +363,13 @@ mod tests {
         let mut simulation = Simulation::new(local.clone(), nodes, false);
         let phase = || local.get(PODS, "default", "web").unwrap()["status"]["phase"].clone();
         let (key, start): (Key, _) = (("default".into(), "web".into()), Timestamp::now());
-        simulation.look(&key, start);
+        simulation.sync_by_key(&key, start);
         assert_eq!(phase(), "Pending");
 
         sleep_until(simulation.next_wake()).await;
         simulation.wake(start - SignedDuration::from_hours(1));
         assert_eq!(phase(), "Running");
-        simulation.look(&key, start - SignedDuration::from_hours(2));
+        simulation.sync_by_key(&key, start - SignedDuration::from_hours(2));
         assert_eq!(phase(), "Running");
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn choose(
     let split = candidates.partition_point(|candidate| last.is_some_and(|last| candidate.number <= last));
     let (before, after) = candidates.split_at(split);
     for candidate in after.iter().chain(before) {
-        match obstacle(pod, candidate) {
+        match filter_reason(pod, candidate) {
             None => return Ok(candidate.number),
             Some(reason) => *reasons.entry(reason).or_default() += 1,
         }
@@ -51,7 +51,7 @@ pub(super) fn choose(
 }
 
 /// Returns whether the pod is waiting for this scheduler.
-pub(super) fn waits(pod: &Value) -> bool {
+pub(super) fn needs_scheduling(pod: &Value) -> bool {
     let text = |pointer: &str| pod.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let gated =
         pod.pointer("/spec/schedulingGates").and_then(Value::as_array).is_some_and(|gates| !gates.is_empty());
@@ -62,32 +62,33 @@ pub(super) fn waits(pod: &Value) -> bool {
 }
 
 /// Returns upstream's message for the reason why the pod cannot run on the node, if there is one.
-fn obstacle(pod: &Value, candidate: &Candidate<'_>) -> Option<String> {
+fn filter_reason(pod: &Value, candidate: &Candidate<'_>) -> Option<String> {
     let node = candidate.node;
-    if let Some(taint) = taints::repels(node, pod) {
+    if let Some(taint) = taints::untolerated_taint(node, pod) {
         let text = |field: &str| taint[field].as_str().unwrap_or_default();
         if text("key") == taints::UNSCHEDULABLE {
             return Some("node(s) were unschedulable".to_owned());
         }
         return Some(format!("node(s) had untolerated taint {{{}: {}}}", text("key"), text("value")));
     }
-    if matches!(taints::readiness(node), Readiness::Unsaid) {
+    if matches!(taints::readiness(node), Readiness::Unreported) {
         return Some("node(s) were not ready".to_owned());
     }
     if !selects(pod, node) {
         return Some("node(s) didn't match Pod's node affinity/selector".to_owned());
     }
-    (candidate.pods >= room(node)).then(|| "Too many pods".to_owned())
+    (candidate.pods >= pod_capacity(node)).then(|| "Too many pods".to_owned())
 }
 
 /// Whether the pod's node selector and required node affinity allow the node.
 pub(crate) fn selects(pod: &Value, node: &Value) -> bool {
     let mut wanted = pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
-    wanted.all(|(key, value)| node["metadata"]["labels"].get(key) == Some(value)) && affine(pod, node)
+    wanted.all(|(key, value)| node["metadata"]["labels"].get(key) == Some(value))
+        && matches_affinity(pod, node)
 }
 
 /// Returns whether the node satisfies the pod's required node affinity. At least one term must match, with all of its requirements.
-fn affine(pod: &Value, node: &Value) -> bool {
+fn matches_affinity(pod: &Value, node: &Value) -> bool {
     let terms =
         "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
     let Some(terms) = pod.pointer(terms).and_then(Value::as_array) else { return true };
@@ -95,18 +96,19 @@ fn affine(pod: &Value, node: &Value) -> bool {
         let list = |name: &str| term.get(name).and_then(Value::as_array).into_iter().flatten();
         let labels = list("matchExpressions").map(|wanted| {
             let label = wanted["key"].as_str().and_then(|key| node.pointer("/metadata/labels")?.get(key));
-            holds(wanted, label.and_then(Value::as_str))
+            matches_requirement(wanted, label.and_then(Value::as_str))
         });
         // `metadata.name` is the only field that `matchFields` supports.
-        let fields = list("matchFields")
-            .map(|wanted| holds(wanted, node.pointer("/metadata/name").and_then(Value::as_str)));
+        let fields = list("matchFields").map(|wanted| {
+            matches_requirement(wanted, node.pointer("/metadata/name").and_then(Value::as_str))
+        });
         let all: Vec<bool> = labels.chain(fields).collect();
-        !all.is_empty() && all.into_iter().all(|holds| holds)
+        !all.is_empty() && all.into_iter().all(|satisfied| satisfied)
     })
 }
 
 /// Returns whether a value, or its absence, satisfies a node selector requirement.
-fn holds(wanted: &Value, value: Option<&str>) -> bool {
+fn matches_requirement(wanted: &Value, value: Option<&str>) -> bool {
     let values: Vec<&str> =
         wanted["values"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let numbers = || Some((value?.parse::<i64>().ok()?, values.first()?.parse::<i64>().ok()?));
@@ -122,11 +124,11 @@ fn holds(wanted: &Value, value: Option<&str>) -> bool {
 }
 
 /// Returns the node's capacity for pods: `status.allocatable.pods`.
-fn room(node: &Value) -> usize {
-    let room = node.pointer("/status/allocatable/pods");
-    let text = room.and_then(Value::as_str).and_then(|text| text.parse().ok());
-    text.or_else(|| room.and_then(Value::as_u64))
-        .and_then(|room| usize::try_from(room).ok())
+fn pod_capacity(node: &Value) -> usize {
+    let capacity = node.pointer("/status/allocatable/pods");
+    let text = capacity.and_then(Value::as_str).and_then(|text| text.parse().ok());
+    text.or_else(|| capacity.and_then(Value::as_u64))
+        .and_then(|capacity| usize::try_from(capacity).ok())
         .unwrap_or_default()
 }
 
@@ -178,9 +180,9 @@ mod tests {
         let picky = json!({"spec": {"nodeSelector": {"zone": "b"}}});
         assert_eq!(choose(&picky, &with_numbers(&nodes, &[0, 1, 2]), Some(1)), Ok(1));
         nodes[1]["spec"]["unschedulable"] = json!(true);
-        let refused = choose(&picky, &with_numbers(&nodes, &[0, 1, 2]), None).unwrap_err();
+        let rejected = choose(&picky, &with_numbers(&nodes, &[0, 1, 2]), None).unwrap_err();
         assert_eq!(
-            refused.0,
+            rejected.0,
             "0/3 nodes are available: 1 node(s) were unschedulable, 2 node(s) didn't match Pod's node affinity/selector."
         );
         nodes[0]["spec"]["taints"] = json!([{"key": "k", "value": "v", "effect": "NoSchedule"}]);
@@ -211,15 +213,15 @@ mod tests {
             {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}});
         let candidates = with_numbers(&nodes, &[0, 1, 2]);
         let found: Vec<usize> =
-            candidates.iter().filter(|of| obstacle(&pod, of).is_none()).map(|of| of.number).collect();
+            candidates.iter().filter(|of| filter_reason(&pod, of).is_none()).map(|of| of.number).collect();
         assert_eq!(found, fits);
     }
 
     #[test]
     fn only_unbound_pods_wait() {
-        assert!(waits(&json!({"spec": {"schedulerName": "default-scheduler"}})));
-        assert!(!waits(&json!({"spec": {"nodeName": "n1"}})));
-        assert!(!waits(&json!({"spec": {"schedulerName": "mine"}})));
-        assert!(!waits(&json!({"spec": {"schedulingGates": [{"name": "g"}]}})));
+        assert!(needs_scheduling(&json!({"spec": {"schedulerName": "default-scheduler"}})));
+        assert!(!needs_scheduling(&json!({"spec": {"nodeName": "n1"}})));
+        assert!(!needs_scheduling(&json!({"spec": {"schedulerName": "mine"}})));
+        assert!(!needs_scheduling(&json!({"spec": {"schedulingGates": [{"name": "g"}]}})));
     }
 }

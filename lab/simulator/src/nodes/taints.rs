@@ -37,7 +37,7 @@ pub(super) enum Readiness {
     /// `Unknown`: the node is unreachable.
     Unknown,
     /// It has no such condition yet.
-    Unsaid,
+    Unreported,
 }
 
 /// Reads a node's condition `Ready`.
@@ -46,7 +46,7 @@ pub(super) fn readiness(node: &Value) -> Readiness {
         Some("True") => Readiness::Ready,
         Some("False") => Readiness::NotReady,
         Some(_) => Readiness::Unknown,
-        None => Readiness::Unsaid,
+        None => Readiness::Unreported,
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) fn of(node: &Value) -> &[Value] {
 }
 
 /// Returns whether the node has the out-of-service taint and is not ready.
-pub(super) fn is_given_up(node: &Value) -> bool {
+pub(super) fn is_out_of_service(node: &Value) -> bool {
     readiness(node) != Readiness::Ready && of(node).iter().any(|taint| taint["key"] == OUT_OF_SERVICE)
 }
 
@@ -85,11 +85,11 @@ pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     };
     let is = |taint: &Value, (key, effect): (&str, &str)| taint["key"] == key && taint["effect"] == effect;
     // A node without a `Ready` condition keeps the not-ready and unreachable taints with which it was created.
-    let unsaid = readiness(node) == Readiness::Unsaid;
+    let unreported = readiness(node) == Readiness::Unreported;
     let mut taints: Vec<Value> = of(node)
         .iter()
         .filter(|taint| {
-            let kept = unsaid && (taint["key"] == NOT_READY || taint["key"] == UNREACHABLE);
+            let kept = unreported && (taint["key"] == NOT_READY || taint["key"] == UNREACHABLE);
             kept || !own(taint) || wanted.iter().any(|wanted| is(taint, *wanted))
         })
         .cloned()
@@ -108,23 +108,23 @@ pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
 
 /// How long a pod tolerates a taint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stay {
+enum Tolerance {
     /// For this number of seconds.
     Seconds(i64),
     /// Indefinitely.
-    ForEver,
+    Forever,
 }
 
 /// Returns how long the pod tolerates the taint, or `None` if it does not tolerate it.
-fn tolerated(pod: &Value, taint: &Value) -> Option<Stay> {
+fn tolerated(pod: &Value, taint: &Value) -> Option<Tolerance> {
     let tolerations = pod.pointer("/spec/tolerations").and_then(Value::as_array);
-    let fitting = tolerations.into_iter().flatten().filter(|toleration| stands(toleration, taint));
+    let fitting = tolerations.into_iter().flatten().filter(|toleration| tolerates(toleration, taint));
     let stay = |toleration: &Value| toleration.get("tolerationSeconds").and_then(Value::as_i64);
     // If several tolerations match, the shortest applies.
-    fitting.map(|toleration| stay(toleration).map_or(Stay::ForEver, Stay::Seconds)).min()
+    fitting.map(|toleration| stay(toleration).map_or(Tolerance::Forever, Tolerance::Seconds)).min()
 }
 
-fn stands(toleration: &Value, taint: &Value) -> bool {
+fn tolerates(toleration: &Value, taint: &Value) -> bool {
     let text = |object: &Value, field: &str| object[field].as_str().unwrap_or_default().to_owned();
     let (key, effect) = (text(toleration, "key"), text(toleration, "effect"));
     if !effect.is_empty() && effect != text(taint, "effect") || !key.is_empty() && key != text(taint, "key") {
@@ -138,7 +138,7 @@ fn stands(toleration: &Value, taint: &Value) -> bool {
 }
 
 /// Returns the first taint that keeps the pod off the node. It includes taints that the node should have but does not have yet.
-pub(crate) fn repels(node: &Value, pod: &Value) -> Option<Value> {
+pub(crate) fn untolerated_taint(node: &Value, pod: &Value) -> Option<Value> {
     let keeps_off = |taint: &Value| taint["effect"] == NO_SCHEDULE || taint["effect"] == NO_EXECUTE;
     let repelling = |taint: &&Value| keeps_off(taint) && tolerated(pod, taint).is_none();
     match corrected(node, Timestamp::UNIX_EPOCH) {
@@ -157,8 +157,8 @@ pub(super) fn evicted_at(node: &Value, pod: &Value, seen: Timestamp) -> Option<T
             let added = taint["timeAdded"].as_str().and_then(|time| time.parse().ok()).unwrap_or(seen);
             match tolerated(pod, taint) {
                 None => Some(added),
-                Some(Stay::ForEver) => None,
-                Some(Stay::Seconds(seconds)) => {
+                Some(Tolerance::Forever) => None,
+                Some(Tolerance::Seconds(seconds)) => {
                     let wait = SignedDuration::from_secs(seconds.max(0));
                     Some(added.saturating_add(wait).unwrap_or(Timestamp::MAX))
                 }
@@ -218,7 +218,7 @@ mod tests {
     #[rstest]
     #[case::default(json!([{"key": UNREACHABLE, "operator": "Exists", "effect": NO_EXECUTE, "tolerationSeconds": 300}]), Some(300))]
     #[case::none(json!([]), Some(0))]
-    #[case::for_ever(json!([{"operator": "Exists"}]), None)]
+    #[case::forever(json!([{"operator": "Exists"}]), None)]
     #[case::the_shortest(json!([{"operator": "Exists"}, {"key": UNREACHABLE, "operator": "Exists", "tolerationSeconds": 10}]), Some(10))]
     #[case::other_value(json!([{"key": UNREACHABLE, "value": "x"}]), Some(0))]
     fn tolerations_delay_an_eviction(#[case] tolerations: Value, #[case] seconds: Option<i64>) {
@@ -237,9 +237,12 @@ mod tests {
         let pod = json!({"spec": {"tolerations": [{"key": "mine", "value": "v", "tolerationSeconds": 5}]}});
         let seen = Timestamp::from_second(100).unwrap();
         assert_eq!(evicted_at(&tainted, &pod, seen).map(Timestamp::as_second), Some(105));
-        assert_eq!(repels(&tainted, &pod), None);
-        assert_eq!(repels(&tainted, &json!({})), Some(tainted["spec"]["taints"][0].clone()));
+        assert_eq!(untolerated_taint(&tainted, &pod), None);
+        assert_eq!(untolerated_taint(&tainted, &json!({})), Some(tainted["spec"]["taints"][0].clone()));
         // The taint is added shortly after the condition changes, but the node repels pods immediately.
-        assert_eq!(repels(&node("Unknown", &json!([])), &json!({})).unwrap()["key"], json!(UNREACHABLE));
+        assert_eq!(
+            untolerated_taint(&node("Unknown", &json!([])), &json!({})).unwrap()["key"],
+            json!(UNREACHABLE)
+        );
     }
 }

@@ -15,7 +15,7 @@ use crate::testing;
 use crate::workloads;
 
 /// A timeout that only a failing test reaches.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct TestCluster {
     user: Local,
@@ -54,7 +54,7 @@ impl TestCluster {
                 let _ = watch.next_batch().await;
             }
         };
-        let objects = tokio::time::timeout(PATIENCE, wait).await;
+        let objects = tokio::time::timeout(TIMEOUT, wait).await;
         objects.unwrap_or_else(|_| panic!("never: {what}\n{:#}", json!(self.user.list(kind, None))))
     }
 }
@@ -138,8 +138,8 @@ async fn a_failing_readiness_probe_stops_the_rollout() {
             events.iter().any(|event| event["reason"] == "Unhealthy")
         })
         .await;
-    let told = events.iter().find(|event| event["reason"] == "Unhealthy").unwrap();
-    assert_eq!(told["message"], json!("Readiness probe failed: HTTP probe failed with statuscode: 404"));
+    let emitted = events.iter().find(|event| event["reason"] == "Unhealthy").unwrap();
+    assert_eq!(emitted["message"], json!("Readiness probe failed: HTTP probe failed with statuscode: 404"));
     let pods = cluster.user.list(PODS, None);
     assert_eq!((pods.len(), pods.iter().filter(|pod| ready(pod)).count()), (4, 3));
 }
@@ -241,7 +241,7 @@ async fn the_pods_of_a_deleted_node_are_removed_and_replaced() {
         .await;
 }
 
-fn say_ready(cluster: &TestCluster, node: &str, status: &str) {
+fn set_ready_condition(cluster: &TestCluster, node: &str, status: &str) {
     cluster
         .user
         .update_status(NODES, ("", node), |node| {
@@ -257,7 +257,7 @@ async fn the_pods_of_an_unreachable_node_become_unready() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &quick())).unwrap();
     cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
-    say_ready(&cluster, "k8s-node-1", "Unknown");
+    set_ready_condition(&cluster, "k8s-node-1", "Unknown");
     let is_lost = |pod: &Value| on("k8s-node-1")(&pod) && !ready(pod);
     let pods = cluster.until(PODS, "an unready pod", |pods| pods.iter().any(is_lost)).await;
     assert_eq!(pods.iter().filter(|pod| ready(pod)).count(), 1);
@@ -281,7 +281,7 @@ async fn the_pods_of_an_unreachable_node_become_unready() {
             of_it(pods).is_some_and(|pod| !meta(&pod, "deletionTimestamp").is_empty())
         })
         .await;
-    say_ready(&cluster, "k8s-node-1", "True");
+    set_ready_condition(&cluster, "k8s-node-1", "True");
     cluster.until(PODS, "the end of the evicted pod", |pods| of_it(pods).is_none()).await;
 }
 
@@ -299,8 +299,8 @@ async fn an_unschedulable_pod_gets_an_event_and_is_bound_when_there_is_room() {
     let events = cluster
         .until(EVENTS, "FailedScheduling", |events| events.iter().any(|e| e["reason"] == "FailedScheduling"))
         .await;
-    let told = events.iter().find(|event| event["reason"] == "FailedScheduling").unwrap();
-    assert_eq!(told["message"], json!("0/1 nodes are available: 1 Too many pods."));
+    let emitted = events.iter().find(|event| event["reason"] == "FailedScheduling").unwrap();
+    assert_eq!(emitted["message"], json!("0/1 nodes are available: 1 Too many pods."));
     let unschedulable = |pod: &Value| {
         let conditions = pod.pointer("/status/conditions").and_then(Value::as_array);
         conditions

@@ -19,25 +19,25 @@ pub(super) enum Claim {
     /// The owner controls the object and keeps it.
     Keep,
     /// The object has no controller, and the owner adopts it.
-    Take,
+    Adopt,
     /// The owner releases the object.
     Release,
     /// The owner ignores the object.
-    Leave,
+    Ignore,
 }
 
 /// What `owner` (with a `spec.selector`) does with `object`.
 pub(super) fn claim(owner: &Value, object: &Value) -> Claim {
-    let chosen = chooses(selector(owner), object);
+    let chosen = selector_matches(selector(owner), object);
     let deleted = |object: &Value| !meta(object, "deletionTimestamp").is_empty();
     match controller(object) {
-        Some(uid) if uid != meta(owner, "uid") => Claim::Leave,
+        Some(uid) if uid != meta(owner, "uid") => Claim::Ignore,
         Some(_) if chosen => Claim::Keep,
         // The garbage collector needs the owner reference to delete the object along with its owner.
-        Some(_) if deleted(owner) => Claim::Leave,
+        Some(_) if deleted(owner) => Claim::Ignore,
         Some(_) => Claim::Release,
-        None if chosen && !deleted(owner) && !deleted(object) => Claim::Take,
-        None => Claim::Leave,
+        None if chosen && !deleted(owner) && !deleted(object) => Claim::Adopt,
+        None => Claim::Ignore,
     }
 }
 
@@ -71,25 +71,25 @@ fn selector(owner: &Value) -> &Value {
 }
 
 /// Returns whether the selector matches the object. An empty selector matches nothing.
-fn chooses(selector: &Value, object: &Value) -> bool {
+fn selector_matches(selector: &Value, object: &Value) -> bool {
     let empty = |field: &str| {
         selector.get(field).is_none_or(|part| {
             part.as_object().is_none_or(serde_json::Map::is_empty)
                 && part.as_array().is_none_or(Vec::is_empty)
         })
     };
-    let says_nothing = empty("matchLabels") && empty("matchExpressions");
-    !says_nothing && workload::matches(selector, object.pointer("/metadata/labels"))
+    let is_empty_selector = empty("matchLabels") && empty("matchExpressions");
+    !is_empty_selector && workload::matches(selector, object.pointer("/metadata/labels"))
 }
 
 /// The orphaned objects of one kind, and the owners of another kind that might adopt them.
 #[derive(Debug, Default)]
-pub(super) struct Loose {
+pub(super) struct Orphans {
     objects: BTreeMap<Key, Value>,
     owners: BTreeMap<Key, Value>,
 }
 
-impl Loose {
+impl Orphans {
     /// Records an object's current state, or its deletion if it is `None`. Returns the owners that might adopt it.
     pub(super) fn see(&mut self, key: &Key, object: Option<&Value>) -> Vec<Key> {
         let Some(object) = object.filter(|object| controller(object).is_none()) else {
@@ -99,7 +99,7 @@ impl Loose {
         let labels = object.pointer("/metadata/labels").cloned().unwrap_or_default();
         self.objects.insert(key.clone(), labels);
         let near = within(&self.owners, &key.0);
-        near.filter(|(_, selector)| chooses(selector, object)).map(|(key, _)| key.clone()).collect()
+        near.filter(|(_, selector)| selector_matches(selector, object)).map(|(key, _)| key.clone()).collect()
     }
 
     /// Records an owner's current state, or its deletion if it is `None`.
@@ -111,9 +111,10 @@ impl Loose {
     }
 
     /// Returns the names of the orphans that the owner might adopt.
-    pub(super) fn chosen_by(&self, owner: &Value) -> Vec<String> {
-        let wanted =
-            |labels: &Value| chooses(selector(owner), &serde_json::json!({"metadata": {"labels": labels}}));
+    pub(super) fn adoptable_by(&self, owner: &Value) -> Vec<String> {
+        let wanted = |labels: &Value| {
+            selector_matches(selector(owner), &serde_json::json!({"metadata": {"labels": labels}}))
+        };
         let near = within(&self.objects, meta(owner, "namespace"));
         near.filter(|(_, labels)| wanted(labels)).map(|(key, _)| key.1.clone()).collect()
     }
@@ -156,11 +157,11 @@ mod tests {
     #[rstest]
     #[case::own(false, pod("web", Some("rs")), Claim::Keep)]
     #[case::relabelled(false, pod("debug", Some("rs")), Claim::Release)]
-    #[case::relabelled_of_a_deleted_owner(true, pod("debug", Some("rs")), Claim::Leave)]
-    #[case::of_another(false, pod("web", Some("other")), Claim::Leave)]
-    #[case::of_nobody(false, pod("web", None), Claim::Take)]
-    #[case::of_nobody_and_other_labels(false, pod("debug", None), Claim::Leave)]
-    #[case::a_deleted_owner_takes_nothing(true, pod("web", None), Claim::Leave)]
+    #[case::relabelled_of_a_deleted_owner(true, pod("debug", Some("rs")), Claim::Ignore)]
+    #[case::other_owner(false, pod("web", Some("other")), Claim::Ignore)]
+    #[case::orphan(false, pod("web", None), Claim::Adopt)]
+    #[case::orphan_with_other_labels(false, pod("debug", None), Claim::Ignore)]
+    #[case::deleted_owner_does_not_adopt(true, pod("web", None), Claim::Ignore)]
     fn objects_are_kept_adopted_released_or_ignored(
         #[case] deleted: bool,
         #[case] object: Value,
@@ -182,14 +183,14 @@ mod tests {
     #[test]
     fn orphans_and_owners_are_matched_in_both_directions() {
         let key = |namespace: &str, name: &str| (namespace.to_owned(), name.to_owned());
-        let mut loose = Loose::default();
+        let mut loose = Orphans::default();
         loose.see_owner(&key("default", "web"), Some(&set(false)));
         loose.see_owner(&key("other", "web"), Some(&set(false)));
         assert_eq!(loose.see(&key("default", "p"), Some(&pod("web", None))), [key("default", "web")]);
         assert_eq!(loose.see(&key("default", "q"), Some(&pod("debug", None))), []);
         assert_eq!(loose.see(&key("default", "r"), Some(&pod("web", Some("rs")))), []);
-        assert_eq!(loose.chosen_by(&set(false)), ["p"]);
+        assert_eq!(loose.adoptable_by(&set(false)), ["p"]);
         loose.see(&key("default", "p"), None);
-        assert!(loose.chosen_by(&set(false)).is_empty());
+        assert!(loose.adoptable_by(&set(false)).is_empty());
     }
 }

@@ -26,7 +26,7 @@ pub fn plan(set: &Value, pods: &[Value], near: &[Value]) -> Plan {
     let wanted = wanted(set);
     let create = if deleting { 0 } else { wanted.saturating_sub(alive.len()) };
     let excess = if deleting { 0 } else { alive.len().saturating_sub(wanted) };
-    let delete = if excess == 0 { Vec::new() } else { least_useful(&alive, near, excess) };
+    let delete = if excess == 0 { Vec::new() } else { pods_to_delete(&alive, near, excess) };
     Plan { create, delete, status: status(set, &alive) }
 }
 
@@ -41,7 +41,7 @@ fn wanted(set: &Value) -> usize {
 
 /// Returns the names of the `count` pods to delete first. As in upstream's ReplicaSet controller, the criteria are, in order: unbound, not
 /// running, not ready, lower deletion cost, on a more crowded node, ready more recently, more restarts, and newer.
-fn least_useful(alive: &[&Value], near: &[Value], count: usize) -> Vec<String> {
+fn pods_to_delete(alive: &[&Value], near: &[Value], count: usize) -> Vec<String> {
     let mut crowd: HashMap<&str, usize> = HashMap::new();
     for pod in alive.iter().copied().chain(near.iter().filter(|pod| is_active(pod))) {
         *crowd.entry(node(pod)).or_default() += 1;
@@ -241,9 +241,9 @@ mod tests {
     fn failed_and_terminating_pods_are_replaced() {
         let mut ended = pod_of("a", false, "n1");
         ended["status"]["phase"] = json!("Failed");
-        let mut going = pod_of("b", true, "n1");
-        going["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-        assert_eq!(plan(&set(1), &[ended, going], &[]).create, 1);
+        let mut terminating = pod_of("b", true, "n1");
+        terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        assert_eq!(plan(&set(1), &[ended, terminating], &[]).create, 1);
     }
 
     #[test]

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::claims::{self, Claim, Key, Loose};
+use super::claims::{self, Claim, Key, Orphans};
 use super::direct::{daemon_set, job, stateful_set};
 use super::replicas;
 use super::rollout::{self, COLLISIONS, REVISION};
-use crate::events::{self, About};
+use crate::events::{self, EventSubject};
 use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS, REPLICA_SETS};
 use crate::registry::error::ApiError;
 use crate::registry::object::{is_deleting, meta, parse, time_text};
@@ -40,7 +40,7 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
         let (daemon_sets, mut daemon_watch) = local.list_and_watch(DAEMON_SETS)?;
         let (jobs, mut job_watch) = local.list_and_watch(JOBS)?;
         let (_, mut node_watch) = local.list_and_watch(NODES)?;
-        let mut seen = Seen::default();
+        let mut seen = Queues::default();
         for (kind, objects) in [
             (DEPLOYMENTS, &deployments),
             (REPLICA_SETS, &sets),
@@ -75,16 +75,16 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
 
 /// The work queues, and the objects that have no controller.
 #[derive(Default)]
-struct Seen {
+struct Queues {
     deployments: BTreeSet<Key>,
     sets: BTreeSet<Key>,
     /// StatefulSets, DaemonSets and Jobs.
     direct: BTreeSet<(GroupResource, Key)>,
-    loose_sets: Loose,
-    loose_pods: Loose,
+    loose_sets: Orphans,
+    loose_pods: Orphans,
 }
 
-impl Seen {
+impl Queues {
     fn enqueue_daemon_sets(&mut self, local: &Local) {
         for set in local.list(DAEMON_SETS, None) {
             self.direct
@@ -98,12 +98,12 @@ impl Seen {
         }
     }
 
-    /// Records an object and enqueues the affected workloads. If `there` is false, the object was deleted and this is its last state.
-    fn see(&mut self, kind: GroupResource, stored: &Stored, there: bool) {
+    /// Records an object and enqueues the affected workloads. If `exists` is false, the object was deleted and this is its last state.
+    fn see(&mut self, kind: GroupResource, stored: &Stored, exists: bool) {
         let object = parse(&stored.body);
         let namespace = meta(&object, "namespace");
         let own: Key = (namespace.to_owned(), meta(&object, "name").to_owned());
-        let now = there.then_some(&object);
+        let now = exists.then_some(&object);
         if matches!(kind, STATEFUL_SETS | DAEMON_SETS | JOBS) {
             self.direct.insert((kind, own));
             return;
@@ -150,7 +150,7 @@ struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    fn settle(&self, seen: &mut Seen) {
+    fn settle(&self, seen: &mut Queues) {
         for (namespace, name) in std::mem::take(&mut seen.deployments) {
             if let Err(error) = self.deployment(&namespace, &name, &seen.loose_sets) {
                 tracing::warn!(%namespace, deployment = %name, %error, "failed to reconcile Deployment");
@@ -173,10 +173,10 @@ impl Runner<'_> {
     }
 
     /// Reconciles a StatefulSet, DaemonSet or Job.
-    fn direct(&self, resource: GroupResource, owner: &Value, loose: &Loose) -> Result<(), ApiError> {
+    fn direct(&self, resource: GroupResource, owner: &Value, loose: &Orphans) -> Result<(), ApiError> {
         let (namespace, kind) = (meta(owner, "namespace"), owner["kind"].as_str().unwrap_or_default());
         let component = format!("{}-controller", kind.to_lowercase());
-        let about = About { object: owner, component: &component, host: "" };
+        let about = EventSubject { object: owner, component: &component, host: "" };
         self.check_size(&about)?;
         let pods = self.claimed(PODS, owner, kind, loose)?;
         let plan = match resource {
@@ -196,28 +196,28 @@ impl Runner<'_> {
         plan.create.iter().try_for_each(|pod| self.create_pod(&about, pod))
     }
 
-    fn check_size(&self, owner: &About<'_>) -> Result<(), ApiError> {
+    fn check_size(&self, owner: &EventSubject<'_>) -> Result<(), ApiError> {
         if owner.object["spec"]["replicas"].as_u64().is_none_or(|replicas| replicas <= MAX_REPLICAS) {
             return Ok(());
         }
         let text = format!("the lab simulates at most {MAX_REPLICAS} replicas per workload");
-        events::tell(self.local, owner, ("Warning", "FailedCreate"), &text, None);
+        events::emit_event(self.local, owner, ("Warning", "FailedCreate"), &text, None);
         Err(ApiError::bad_request(text))
     }
 
-    fn create_pod(&self, owner: &About<'_>, pod: &Value) -> Result<(), ApiError> {
+    fn create_pod(&self, owner: &EventSubject<'_>, pod: &Value) -> Result<(), ApiError> {
         let created = self.local.create(PODS, meta(owner.object, "namespace"), pod);
         let (reason, text) = match &created {
             Ok(pod) => (("Normal", "SuccessfulCreate"), format!("Created pod: {}", meta(pod, "name"))),
             Err(error) => (("Warning", "FailedCreate"), format!("Error creating: {error}")),
         };
-        events::tell(self.local, owner, reason, &text, None);
+        events::emit_event(self.local, owner, reason, &text, None);
         created.map(drop)
     }
 
-    fn delete_pod(&self, owner: &About<'_>, name: &str) -> Result<(), ApiError> {
-        found(self.local.delete(PODS, (meta(owner.object, "namespace"), name), None, None))?;
-        events::tell(
+    fn delete_pod(&self, owner: &EventSubject<'_>, name: &str) -> Result<(), ApiError> {
+        ignore_not_found(self.local.delete(PODS, (meta(owner.object, "namespace"), name), None, None))?;
+        events::emit_event(
             self.local,
             owner,
             ("Normal", "SuccessfulDelete"),
@@ -227,7 +227,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn deployment(&self, namespace: &str, name: &str, loose: &Loose) -> Result<(), ApiError> {
+    fn deployment(&self, namespace: &str, name: &str, loose: &Orphans) -> Result<(), ApiError> {
         let Some(deployment) = self.local.get(DEPLOYMENTS, namespace, name) else { return Ok(()) };
         let sets = self.claimed(REPLICA_SETS, &deployment, "Deployment", loose)?;
         let now = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
@@ -239,25 +239,25 @@ impl Runner<'_> {
             }
         }
         if let Some(set) = &plan.create {
-            self.make_set(&deployment, set)?;
+            self.create_replica_set(&deployment, set)?;
         }
         for (set, size) in &plan.resize {
             let mut before = 0;
-            found(self.local.update(REPLICA_SETS, (namespace, set), |object| {
+            ignore_not_found(self.local.update(REPLICA_SETS, (namespace, set), |object| {
                 before = object.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or_default();
                 object["spec"]["replicas"] = json!(size);
             }))?;
-            self.tell_scaled(&deployment, set, before, *size);
+            self.emit_scaled(&deployment, set, before, *size);
         }
         for set in &plan.delete {
-            found(self.local.delete(REPLICA_SETS, (namespace, set), None, None))?;
+            ignore_not_found(self.local.delete(REPLICA_SETS, (namespace, set), None, None))?;
         }
         self.report(DEPLOYMENTS, &deployment, &plan.status)
     }
 
     /// Creates a ReplicaSet. If the name is taken by one that the Deployment does not control, it increments the collision count, so that
     /// the next reconcile tries another name.
-    fn make_set(&self, deployment: &Value, set: &Value) -> Result<(), ApiError> {
+    fn create_replica_set(&self, deployment: &Value, set: &Value) -> Result<(), ApiError> {
         let (namespace, name) = (meta(deployment, "namespace"), meta(set, "name"));
         match self.local.create(REPLICA_SETS, namespace, set) {
             Err(error) if error.code() == 409 => {
@@ -265,7 +265,7 @@ impl Runner<'_> {
                 if holder.as_ref().and_then(claims::controller) == Some(meta(deployment, "uid")) {
                     return Ok(());
                 }
-                found(self.local.update_status(
+                ignore_not_found(self.local.update_status(
                     DEPLOYMENTS,
                     (namespace, meta(deployment, "name")),
                     |object| {
@@ -277,17 +277,17 @@ impl Runner<'_> {
             Err(error) => Err(error),
             Ok(_) => {
                 let size = set.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or_default();
-                self.tell_scaled(deployment, name, 0, size);
+                self.emit_scaled(deployment, name, 0, size);
                 Ok(())
             }
         }
     }
 
-    fn tell_scaled(&self, deployment: &Value, set: &str, from: i64, to: i64) {
-        let about = About { object: deployment, component: "deployment-controller", host: "" };
+    fn emit_scaled(&self, deployment: &Value, set: &str, from: i64, to: i64) {
+        let about = EventSubject { object: deployment, component: "deployment-controller", host: "" };
         let way = if to > from { "up" } else { "down" };
         let text = format!("Scaled {way} replica set {set} from {from} to {to}");
-        events::tell(self.local, &about, ("Normal", "ScalingReplicaSet"), &text, None);
+        events::emit_event(self.local, &about, ("Normal", "ScalingReplicaSet"), &text, None);
     }
 
     fn note_revision(
@@ -297,17 +297,17 @@ impl Runner<'_> {
         name: &str,
         revision: i64,
     ) -> Result<(), ApiError> {
-        found(self.local.update(kind, (namespace, name), |object| {
+        ignore_not_found(self.local.update(kind, (namespace, name), |object| {
             object["metadata"]["annotations"][REVISION] = json!(revision.to_string());
         }))
     }
 
-    fn replica_set(&self, namespace: &str, name: &str, loose: &Loose) -> Result<(), ApiError> {
+    fn replica_set(&self, namespace: &str, name: &str, loose: &Orphans) -> Result<(), ApiError> {
         let Some(set) = self.local.get(REPLICA_SETS, namespace, name) else { return Ok(()) };
         let pods = self.claimed(PODS, &set, "ReplicaSet", loose)?;
-        let near = if replicas::is_too_large(&set, &pods) { self.pods_beside(&set) } else { Vec::new() };
+        let near = if replicas::is_too_large(&set, &pods) { self.sibling_pods(&set) } else { Vec::new() };
         let plan = replicas::plan(&set, &pods, &near);
-        let about = About { object: &set, component: "replicaset-controller", host: "" };
+        let about = EventSubject { object: &set, component: "replicaset-controller", host: "" };
         self.check_size(&about)?;
         for _ in 0..plan.create {
             self.create_pod(&about, &replicas::pod(&set))?;
@@ -319,7 +319,7 @@ impl Runner<'_> {
     }
 
     /// The pods of the other ReplicaSets of the same Deployment.
-    fn pods_beside(&self, set: &Value) -> Vec<Value> {
+    fn sibling_pods(&self, set: &Value) -> Vec<Value> {
         let Some(deployment) = claims::controller(set) else { return Vec::new() };
         let sets = self.local.owned(REPLICA_SETS, deployment);
         let others = sets.iter().map(|other| meta(other, "uid")).filter(|uid| *uid != meta(set, "uid"));
@@ -331,7 +331,7 @@ impl Runner<'_> {
             return Ok(());
         }
         let place = (meta(object, "namespace"), meta(object, "name"));
-        found(self.local.update_status(kind, place, |object| object["status"] = status.clone()))
+        ignore_not_found(self.local.update_status(kind, place, |object| object["status"] = status.clone()))
     }
 
     /// Adopts matching orphans, releases the objects that the owner's selector no longer matches, and returns the objects that it then
@@ -341,11 +341,11 @@ impl Runner<'_> {
         kind: GroupResource,
         owner: &Value,
         owner_kind: &str,
-        loose: &Loose,
+        loose: &Orphans,
     ) -> Result<Vec<Value>, ApiError> {
         let (namespace, uid) = (meta(owner, "namespace"), meta(owner, "uid"));
         let mut found_objects: BTreeMap<String, Value> = BTreeMap::new();
-        let mut named = loose.chosen_by(owner);
+        let mut named = loose.adoptable_by(owner);
         named.retain(|name| owner_kind != "StatefulSet" || stateful_set::ordinal(owner, name).is_some());
         let near = named.iter().filter_map(|name| self.local.get(kind, namespace, name));
         for object in self.local.owned(kind, uid).into_iter().chain(near) {
@@ -357,11 +357,11 @@ impl Runner<'_> {
             let active = kind != PODS || replicas::is_active(&object);
             match claims::claim(owner, &object) {
                 Claim::Keep => own.push(object),
-                Claim::Leave => {}
+                Claim::Ignore => {}
                 // Upstream's controllers ignore pods that are terminating or have terminated.
-                Claim::Take | Claim::Release if !active => {}
-                Claim::Take => own.extend(self.take(kind, place, owner, owner_kind)?),
-                Claim::Release => found(self.local.update(kind, place, |object| {
+                Claim::Adopt | Claim::Release if !active => {}
+                Claim::Adopt => own.extend(self.take(kind, place, owner, owner_kind)?),
+                Claim::Release => ignore_not_found(self.local.update(kind, place, |object| {
                     if claims::claim(owner, object) == Claim::Release {
                         claims::remove_owner(object, uid);
                     }
@@ -380,7 +380,7 @@ impl Runner<'_> {
         owner_kind: &str,
     ) -> Result<Option<Value>, ApiError> {
         let taken = self.local.update(kind, place, |object| {
-            if claims::claim(owner, object) == Claim::Take {
+            if claims::claim(owner, object) == Claim::Adopt {
                 claims::add_owner(object, replicas::owner(owner, owner_kind));
             }
         });
@@ -393,7 +393,7 @@ impl Runner<'_> {
 }
 
 /// Ignores the error for an object that has been deleted in the meantime.
-fn found<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
+fn ignore_not_found<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
     match done {
         Err(error) if error.code() == 404 => Ok(()),
         done => done.map(|_| ()),

@@ -115,9 +115,12 @@ impl Script {
             failing.first = failing.first.saturating_add(begin);
             out.failing.push((kind, failing));
             let kills = kind != ProbeKind::Readiness;
-            if kills && out.ending.is_none_or(|ending| failing.verdict() < ending.after) {
-                out.ending =
-                    Some(Ending { after: failing.verdict(), exit_code: KILLED, killed_by: Some(kind) });
+            if kills && out.ending.is_none_or(|ending| failing.threshold_time() < ending.after) {
+                out.ending = Some(Ending {
+                    after: failing.threshold_time(),
+                    exit_code: KILLED,
+                    killed_by: Some(kind),
+                });
             }
         }
         out
@@ -235,7 +238,7 @@ mod tests {
 
     use super::*;
 
-    fn look(script: &Script, millis: i64) -> Run {
+    fn state_at(script: &Script, millis: i64) -> Run {
         script.at(after(Timestamp::UNIX_EPOCH, millis))
     }
 
@@ -254,7 +257,7 @@ mod tests {
             "readinessProbe": {"httpGet": {"path": "/"}, "initialDelaySeconds": 2},
         });
         let script = script(&probed, true);
-        let seen: Vec<_> = [999, 1000, 6000, 8000].map(|millis| look(&script, millis)).into();
+        let seen: Vec<_> = [999, 1000, 6000, 8000].map(|millis| state_at(&script, millis)).into();
         let states: Vec<_> =
             seen.iter().map(|run| (run.state == State::Running, run.started, run.ready)).collect();
         assert_eq!(
@@ -271,13 +274,13 @@ mod tests {
             "livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 1},
         });
         let script = script(&probed, true);
-        assert!(!look(&script, 3900).ready);
-        let failures = script.failures(&look(&script, 3900), after(Timestamp::UNIX_EPOCH, 3900));
+        assert!(!state_at(&script, 3900).ready);
+        let failures = script.failures(&state_at(&script, 3900), after(Timestamp::UNIX_EPOCH, 3900));
         assert_eq!(
             failures.iter().map(|f| (f.kind, f.count, f.kills)).collect::<Vec<_>>(),
             [(ProbeKind::Startup, 2, 0)]
         );
-        assert_eq!(look(&script, 4000).state, State::Paused);
+        assert_eq!(state_at(&script, 4000).state, State::Paused);
     }
 
     #[test]
@@ -286,7 +289,7 @@ mod tests {
         let script = script(&probed, true);
         // The container runs for 6 s, pauses for 1 s, runs for 6 s, pauses for 10 s, and so on.
         let states: Vec<_> = [1000, 6999, 7000, 8000, 14_000, 23_999, 24_000]
-            .map(|millis| look(&script, millis))
+            .map(|millis| state_at(&script, millis))
             .iter()
             .map(|run| (run.state, run.ready, run.restarts))
             .collect();
@@ -303,14 +306,14 @@ mod tests {
             ]
         );
         let counted = |millis| {
-            let failures = script.failures(&look(&script, millis), after(Timestamp::UNIX_EPOCH, millis));
+            let failures = script.failures(&state_at(&script, millis), after(Timestamp::UNIX_EPOCH, millis));
             (failures[0].count, failures[0].kills)
         };
         assert_eq!(
             [1000, 2000, 7000, 8000, 9000, 14_000].map(counted),
             [(0, 0), (1, 0), (2, 1), (2, 1), (3, 1), (4, 2)]
         );
-        let again = look(&script, 24_000);
+        let again = state_at(&script, 24_000);
         let (begun, ended) = script.before(&again).unwrap();
         assert_eq!((begun.as_millisecond(), ended.as_millisecond()), (8000, 14_000));
     }
@@ -318,7 +321,7 @@ mod tests {
     #[test]
     fn a_killed_container_without_restarts_stays_terminated() {
         let probed = json!({"livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 5, "failureThreshold": 2}});
-        let ended = look(&script(&probed, false), 100_000);
+        let ended = state_at(&script(&probed, false), 100_000);
         assert_eq!((ended.state, ended.restarts, ended.next), (State::Ended, 0, None));
         assert_eq!(ended.ended.map(Timestamp::as_millisecond), Some(7000));
     }

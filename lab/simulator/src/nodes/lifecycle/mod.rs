@@ -34,7 +34,7 @@ use super::probing::Probing;
 use super::simulated_node::SimulatedNode;
 
 const START_AFTER: i64 = 1_000;
-const INIT_TAKES: i64 = 500;
+const INIT_DURATION: i64 = 500;
 const ENDS_AFTER: i64 = 2_000;
 /// The kubelet's reason and message for a pod that exceeded `activeDeadlineSeconds`.
 const DEADLINE: (&str, &str) =
@@ -44,7 +44,7 @@ const EVICTED: &str = "Evicted";
 
 /// The state of a pod at one point in time.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Moment {
+pub(super) struct PodState {
     /// The status that the kubelet reports. Fields that it omits stay unchanged.
     pub status: Value,
     /// Whether the pod is being deleted and its containers have terminated, so that the object can be removed.
@@ -82,7 +82,7 @@ pub(super) fn at(
     (addresses, start): (&[IpAddr], Timestamp),
     probing: Option<&Probing>,
     now: Timestamp,
-) -> Moment {
+) -> PodState {
     let members = Members::of(pod, start, probing, now);
     let end = ends_at(pod);
     let next = [members.next, end].into_iter().flatten().filter(|next| *next > now).min();
@@ -90,7 +90,7 @@ pub(super) fn at(
     let place = status::Place { simulated, addresses, start };
     let runs = members.all.iter().filter(|member| member.run.state == State::Running);
     let running = runs.map(|member| (member.name().to_owned(), member.run.begun)).collect();
-    Moment {
+    PodState {
         status: status::render(pod, &members, &place, now),
         ended: end.is_some_and(|end| end <= now),
         happened,

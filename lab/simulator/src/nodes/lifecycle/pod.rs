@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::super::probes::KILLED;
 use super::super::probing::{Observed, Probing};
 use super::containers::{Ending, Failures, Run, Script, State};
-use super::{DEADLINE, EVICTED, INIT_TAKES, START_AFTER, after, annotation, between, ends_at, millis};
+use super::{DEADLINE, EVICTED, INIT_DURATION, START_AFTER, after, annotation, between, ends_at, millis};
 
 /// The role of a container in its pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,14 +122,14 @@ pub(super) struct Members<'a> {
 impl<'a> Members<'a> {
     /// Returns the containers of a pod whose sandbox was created at `start`. `probing` has the probe results, if the probes really run.
     pub(super) fn of(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
-        let mut members = Self::undisturbed(pod, start, probing, now);
+        let mut members = Self::scripted(pod, start, probing, now);
         let deadline = pod
             .pointer("/spec/activeDeadlineSeconds")
             .and_then(Value::as_i64)
             .map(|seconds| after(start, seconds.saturating_mul(1000)));
         let later = |time: &Timestamp| *time <= now && members.outcome.time().is_none_or(|end| *time < end);
         if let Some(deadline) = deadline.filter(later) {
-            let mut members = Self::undisturbed(pod, start, probing, deadline);
+            let mut members = Self::scripted(pod, start, probing, deadline);
             members.outcome = PodOutcome::DeadlineExceeded(deadline);
             members.ended_for = Some((DEADLINE.0, DEADLINE.1.to_owned()));
             members.stop(deadline, KILLED);
@@ -159,7 +159,7 @@ impl<'a> Members<'a> {
     }
 
     /// Returns the containers as their scripts specify, ignoring deadlines, eviction and deletion.
-    fn undisturbed(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
+    fn scripted(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
         let plan = Plan { pod, probing, now };
         let (mut all, initialized) = plan.init_containers(start);
         all.extend(plan.main_containers(initialized));
@@ -257,28 +257,32 @@ impl<'a> Plan<'a, '_> {
     }
 
     /// Returns the spec from which a container's probes are simulated. It is null if the probes really run, so that none is simulated.
-    fn by_the_clock(&self, spec: &'a Value) -> &'a Value {
+    fn simulated_probe_spec(&self, spec: &'a Value) -> &'a Value {
         if self.probing.is_some() { &Value::Null } else { spec }
     }
 
     /// The init containers, and when they are done.
     fn init_containers(&self, start: Timestamp) -> (Vec<Member<'a>>, Option<Timestamp>) {
         let duration = |name: &str| annotation(self.pod, name).and_then(millis);
-        let takes = duration("init-takes").unwrap_or(INIT_TAKES);
+        let takes = duration("init-takes").unwrap_or(INIT_DURATION);
         let fails = annotation(self.pod, "init-fails") == Some("true");
         let policy = self.pod.pointer("/spec/restartPolicy").and_then(Value::as_str).unwrap_or("Always");
         let mut begins = Some(after(start, duration("start-after").unwrap_or(START_AFTER)));
         let mut out = Vec::new();
         for spec in self.containers("initContainers") {
             if spec["restartPolicy"] == "Always" {
-                let script = Script::of(self.by_the_clock(spec), begins, None, true);
+                let script = Script::of(self.simulated_probe_spec(spec), begins, None, true);
                 let started = script.started_after;
                 out.push(self.member(spec, Role::Sidecar, script));
                 begins = begins.and_then(|time| Some(after(time, started?)));
             } else {
                 let ending = Ending { after: takes, exit_code: fails.into(), killed_by: None };
-                let script =
-                    Script::of(self.by_the_clock(spec), begins, Some(ending), fails && policy != "Never");
+                let script = Script::of(
+                    self.simulated_probe_spec(spec),
+                    begins,
+                    Some(ending),
+                    fails && policy != "Never",
+                );
                 out.push(self.member(spec, Role::Init, script));
                 begins = begins.filter(|_| !fails).map(|time| after(time, takes));
             }
@@ -296,7 +300,7 @@ impl<'a> Plan<'a, '_> {
         let never = annotation(self.pod, "never-ready") == Some("true");
         let delay = duration("ready-after").unwrap_or_default();
         let member = |spec| {
-            let mut script = Script::of(self.by_the_clock(spec), begins, ends, true);
+            let mut script = Script::of(self.simulated_probe_spec(spec), begins, ends, true);
             let failing = script.ending.is_some_and(|ending| ending.exit_code != 0);
             script.restarts = policy == "Always" || (policy == "OnFailure" && failing);
             script.ready_after = script.ready_after.filter(|_| !never).map(|time| time.saturating_add(delay));

@@ -63,7 +63,7 @@ fn is_initialized(members: &Members<'_>, now: Timestamp) -> bool {
 }
 
 /// The reason and message of a condition that is `False`.
-struct Fault {
+struct FalseReason {
     reason: &'static str,
     message: Option<String>,
 }
@@ -81,14 +81,14 @@ fn conditions(pod: &Value, members: &Members<'_>, place: &Place<'_>, now: Timest
         None => unready.map(|member| member.run.since).min().unwrap_or(now),
     };
     let containers = match ended {
-        Some(reason) => Some(Fault { reason, message: None }),
+        Some(reason) => Some(FalseReason { reason, message: None }),
         None if members.ready() => None,
-        None => Some(Fault { reason: "ContainersNotReady", message: Some(unready_message(members)) }),
+        None => Some(FalseReason { reason: "ContainersNotReady", message: Some(unready_message(members)) }),
     };
     let gates = unmet_gates(pod);
     let gated = containers.is_none() && !gates.is_empty();
     let ready = if gated {
-        Some(Fault { reason: "ReadinessGatesNotReady", message: Some(gates.join(", ")) })
+        Some(FalseReason { reason: "ReadinessGatesNotReady", message: Some(gates.join(", ")) })
     } else {
         None
     };
@@ -100,7 +100,7 @@ fn conditions(pod: &Value, members: &Members<'_>, place: &Place<'_>, now: Timest
     let mut all = vec![
         condition(
             "PodReadyToStartContainers",
-            ended.map(|_| Fault { reason: "", message: None }).as_ref(),
+            ended.map(|_| FalseReason { reason: "", message: None }).as_ref(),
             place.start,
         ),
         condition("Initialized", initialized.as_ref(), init_since),
@@ -114,7 +114,7 @@ fn conditions(pod: &Value, members: &Members<'_>, place: &Place<'_>, now: Timest
     all
 }
 
-fn condition(kind: &str, fault: Option<&Fault>, since: Timestamp) -> Value {
+fn condition(kind: &str, fault: Option<&FalseReason>, since: Timestamp) -> Value {
     let mut out = json!({
         "type": kind, "status": if fault.is_none() { "True" } else { "False" }, "lastProbeTime": null,
         "lastTransitionTime": time(since),
@@ -136,7 +136,7 @@ fn unready_message(members: &Members<'_>) -> String {
 }
 
 /// Returns the reason why the pod is not initialized, or `None` if it is.
-fn initialized(members: &Members<'_>, now: Timestamp, ended: Option<&'static str>) -> Option<Fault> {
+fn initialized(members: &Members<'_>, now: Timestamp, ended: Option<&'static str>) -> Option<FalseReason> {
     if is_initialized(members, now) || !members.has_init() {
         return None;
     }
@@ -147,7 +147,7 @@ fn initialized(members: &Members<'_>, now: Timestamp, ended: Option<&'static str
     };
     let names: Vec<&str> = members.all.iter().filter(|member| !done(member)).map(Member::name).collect();
     let message = format!("containers with incomplete status: [{}]", names.join(" "));
-    Some(Fault { reason: ended.unwrap_or("ContainersNotInitialized"), message: Some(message) })
+    Some(FalseReason { reason: ended.unwrap_or("ContainersNotInitialized"), message: Some(message) })
 }
 
 /// Returns the kubelet's message for each readiness gate whose condition is not `True`.

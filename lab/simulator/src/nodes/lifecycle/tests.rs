@@ -17,29 +17,29 @@ fn pod(annotations: &[(&str, &str)], container: Value) -> Value {
     json!({"metadata": {"name": "p", "uid": "u", "annotations": annotations}, "spec": {"containers": [container]}})
 }
 
-fn look(pod: &Value, millis: i64) -> Moment {
+fn state_at(pod: &Value, millis: i64) -> PodState {
     let simulated =
         &simulated_nodes(&Settings { count: 1, ..Settings::default() }, &[Family::V4]).unwrap()[0];
     let start = Timestamp::UNIX_EPOCH;
     at(pod, simulated, (&["10.244.1.2".parse().unwrap()], start), None, after(start, millis))
 }
 
-fn ready(moment: &Moment) -> bool {
-    moment.status["conditions"][2]["status"] == "True"
+fn ready(pod_state: &PodState) -> bool {
+    pod_state.status["conditions"][2]["status"] == "True"
 }
 
-fn next(moment: &Moment) -> Option<i64> {
-    moment.next.map(Timestamp::as_millisecond)
+fn next(pod_state: &PodState) -> Option<i64> {
+    pod_state.next.map(Timestamp::as_millisecond)
 }
 
 #[test]
 fn a_plain_pod_is_ready_as_soon_as_it_starts() {
     let plain = pod(&[], json!({}));
-    let creating = look(&plain, 0);
+    let creating = state_at(&plain, 0);
     assert_eq!(creating.status["phase"], json!("Pending"));
     assert_eq!(creating.status["podIPs"], json!([{"ip": "10.244.1.2"}]));
     assert_eq!((ready(&creating), next(&creating)), (false, Some(1000)));
-    let running = look(&plain, 1000);
+    let running = state_at(&plain, 1000);
     assert_eq!(
         (running.status["phase"].clone(), ready(&running), next(&running)),
         (json!("Running"), true, None)
@@ -57,73 +57,73 @@ fn annotations_and_probes_delay_readiness(
     #[case] when: i64,
 ) {
     let pod = pod(annotations, container);
-    assert!(!ready(&look(&pod, when - 1)));
-    assert!(ready(&look(&pod, when)));
-    assert_eq!(look(&pod, when).status, look(&pod, when + 60_000).status);
+    assert!(!ready(&state_at(&pod, when - 1)));
+    assert!(ready(&state_at(&pod, when)));
+    assert_eq!(state_at(&pod, when).status, state_at(&pod, when + 60_000).status);
 }
 
-fn counts(moment: &Moment) -> Vec<(&str, i64)> {
-    moment.happened.iter().map(|event| (event.key.as_str(), event.count)).collect()
+fn counts(pod_state: &PodState) -> Vec<(&str, i64)> {
+    pod_state.happened.iter().map(|event| (event.key.as_str(), event.count)).collect()
 }
 
 #[test]
 fn the_failures_of_a_probe_are_counted() {
     let pod = pod(&[], json!({"readinessProbe": {"periodSeconds": 5, "httpGet": {"path": "/nope"}}}));
     for (millis, count, wake) in [(1000, 0, 2000), (2000, 1, 7000), (6999, 1, 7000), (7000, 2, 12_000)] {
-        let moment = look(&pod, millis);
-        assert!(!ready(&moment));
+        let pod_state = state_at(&pod, millis);
+        assert!(!ready(&pod_state));
         let expected = if count == 0 { vec![] } else { vec![("unhealthy.readiness.c", count)] };
-        assert_eq!((counts(&moment), next(&moment)), (expected, Some(wake)));
+        assert_eq!((counts(&pod_state), next(&pod_state)), (expected, Some(wake)));
     }
-    let told = &look(&pod, 2000).happened[0];
-    assert_eq!(told.message, "Readiness probe failed: HTTP probe failed with statuscode: 404");
-    assert_eq!(told.path, json!("spec.containers{c}"));
+    let event = &state_at(&pod, 2000).happened[0];
+    assert_eq!(event.message, "Readiness probe failed: HTTP probe failed with statuscode: 404");
+    assert_eq!(event.path, json!("spec.containers{c}"));
 }
 
 /// Returns a pod with this spec and these status conditions.
-fn whole(spec: &Value, conditions: &Value) -> Value {
+fn pod_with(spec: &Value, conditions: &Value) -> Value {
     json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec, "status": {"conditions": conditions}})
 }
 
-fn condition(moment: &Moment, kind: &str) -> (String, String, String) {
-    let conditions = moment.status["conditions"].as_array().unwrap();
+fn condition(pod_state: &PodState, kind: &str) -> (String, String, String) {
+    let conditions = pod_state.status["conditions"].as_array().unwrap();
     let found = conditions.iter().find(|condition| condition["type"] == kind).unwrap();
     let text = |field: &str| found[field].as_str().unwrap_or_default().to_owned();
     (text("status"), text("reason"), text("message"))
 }
 
-fn told(status: &str, reason: &str, message: &str) -> (String, String, String) {
+fn expected_condition(status: &str, reason: &str, message: &str) -> (String, String, String) {
     (status.to_owned(), reason.to_owned(), message.to_owned())
 }
 
 const GATE: &str = "example.com/lb-attached";
 
 #[rstest]
-#[case::missing(json!([]), told("False", "ReadinessGatesNotReady",
+#[case::missing(json!([]), expected_condition("False", "ReadinessGatesNotReady",
     "corresponding condition of pod readiness gate \"example.com/lb-attached\" does not exist."))]
-#[case::unmet(json!([{"type": GATE, "status": "False"}]), told("False", "ReadinessGatesNotReady",
+#[case::unmet(json!([{"type": GATE, "status": "False"}]), expected_condition("False", "ReadinessGatesNotReady",
     "the status of pod readiness gate \"example.com/lb-attached\" is not \"True\", but False"))]
-#[case::met(json!([{"type": GATE, "status": "True"}]), told("True", "", ""))]
+#[case::met(json!([{"type": GATE, "status": "True"}]), expected_condition("True", "", ""))]
 fn an_unmet_readiness_gate_keeps_a_pod_unready(
     #[case] conditions: Value,
     #[case] expected: (String, String, String),
 ) {
     let spec = json!({"readinessGates": [{"conditionType": GATE}], "containers": [{"name": "c"}]});
-    let moment = look(&whole(&spec, &conditions), 5000);
-    assert_eq!(condition(&moment, "Ready"), expected);
-    assert_eq!(condition(&moment, "ContainersReady"), told("True", "", ""));
-    assert_eq!(moment.status["containerStatuses"][0]["ready"], json!(true));
+    let pod_state = state_at(&pod_with(&spec, &conditions), 5000);
+    assert_eq!(condition(&pod_state, "Ready"), expected);
+    assert_eq!(condition(&pod_state, "ContainersReady"), expected_condition("True", "", ""));
+    assert_eq!(pod_state.status["containerStatuses"][0]["ready"], json!(true));
 }
 
 #[test]
 fn one_unready_container_makes_the_pod_unready() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1});
     let spec = json!({"containers": [{"name": "a"}, {"name": "b", "readinessProbe": failing}]});
-    let moment = look(&whole(&spec, &json!([])), 5000);
-    let unready = told("False", "ContainersNotReady", "containers with unready status: [b]");
-    assert_eq!(condition(&moment, "Ready"), unready);
-    assert_eq!(condition(&moment, "ContainersReady"), unready);
-    let statuses = &moment.status["containerStatuses"];
+    let pod_state = state_at(&pod_with(&spec, &json!([])), 5000);
+    let unready = expected_condition("False", "ContainersNotReady", "containers with unready status: [b]");
+    assert_eq!(condition(&pod_state, "Ready"), unready);
+    assert_eq!(condition(&pod_state, "ContainersReady"), unready);
+    let statuses = &pod_state.status["containerStatuses"];
     assert_eq!((&statuses[0]["ready"], &statuses[1]["ready"]), (&json!(true), &json!(false)));
 }
 
@@ -132,17 +132,17 @@ fn an_unready_sidecar_makes_the_pod_unready() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1});
     let sidecar = json!({"name": "proxy", "restartPolicy": "Always", "readinessProbe": failing});
     let spec = json!({"initContainers": [sidecar], "containers": [{"name": "c"}]});
-    let moment = look(&whole(&spec, &json!([])), 5000);
-    assert_eq!(moment.status["phase"], json!("Running"));
+    let pod_state = state_at(&pod_with(&spec, &json!([])), 5000);
+    assert_eq!(pod_state.status["phase"], json!("Running"));
     assert_eq!(
-        condition(&moment, "Ready"),
-        told("False", "ContainersNotReady", "containers with unready status: [proxy]")
+        condition(&pod_state, "Ready"),
+        expected_condition("False", "ContainersNotReady", "containers with unready status: [proxy]")
     );
-    assert_eq!(condition(&moment, "Initialized"), told("True", "", ""));
-    let proxy = &moment.status["initContainerStatuses"][0];
+    assert_eq!(condition(&pod_state, "Initialized"), expected_condition("True", "", ""));
+    let proxy = &pod_state.status["initContainerStatuses"][0];
     assert_eq!((&proxy["started"], &proxy["ready"]), (&json!(true), &json!(false)));
-    assert_eq!(moment.status["containerStatuses"][0]["ready"], json!(true));
-    assert_eq!(moment.happened[0].path, json!("spec.initContainers{proxy}"));
+    assert_eq!(pod_state.status["containerStatuses"][0]["ready"], json!(true));
+    assert_eq!(pod_state.happened[0].path, json!("spec.initContainers{proxy}"));
 }
 
 #[test]
@@ -150,74 +150,83 @@ fn a_sidecar_that_never_starts_blocks_the_main_containers() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 300});
     let sidecar = json!({"name": "proxy", "restartPolicy": "Always", "startupProbe": failing});
     let spec = json!({"initContainers": [sidecar], "containers": [{"name": "c"}]});
-    let moment = look(&whole(&spec, &json!([])), 20_000);
-    assert_eq!(moment.status["phase"], json!("Pending"));
+    let pod_state = state_at(&pod_with(&spec, &json!([])), 20_000);
+    assert_eq!(pod_state.status["phase"], json!("Pending"));
     assert_eq!(
-        condition(&moment, "Initialized"),
-        told("False", "ContainersNotInitialized", "containers with incomplete status: [proxy]")
+        condition(&pod_state, "Initialized"),
+        expected_condition("False", "ContainersNotInitialized", "containers with incomplete status: [proxy]")
     );
-    assert_eq!(moment.status["containerStatuses"][0]["state"]["waiting"]["reason"], json!("PodInitializing"));
+    assert_eq!(
+        pod_state.status["containerStatuses"][0]["state"]["waiting"]["reason"],
+        json!("PodInitializing")
+    );
 }
 
 #[test]
 fn a_container_that_never_starts_is_not_ready() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 300});
     let spec = json!({"containers": [{"name": "c", "startupProbe": failing}]});
-    let moment = look(&whole(&spec, &json!([])), 5000);
-    let status = &moment.status["containerStatuses"][0];
+    let pod_state = state_at(&pod_with(&spec, &json!([])), 5000);
+    let status = &pod_state.status["containerStatuses"][0];
     assert_eq!((&status["started"], &status["ready"]), (&json!(false), &json!(false)));
-    assert_eq!(condition(&moment, "Ready").1, "ContainersNotReady");
-    assert_eq!(moment.happened[0].message, "Startup probe failed: HTTP probe failed with statuscode: 404");
-    assert_eq!(counts(&moment), [("unhealthy.startup.c", 4)]);
+    assert_eq!(condition(&pod_state, "Ready").1, "ContainersNotReady");
+    assert_eq!(pod_state.happened[0].message, "Startup probe failed: HTTP probe failed with statuscode: 404");
+    assert_eq!(counts(&pod_state), [("unhealthy.startup.c", 4)]);
 }
 
 #[test]
 fn a_liveness_probe_that_fails_restarts_its_container() {
     let failing = json!({"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 3});
-    let pod =
-        whole(&json!({"containers": [{"name": "c", "livenessProbe": failing}, {"name": "d"}]}), &json!([]));
-    assert!(ready(&look(&pod, 3999)));
-    let killed = look(&pod, 4000);
+    let pod = pod_with(
+        &json!({"containers": [{"name": "c", "livenessProbe": failing}, {"name": "d"}]}),
+        &json!([]),
+    );
+    assert!(ready(&state_at(&pod, 3999)));
+    let killed = state_at(&pod, 4000);
     assert!(!ready(&killed));
     let status = &killed.status["containerStatuses"];
     assert_eq!(status[0]["state"]["terminated"]["exitCode"], json!(137));
     assert_eq!((&status[0]["ready"], &status[1]["ready"]), (&json!(false), &json!(true)));
     assert_eq!(counts(&killed), [("unhealthy.liveness.c", 3), ("killing.liveness.c", 1)]);
     assert_eq!(killed.happened[1].message, "Container c failed liveness probe, will be restarted");
-    let again = look(&pod, 5000);
+    let again = state_at(&pod, 5000);
     assert!(ready(&again));
     let status = &again.status["containerStatuses"];
     assert_eq!((&status[0]["restartCount"], &status[1]["restartCount"]), (&json!(1), &json!(0)));
     assert_eq!(status[0]["lastState"]["terminated"]["exitCode"], json!(137));
-    let backing_off = &look(&pod, 8000).status["containerStatuses"][0];
+    let backing_off = &state_at(&pod, 8000).status["containerStatuses"][0];
     assert_eq!(backing_off["state"]["waiting"]["reason"], json!("CrashLoopBackOff"));
 }
 
 #[test]
 fn init_containers_run_one_after_another() {
     let spec = json!({"initContainers": [{"name": "one"}, {"name": "two"}], "containers": [{"name": "c"}]});
-    let mut pod = whole(&spec, &json!([]));
-    let first = look(&pod, 1000);
+    let mut pod = pod_with(&spec, &json!([]));
+    let first = state_at(&pod, 1000);
     assert_eq!((first.status["phase"].clone(), next(&first)), (json!("Pending"), Some(1500)));
     assert_eq!(
         condition(&first, "Initialized"),
-        told("False", "ContainersNotInitialized", "containers with incomplete status: [one two]")
+        expected_condition(
+            "False",
+            "ContainersNotInitialized",
+            "containers with incomplete status: [one two]"
+        )
     );
-    let second = look(&pod, 1500);
+    let second = state_at(&pod, 1500);
     let statuses = &second.status["initContainerStatuses"];
     assert_eq!(statuses[0]["state"]["terminated"]["reason"], json!("Completed"));
     assert_eq!((&statuses[0]["ready"], &statuses[1]["ready"]), (&json!(true), &json!(false)));
-    assert!(ready(&look(&pod, 2000)));
+    assert!(ready(&state_at(&pod, 2000)));
     pod["metadata"]["annotations"] = json!({"lab.service-controller-manager.io/init-fails": "true"});
-    let failed = look(&pod, 2000);
+    let failed = state_at(&pod, 2000);
     assert_eq!(failed.status["phase"], json!("Pending"));
     assert_eq!(
         failed.status["initContainerStatuses"][0]["state"]["waiting"]["reason"],
         json!("CrashLoopBackOff")
     );
-    assert!(!ready(&look(&pod, 60_000)));
+    assert!(!ready(&state_at(&pod, 60_000)));
     pod["spec"]["restartPolicy"] = json!("Never");
-    assert_eq!(look(&pod, 2000).status["phase"], json!("Failed"));
+    assert_eq!(state_at(&pod, 2000).status["phase"], json!("Failed"));
 }
 
 #[test]
@@ -243,14 +252,14 @@ fn an_evicted_pod_fails_with_the_first_eviction_message() {
 
 #[test]
 fn a_pod_fails_at_its_active_deadline() {
-    let pod = whole(&json!({"activeDeadlineSeconds": 3, "containers": [{"name": "c"}]}), &json!([]));
-    assert_eq!((ready(&look(&pod, 2999)), next(&look(&pod, 2999))), (true, Some(3000)));
-    let ended = look(&pod, 9000);
+    let pod = pod_with(&json!({"activeDeadlineSeconds": 3, "containers": [{"name": "c"}]}), &json!([]));
+    assert_eq!((ready(&state_at(&pod, 2999)), next(&state_at(&pod, 2999))), (true, Some(3000)));
+    let ended = state_at(&pod, 9000);
     assert_eq!(
         (&ended.status["phase"], &ended.status["reason"], next(&ended)),
         (&json!("Failed"), &json!("DeadlineExceeded"), None)
     );
-    assert_eq!(condition(&ended, "Ready"), told("False", "PodFailed", ""));
+    assert_eq!(condition(&ended, "Ready"), expected_condition("False", "PodFailed", ""));
     assert_eq!(
         ended.status["containerStatuses"][0]["state"]["terminated"]["finishedAt"],
         json!("1970-01-01T00:00:03Z")
@@ -259,18 +268,18 @@ fn a_pod_fails_at_its_active_deadline() {
     let mut done = pod.clone();
     done["spec"]["restartPolicy"] = json!("Never");
     done["metadata"]["annotations"] = json!({"lab.service-controller-manager.io/complete": "1s"});
-    assert_eq!(look(&done, 9000).status["phase"], json!("Succeeded"));
+    assert_eq!(state_at(&done, 9000).status["phase"], json!("Succeeded"));
 }
 
 #[test]
 fn a_sidecar_terminates_with_the_main_containers() {
     let sidecar = json!({"name": "proxy", "restartPolicy": "Always"});
-    let mut pod = whole(
+    let mut pod = pod_with(
         &json!({"restartPolicy": "Never", "initContainers": [sidecar], "containers": [{"name": "c"}]}),
         &json!([]),
     );
     pod["metadata"]["annotations"] = json!({"lab.service-controller-manager.io/complete": "3s"});
-    let done = look(&pod, 9000);
+    let done = state_at(&pod, 9000);
     assert_eq!(done.status["phase"], json!("Succeeded"));
     assert_eq!(done.status["initContainerStatuses"][0]["state"]["terminated"]["exitCode"], json!(0));
 }
@@ -279,25 +288,25 @@ fn a_sidecar_terminates_with_the_main_containers() {
 fn a_flapping_pod_keeps_changing_its_readiness() {
     let pod = pod(&[("flap", "2s")], json!({}));
     let seen: Vec<bool> =
-        [1000, 2999, 3000, 4999, 5000].iter().map(|millis| ready(&look(&pod, *millis))).collect();
+        [1000, 2999, 3000, 4999, 5000].iter().map(|millis| ready(&state_at(&pod, *millis))).collect();
     assert_eq!(seen, [true, true, false, false, true]);
-    assert_eq!(next(&look(&pod, 3500)), Some(5000));
+    assert_eq!(next(&state_at(&pod, 3500)), Some(5000));
 }
 
 #[test]
 fn a_failed_container_follows_the_restart_policy() {
     let mut failing = pod(&[("fail", "3s")], json!({}));
-    let crashed = look(&failing, 4000);
+    let crashed = state_at(&failing, 4000);
     assert_eq!(
         crashed.status["containerStatuses"][0]["state"]["waiting"]["reason"],
         json!("CrashLoopBackOff")
     );
     assert!(!ready(&crashed));
-    let again = look(&failing, 14_000);
+    let again = state_at(&failing, 14_000);
     assert_eq!(again.status["containerStatuses"][0]["restartCount"], json!(1));
     assert!(ready(&again));
     failing["spec"]["restartPolicy"] = json!("Never");
-    let failed = look(&failing, 4000);
+    let failed = state_at(&failing, 4000);
     assert_eq!((failed.status["phase"].clone(), next(&failed)), (json!("Failed"), None));
 }
 
@@ -305,7 +314,7 @@ fn a_failed_container_follows_the_restart_policy() {
 fn a_pod_completes() {
     let mut pod = pod(&[("complete", "3s")], json!({}));
     pod["spec"]["restartPolicy"] = json!("OnFailure");
-    let done = look(&pod, 4000);
+    let done = state_at(&pod, 4000);
     assert_eq!(done.status["phase"], json!("Succeeded"));
     assert_eq!(done.status["conditions"][2]["reason"], json!("PodCompleted"));
 }
@@ -314,7 +323,7 @@ fn a_pod_completes() {
 #[case::default(&[], 30, 2000)]
 #[case::short_grace(&[], 1, 1000)]
 #[case::slow(&[("ends-after", "20s")], 30, 20_000)]
-#[case::stubborn(&[("ends-after", "60s")], 30, 30_000)]
+#[case::exceeds_grace_period(&[("ends-after", "60s")], 30, 30_000)]
 fn a_deleted_pod_stays_ready_until_it_terminates(
     #[case] annotations: &[(&str, &str)],
     #[case] grace: i64,
@@ -324,9 +333,9 @@ fn a_deleted_pod_stays_ready_until_it_terminates(
     let deleted = 10_000;
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(grace);
     pod["metadata"]["deletionTimestamp"] = json!(time(after(Timestamp::UNIX_EPOCH, deleted + grace * 1000)));
-    let before = look(&pod, deleted + takes - 1);
+    let before = state_at(&pod, deleted + takes - 1);
     assert_eq!((ready(&before), before.ended, next(&before)), (true, false, Some(deleted + takes)));
-    assert!(look(&pod, deleted + takes).ended);
+    assert!(state_at(&pod, deleted + takes).ended);
 }
 
 #[rstest]
@@ -337,7 +346,7 @@ fn delay_shutdown_delays_the_termination_of_agnhost(#[case] args: Value) {
     let mut pod = pod(&[], container);
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(60);
     pod["metadata"]["deletionTimestamp"] = json!(time(after(Timestamp::UNIX_EPOCH, 70_000)));
-    assert_eq!((look(&pod, 29_999).ended, look(&pod, 30_000).ended), (false, true));
+    assert_eq!((state_at(&pod, 29_999).ended, state_at(&pod, 30_000).ended), (false, true));
 }
 
 #[rstest]
@@ -352,8 +361,8 @@ fn a_pod_serves_while_its_pre_stop_hook_sleeps(#[case] hook: Value, #[case] take
     let mut pod = pod(&[], json!({"lifecycle": {"preStop": hook}}));
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(120);
     pod["metadata"]["deletionTimestamp"] = json!(time(after(Timestamp::UNIX_EPOCH, 130_000)));
-    assert!(ready(&look(&pod, 10_000 + takes - 1)));
-    assert!(look(&pod, 10_000 + takes).ended);
+    assert!(ready(&state_at(&pod, 10_000 + takes - 1)));
+    assert!(state_at(&pod, 10_000 + takes).ended);
 }
 
 #[test]
@@ -361,32 +370,32 @@ fn real_probe_results_override_the_simulation() {
     let container = json!({"readinessProbe": {"httpGet": {"path": "/nope"}, "periodSeconds": 1}, "livenessProbe": {"failureThreshold": 1}});
     let pod = pod(&[], container);
     let nodes = simulated_nodes(&Settings { count: 1, ..Settings::default() }, &[Family::V4]).unwrap();
-    let look = |probing: &Probing, millis: i64| {
+    let state_at = |probing: &Probing, millis: i64| {
         let start = Timestamp::UNIX_EPOCH;
         at(&pod, &nodes[0], (&["10.244.1.2".parse().unwrap()], start), Some(probing), after(start, millis))
     };
     let mut probing = Probing::of(&pod);
-    let moment = look(&probing, 1000);
-    assert_eq!((ready(&moment), moment.running.len()), (false, 1));
-    let run = |probing: &mut Probing, moment: &Moment, now: i64| {
-        let running = moment.running.iter().map(|(name, begun)| (name.as_str(), *begun));
+    let pod_state = state_at(&probing, 1000);
+    assert_eq!((ready(&pod_state), pod_state.running.len()), (false, 1));
+    let run = |probing: &mut Probing, pod_state: &PodState, now: i64| {
+        let running = pod_state.running.iter().map(|(name, begun)| (name.as_str(), *begun));
         probing.run(running, false, after(Timestamp::UNIX_EPOCH, now));
         probing.due(after(Timestamp::UNIX_EPOCH, now))
     };
     let answer = |probing: &mut Probing, dues: &[Due], kind: ProbeKind, found: &Found, now: i64| {
         let due = dues.iter().find(|due| due.kind == kind).unwrap();
-        probing.found(due, found, after(Timestamp::UNIX_EPOCH, now));
+        probing.record_result(due, found, after(Timestamp::UNIX_EPOCH, now));
     };
-    let dues = run(&mut probing, &moment, 1000);
+    let dues = run(&mut probing, &pod_state, 1000);
     answer(&mut probing, &dues, ProbeKind::Readiness, &Found::Passed, 1500);
-    assert!(ready(&look(&probing, 1500)));
+    assert!(ready(&state_at(&probing, 1500)));
     answer(&mut probing, &dues, ProbeKind::Liveness, &Found::Failed("refused".to_owned()), 2000);
-    let killed = look(&probing, 2000);
+    let killed = state_at(&probing, 2000);
     let status = &killed.status["containerStatuses"][0];
     assert_eq!((ready(&killed), &status["state"]["terminated"]["exitCode"]), (false, &json!(137)));
     assert_eq!(killed.happened[0].message, "Liveness probe failed: refused");
     assert_eq!(counts(&killed), [("unhealthy.liveness.c", 1), ("killing.liveness.c", 1)]);
-    let again = look(&probing, 3000);
+    let again = state_at(&probing, 3000);
     let status = &again.status["containerStatuses"][0];
     assert_eq!(
         (&status["restartCount"], &status["lastState"]["terminated"]["exitCode"]),

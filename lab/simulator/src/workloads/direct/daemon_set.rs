@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{
     Plan, REVISION_LABEL, count, elements, has_revision, is_available, is_terminating, new_pod, revision,
 };
-use crate::nodes::{repels, selects};
+use crate::nodes::{selects, untolerated_taint};
 use crate::registry::object::meta;
 use crate::workloads::replicas::{is_active, node};
 
@@ -32,7 +32,7 @@ pub(in crate::workloads) fn plan<'a>(set: &Value, pods: &'a [Value], nodes: &[Va
     for node in nodes.iter().filter(|node| selects(&template, node)) {
         let mut present = by_node.remove(meta(node, "name")).unwrap_or_default();
         // A taint only keeps new pods away. The taint eviction controller evicts an existing pod.
-        let eligible = repels(node, &template).is_none();
+        let eligible = untolerated_taint(node, &template).is_none();
         if eligible && present.is_empty() {
             let mut pod = template.clone();
             pod["spec"]["nodeName"] = node["metadata"]["name"].clone();
