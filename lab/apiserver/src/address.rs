@@ -76,8 +76,8 @@ mod tests {
     #[case::of_the_other_family("10.0.0.5:6443", Family::V6, None, "[fd00:192:168:10::10]:6443")]
     #[case::link_local("[fe80::1]:6443", Family::V6, None, "[fd00:192:168:10::10]:6443")]
     #[case::all("0.0.0.0:6443", Family::V4, Some("10.0.0.7"), "10.0.0.7:6443")]
-    #[case::all_of_a_lonely_machine("[::]:6443", Family::V4, None, "192.168.10.10:6443")]
-    #[case::all_of_a_machine_on_loopback("[::]:6443", Family::V4, Some("127.0.0.1"), "192.168.10.10:6443")]
+    #[case::wildcard_without_host_address("[::]:6443", Family::V4, None, "192.168.10.10:6443")]
+    #[case::wildcard_with_loopback_only("[::]:6443", Family::V4, Some("127.0.0.1"), "192.168.10.10:6443")]
     fn addresses(
         #[case] bound: SocketAddr,
         #[case] family: Family,

@@ -22,35 +22,35 @@ use crate::store::{Event, EventType, ListWatch, ResourceId, Store, Stored, Updat
 pub const DEFAULT_TTL: Duration = Duration::from_hours(1);
 
 /// The maximum number of deletions in one transaction, so that other writers are not blocked for long.
-const AT_ONCE: usize = 500;
+const BATCH_SIZE: usize = 500;
 
 /// The delay before failed deletions are retried.
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Deletes Events `ttl` after their last write, until `closing` is cancelled. A `ttl` of zero disables this.
 pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
     let Some(id) = api.registry.id("", "events").filter(|_| !ttl.is_zero()) else { return };
-    let mut ends = Ends::new(ttl);
+    let mut expiries = Expiries::new(ttl);
     let mut events = ListWatch::new(&api.store, id, |view: &View<'_, LabIndex>| {
         view.list(id, None, None).cloned().collect::<Vec<_>>()
     });
     loop {
-        let next = ends.next();
+        let next = expiries.next();
         tokio::select! {
                     () = closing.cancelled() => return,
                     update = events.next() => match update {
-                        Update::Listed(found) => {
-                            ends = Ends::new(ttl);
-                            ends.found(&found, Timestamp::now(), Instant::now());
+                        Update::Listed(listed) => {
+                            expiries = Expiries::new(ttl);
+                            expiries.add_listed(&listed, Timestamp::now(), Instant::now());
                         }
                         Update::Events(events) => {
                             for event in &events {
-                                ends.happened(event, Instant::now());
+                                expiries.observe(event, Instant::now());
                             }
                         }
                     },
                     () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
-                        let due = ends.due(Instant::now(), AT_ONCE);
+                        let due = expiries.due(Instant::now(), BATCH_SIZE);
                         let (pass, keys) = (Arc::clone(&api), due.clone());
                         let deleted = tokio::task::spawn_blocking(move || delete(&pass.store, id, &keys)).await;
                         let error = match deleted {
@@ -58,7 +58,7 @@ pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
         Err(error) => Some(error.to_string()),
         };
         if let Some(error) = error { tracing::error!(deleted = false, error, events = due.len(), "failed to delete expired Events");
-                            ends.put_off(due, Instant::now() + AGAIN);
+                            expiries.postpone(due, Instant::now() + RETRY_DELAY);
                         }
                     }
                 }
@@ -94,14 +94,14 @@ impl Key {
 
 /// The expiry times of all Events.
 #[derive(Debug)]
-struct Ends {
+struct Expiries {
     ttl: Duration,
     order: BTreeSet<(Instant, Key)>,
     /// The expiry time and the latest revision of each Event.
     of: HashMap<Key, (Instant, u64)>,
 }
 
-impl Ends {
+impl Expiries {
     fn new(ttl: Duration) -> Self {
         Self { ttl, order: BTreeSet::new(), of: HashMap::new() }
     }
@@ -119,7 +119,7 @@ impl Ends {
     }
 
     /// Adds listed Events. Their last write was not observed, so their age is taken from their timestamps.
-    fn found(&mut self, stored: &[Arc<Stored>], now: Timestamp, at: Instant) {
+    fn add_listed(&mut self, stored: &[Arc<Stored>], now: Timestamp, at: Instant) {
         for stored in stored {
             let written = last_written(&object::parse(&stored.body)).unwrap_or(now);
             let age = Duration::try_from(now.duration_since(written)).unwrap_or_default();
@@ -127,7 +127,7 @@ impl Ends {
         }
     }
 
-    fn happened(&mut self, event: &Event, at: Instant) {
+    fn observe(&mut self, event: &Event, at: Instant) {
         let key = Key::of(&event.object);
         if event.ty == EventType::Deleted {
             self.forget(&key);
@@ -140,10 +140,10 @@ impl Ends {
         self.order.first().map(|(end, _)| *end)
     }
 
-    /// Removes and returns at most `most` expired Events.
-    fn due(&mut self, now: Instant, most: usize) -> Vec<(Key, u64)> {
+    /// Removes and returns at most `limit` expired Events.
+    fn due(&mut self, now: Instant, limit: usize) -> Vec<(Key, u64)> {
         let mut due = Vec::new();
-        while due.len() < most
+        while due.len() < limit
             && let Some((end, key)) = self.order.pop_first()
         {
             if end > now {
@@ -157,7 +157,7 @@ impl Ends {
         due
     }
 
-    fn put_off(&mut self, due: Vec<(Key, u64)>, end: Instant) {
+    fn postpone(&mut self, due: Vec<(Key, u64)>, end: Instant) {
         for (key, revision) in due {
             self.set(key, end, revision);
         }
@@ -189,20 +189,20 @@ mod tests {
             "involvedObject": {"kind": "Service", "namespace": "default", "name": "web"}})
     }
 
-    struct Scene {
+    struct Fixture {
         api: Arc<Api>,
         local: Local,
     }
 
-    impl Scene {
-        fn start(ttl: Duration, found: &[&str]) -> Self {
+    impl Fixture {
+        fn start(ttl: Duration, listed: &[&str]) -> Self {
             let api = Portless::open(&LabConfig::local()).unwrap().api();
-            let scene = Self { local: Local::new(Arc::clone(&api), "test"), api };
-            for name in found {
-                scene.write(name);
+            let fixture = Self { local: Local::new(Arc::clone(&api), "test"), api };
+            for name in listed {
+                fixture.write(name);
             }
-            tokio::spawn(run(Arc::clone(&scene.api), ttl, CancellationToken::new()));
-            scene
+            tokio::spawn(run(Arc::clone(&fixture.api), ttl, CancellationToken::new()));
+            fixture
         }
 
         fn write(&self, name: &str) {
@@ -225,32 +225,32 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_event_expires_after_its_last_write() {
-        let scene = Scene::start(TTL, &["found"]);
-        scene.write("once");
-        scene.write("again");
+        let fixture = Fixture::start(TTL, &["found"]);
+        fixture.write("once");
+        fixture.write("again");
         tokio::time::sleep(TTL / 2).await;
-        scene.local.update(EVENTS, ("default", "again"), |event| event["count"] = json!(2)).unwrap();
-        scene.after(TTL / 4, &["again", "found", "once"]).await;
-        scene.after(TTL / 2, &["again"]).await;
-        scene.after(TTL / 2, &[]).await;
+        fixture.local.update(EVENTS, ("default", "again"), |event| event["count"] = json!(2)).unwrap();
+        fixture.after(TTL / 4, &["again", "found", "once"]).await;
+        fixture.after(TTL / 2, &["again"]).await;
+        fixture.after(TTL / 2, &[]).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_zero_ttl_disables_expiry() {
-        let scene = Scene::start(Duration::ZERO, &["found"]);
-        scene.write("kept");
-        scene.after(Duration::from_hours(1000), &["found", "kept"]).await;
+        let fixture = Fixture::start(Duration::ZERO, &["found"]);
+        fixture.write("kept");
+        fixture.after(Duration::from_hours(1000), &["found", "kept"]).await;
     }
 
     #[tokio::test]
     async fn an_event_that_was_updated_concurrently_is_kept() {
-        let scene = Scene::start(Duration::ZERO, &["a", "b"]);
-        let id = scene.api.registry.id("", "events").unwrap();
-        let (found, _, _) = scene.api.store.list_and_watch(id, None);
-        let due: Vec<_> = found.iter().map(|stored| (Key::of(stored), stored.revision)).collect();
-        scene.local.update(EVENTS, ("default", "b"), |event| event["count"] = json!(2)).unwrap();
-        delete(&scene.api.store, id, &due).unwrap();
-        assert_eq!(scene.names(), ["b"]);
+        let fixture = Fixture::start(Duration::ZERO, &["a", "b"]);
+        let id = fixture.api.registry.id("", "events").unwrap();
+        let (listed, _, _) = fixture.api.store.list_and_watch(id, None);
+        let due: Vec<_> = listed.iter().map(|stored| (Key::of(stored), stored.revision)).collect();
+        fixture.local.update(EVENTS, ("default", "b"), |event| event["count"] = json!(2)).unwrap();
+        delete(&fixture.api.store, id, &due).unwrap();
+        assert_eq!(fixture.names(), ["b"]);
     }
 
     #[test]
@@ -264,16 +264,16 @@ mod tests {
 
     #[test]
     fn failed_deletions_are_retried() {
-        let (mut ends, now) = (Ends::new(TTL), Instant::now());
+        let (mut expiries, now) = (Expiries::new(TTL), Instant::now());
         let key = |name: &str| Key { namespace: "default".into(), name: name.into() };
         for (at, name) in ["a", "b", "c"].iter().enumerate() {
-            ends.set(key(name), now + Duration::from_secs(at as u64), 7);
+            expiries.set(key(name), now + Duration::from_secs(at as u64), 7);
         }
-        assert_eq!(ends.due(now + TTL, 2), [(key("a"), 7), (key("b"), 7)]);
-        ends.put_off(vec![(key("a"), 7)], now + Duration::from_secs(1));
-        assert_eq!(ends.next(), Some(now + Duration::from_secs(1)));
-        assert_eq!(ends.due(now + Duration::from_secs(1), 9), [(key("a"), 7)]);
-        assert_eq!(ends.of.len(), 1);
+        assert_eq!(expiries.due(now + TTL, 2), [(key("a"), 7), (key("b"), 7)]);
+        expiries.postpone(vec![(key("a"), 7)], now + Duration::from_secs(1));
+        assert_eq!(expiries.next(), Some(now + Duration::from_secs(1)));
+        assert_eq!(expiries.due(now + Duration::from_secs(1), 9), [(key("a"), 7)]);
+        assert_eq!(expiries.of.len(), 1);
     }
 
     #[test]
@@ -290,12 +290,12 @@ mod tests {
                 body: body.to_string().into(),
             })
         };
-        let (mut ends, at) = (Ends::new(TTL), Instant::now());
+        let (mut expiries, at) = (Expiries::new(TTL), Instant::now());
         let now: Timestamp = "2026-01-01T12:00:00Z".parse().unwrap();
         let times = ["2026-01-01T11:00:00Z", "2026-01-01T11:55:00Z", "2026-01-01T13:00:00Z"];
         let stored: Vec<_> = ["old", "young", "ahead"].iter().zip(times).map(|(n, t)| stored(n, t)).collect();
-        ends.found(&stored, now, at);
-        let end = |name: &str| ends.of[&Key { namespace: "default".into(), name: name.into() }].0 - at;
+        expiries.add_listed(&stored, now, at);
+        let end = |name: &str| expiries.of[&Key { namespace: "default".into(), name: name.into() }].0 - at;
         assert_eq!((end("old"), end("young"), end("ahead")), (Duration::ZERO, TTL / 2, TTL));
     }
 }

@@ -60,7 +60,7 @@ impl Collector {
 
     fn take(&self, batch: &[Arc<Event>]) {
         for event in batch {
-            let place = Place::of(event);
+            let place = ObjectRef::of(event);
             if event.ty == EventType::Deleted {
                 self.owner_gone(event);
             } else if has_owners(&event.object) && !event.previous.as_deref().is_some_and(has_owners) {
@@ -78,13 +78,13 @@ impl Collector {
             view.index().owners.owner_uids().flat_map(|(_, keys)| keys.iter().cloned()).collect()
         });
         for key in &owned {
-            self.check_owners(&Place::from(key));
+            self.check_owners(&ObjectRef::from(key));
         }
-        let waiting: Vec<Place> = self.api.store.read(|view| {
+        let waiting: Vec<ObjectRef> = self.api.store.read(|view| {
             let ids = self.api.registry.ids().map(|(id, _)| id);
             ids.flat_map(|id| view.list(id, None, None).map(move |stored| (id, stored)).collect::<Vec<_>>())
                 .filter(|(_, stored)| contains(&stored.body, b"\"deletionTimestamp\""))
-                .map(|(id, stored)| Place::new(id, &stored.namespace, &stored.name))
+                .map(|(id, stored)| ObjectRef::new(id, &stored.namespace, &stored.name))
                 .collect()
         });
         for place in &waiting {
@@ -100,12 +100,12 @@ impl Collector {
         let uid = meta(&body, "uid");
         if has_uid(uid) {
             for key in self.dependents(uid) {
-                self.check_owners(&Place::from(&key));
+                self.check_owners(&ObjectRef::from(&key));
             }
         }
         if owned {
             for owner in owners_of(&body) {
-                if let Some(place) = self.place_of_owner(&owner, meta(&body, "namespace")) {
+                if let Some(place) = self.owner_ref(&owner, meta(&body, "namespace")) {
                     self.finish(&place);
                 }
             }
@@ -117,25 +117,25 @@ impl Collector {
     }
 
     /// Deletes an object if none of its owners remains. Otherwise, removes its references to deleted owners.
-    fn check_owners(&self, place: &Place) {
+    fn check_owners(&self, place: &ObjectRef) {
         let Some(body) = self.read(place) else { return };
         if is_deleting(&body) {
             return;
         }
         let owners = owners_of(&body);
-        let states: Vec<Owned> = owners.iter().map(|owner| self.state_of(owner, &body)).collect();
+        let states: Vec<OwnerState> = owners.iter().map(|owner| self.state_of(owner, &body)).collect();
         if states.is_empty() {
             return;
         }
-        let solid = states.contains(&Owned::Here);
-        let dangling = states.contains(&Owned::Gone);
-        let waiting = states.contains(&Owned::Waits);
+        let solid = states.contains(&OwnerState::Exists);
+        let dangling = states.contains(&OwnerState::Gone);
+        let waiting = states.contains(&OwnerState::WaitsForDependents);
         if solid {
             if dangling || waiting {
                 let kept: Vec<&str> = owners
                     .iter()
                     .zip(&states)
-                    .filter(|(_, state)| **state == Owned::Here)
+                    .filter(|(_, state)| **state == OwnerState::Exists)
                     .map(|(owner, _)| owner.uid.as_str())
                     .collect();
                 self.keep_owners(place, &kept);
@@ -156,7 +156,7 @@ impl Collector {
     }
 
     /// Removes the collector's finalizer from an object that is being deleted, once its dependents are orphaned or deleted.
-    fn finish(&self, place: &Place) {
+    fn finish(&self, place: &ObjectRef) {
         let Some(body) = self.read(place) else { return };
         if !is_deleting(&body) {
             return;
@@ -165,16 +165,16 @@ impl Collector {
         let uid = meta(&body, "uid").to_owned();
         if finalizers.contains(&ORPHAN) {
             for key in self.dependents(&uid) {
-                self.drop_owner(&Place::from(&key), &uid);
+                self.drop_owner(&ObjectRef::from(&key), &uid);
             }
             if self.dependents(&uid).is_empty() {
                 self.drop_finalizer(place, ORPHAN);
             }
         } else if finalizers.contains(&FOREGROUND) {
-            let blocking = |key: &&ObjectKey| self.blocks(&Place::from(*key), &uid);
+            let blocking = |key: &&ObjectKey| self.blocks(&ObjectRef::from(*key), &uid);
             let dependents = self.dependents(&uid);
             for key in dependents.iter().filter(blocking) {
-                self.check_owners(&Place::from(key));
+                self.check_owners(&ObjectRef::from(key));
             }
             // The dependents that could be deleted immediately are gone by now.
             if !dependents.iter().any(|key| blocking(&key)) {
@@ -183,38 +183,38 @@ impl Collector {
         }
     }
 
-    fn blocks(&self, dependent: &Place, uid: &str) -> bool {
+    fn blocks(&self, dependent: &ObjectRef, uid: &str) -> bool {
         let body = self.read(dependent);
         body.is_some_and(|body| owners_of(&body).iter().any(|owner| owner.uid == uid && owner.blocks))
     }
 
-    fn state_of(&self, owner: &Owner, dependent: &Value) -> Owned {
-        let Some(place) = self.place_of_owner(owner, meta(dependent, "namespace")) else {
+    fn state_of(&self, owner: &Owner, dependent: &Value) -> OwnerState {
+        let Some(place) = self.owner_ref(owner, meta(dependent, "namespace")) else {
             // This server does not know the owner's kind, so it assumes that the owner exists.
-            return Owned::Here;
+            return OwnerState::Exists;
         };
         match self.read(&place) {
             Some(body) if meta(&body, "uid") == owner.uid => {
                 let foreground = is_deleting(&body) && meta_list(&body, "finalizers").contains(&FOREGROUND);
-                if foreground { Owned::Waits } else { Owned::Here }
+                if foreground { OwnerState::WaitsForDependents } else { OwnerState::Exists }
             }
-            _ => Owned::Gone,
+            _ => OwnerState::Gone,
         }
     }
 
     /// Returns the location of an owner, which is either in the dependent's namespace or cluster-scoped.
-    fn place_of_owner(&self, owner: &Owner, namespace: &str) -> Option<Place> {
+    fn owner_ref(&self, owner: &Owner, namespace: &str) -> Option<ObjectRef> {
         let id = self.api.registry.id_of_kind(&owner.api_version, &owner.kind)?;
         let namespace = if self.api.registry.info(id).namespaced() { namespace } else { "" };
-        Some(Place::new(id, namespace, &owner.name))
+        Some(ObjectRef::new(id, namespace, &owner.name))
     }
 
-    fn read(&self, place: &Place) -> Option<Value> {
+    fn read(&self, place: &ObjectRef) -> Option<Value> {
         let found = self.api.store.read(|view| view.get(place.id, &place.namespace, &place.name).cloned());
         found.map(|stored| object::parse(&stored.body))
     }
 
-    fn delete(&self, place: &Place, body: &Value, propagation: Propagation) {
+    fn delete(&self, place: &ObjectRef, body: &Value, propagation: Propagation) {
         let options = DeleteOptions {
             preconditions: Preconditions {
                 uid: Some(meta(body, "uid").to_owned()),
@@ -223,10 +223,10 @@ impl Collector {
             propagation: Some(propagation),
             ..DeleteOptions::default()
         };
-        settle(place, verbs::delete(&self.api, &place.target(), &options, Timestamp::now()).map(drop));
+        log_failure(place, verbs::delete(&self.api, &place.target(), &options, Timestamp::now()).map(drop));
     }
 
-    fn keep_owners(&self, place: &Place, uids: &[&str]) {
+    fn keep_owners(&self, place: &ObjectRef, uids: &[&str]) {
         self.edit(place, |object| {
             let uids: HashSet<&str> = uids.iter().copied().collect();
             edit_owners(object, |owners| {
@@ -235,13 +235,13 @@ impl Collector {
         });
     }
 
-    fn drop_owner(&self, place: &Place, uid: &str) {
+    fn drop_owner(&self, place: &ObjectRef, uid: &str) {
         self.edit(place, |object| {
             edit_owners(object, |owners| owners.retain(|owner| owner["uid"] != uid));
         });
     }
 
-    fn drop_finalizer(&self, place: &Place, finalizer: &str) {
+    fn drop_finalizer(&self, place: &ObjectRef, finalizer: &str) {
         self.edit(place, |object| {
             let left: Vec<&str> =
                 meta_list(object, "finalizers").into_iter().filter(|known| *known != finalizer).collect();
@@ -250,7 +250,7 @@ impl Collector {
         });
     }
 
-    fn edit(&self, place: &Place, change: impl FnOnce(&mut Value)) {
+    fn edit(&self, place: &ObjectRef, change: impl FnOnce(&mut Value)) {
         let options = WriteOptions { manager: MANAGER.to_owned(), ..WriteOptions::default() };
         let result =
             verbs::change(&self.api, &place.target(), &options, Timestamp::now(), Rules::default(), |live| {
@@ -258,12 +258,12 @@ impl Collector {
                 change(&mut object);
                 Ok(Computed { object, warnings: Vec::new(), tracked: false })
             });
-        settle(place, result.map(drop));
+        log_failure(place, result.map(drop));
     }
 }
 
 /// Logs an error, unless the object was deleted or changed concurrently, in which case another event follows.
-fn settle(place: &Place, result: Result<(), ApiError>) {
+fn log_failure(place: &ObjectRef, result: Result<(), ApiError>) {
     if let Err(error) = result.or_else(|e| if matches!(e.code(), 404 | 409) { Ok(()) } else { Err(e) }) {
         tracing::warn!(namespace = %place.namespace, name = %place.name, %error, "garbage collection failed");
     }
@@ -271,11 +271,11 @@ fn settle(place: &Place, result: Result<(), ApiError>) {
 
 /// The state of a dependent's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Owned {
+enum OwnerState {
     /// The owner exists.
-    Here,
+    Exists,
     /// The owner is being deleted in the foreground and waits for this dependent.
-    Waits,
+    WaitsForDependents,
     /// The owner does not exist, or another object has its name.
     Gone,
 }
@@ -331,13 +331,13 @@ fn finalizer_policy(object: &Value) -> Propagation {
 
 /// The resource, namespace and name of an object.
 #[derive(Clone, Debug)]
-struct Place {
+struct ObjectRef {
     id: ResourceId,
     namespace: String,
     name: String,
 }
 
-impl Place {
+impl ObjectRef {
     fn new(id: ResourceId, namespace: &str, name: &str) -> Self {
         Self { id, namespace: namespace.to_owned(), name: name.to_owned() }
     }
@@ -351,7 +351,7 @@ impl Place {
     }
 }
 
-impl From<&ObjectKey> for Place {
+impl From<&ObjectKey> for ObjectRef {
     fn from(key: &ObjectKey) -> Self {
         Self::new(key.resource, &key.namespace, &key.name)
     }

@@ -26,7 +26,7 @@ const ROOT_CA: &str = "kube-root-ca.crt";
 const KEY: &str = "ca.crt";
 const DESCRIPTION: &str = "kubernetes.io/description";
 /// Upstream's value of the description annotation.
-const ABOUT: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such \
+const DESCRIPTION_TEXT: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such \
                      as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across \
                      distributions of Kubernetes clusters.";
 
@@ -93,15 +93,18 @@ fn publish(local: &Local, namespace: &str, pem: &str) {
     let wanted = json!({KEY: pem});
     match local.get(CONFIG_MAPS, namespace, ROOT_CA) {
         None => {
-            let metadata = json!({"name": ROOT_CA, "annotations": {DESCRIPTION: ABOUT}});
+            let metadata = json!({"name": ROOT_CA, "annotations": {DESCRIPTION: DESCRIPTION_TEXT}});
             create(local, CONFIG_MAPS, namespace, &json!({"metadata": metadata, "data": wanted}));
         }
-        Some(known) if known["data"] != wanted || known["metadata"]["annotations"][DESCRIPTION] != ABOUT => {
-            told(
+        Some(known)
+            if known["data"] != wanted
+                || known["metadata"]["annotations"][DESCRIPTION] != DESCRIPTION_TEXT =>
+        {
+            log_failure(
                 namespace,
                 local.update(CONFIG_MAPS, (namespace, ROOT_CA), |object| {
                     object["data"] = wanted;
-                    object["metadata"]["annotations"][DESCRIPTION] = json!(ABOUT);
+                    object["metadata"]["annotations"][DESCRIPTION] = json!(DESCRIPTION_TEXT);
                 }),
             );
         }
@@ -110,11 +113,11 @@ fn publish(local: &Local, namespace: &str, pem: &str) {
 }
 
 fn create(local: &Local, kind: GroupResource, namespace: &str, object: &Value) {
-    told(namespace, local.create(kind, namespace, object));
+    log_failure(namespace, local.create(kind, namespace, object));
 }
 
 /// Logs an error, unless the namespace is being deleted or another client has already created the object.
-fn told<T>(namespace: &str, done: Result<T, ApiError>) {
+fn log_failure<T>(namespace: &str, done: Result<T, ApiError>) {
     if let Err(error) = done
         && !matches!(error.code(), 403 | 404 | 409)
     {

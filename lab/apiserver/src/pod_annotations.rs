@@ -22,7 +22,7 @@ pub fn millis(text: &str) -> Option<i64> {
 
 /// Warns of each annotation of a pod or pod template that has an unknown name or an invalid value.
 pub(crate) fn invalid(pod: &Value) -> impl Iterator<Item = String> {
-    annotations(pod).filter_map(|(name, value)| Some(warning(name, &mistake(name, value)?)))
+    annotations(pod).filter_map(|(name, value)| Some(warning(name, &value_error(name, value)?)))
 }
 
 /// Warns of each annotation that is on a workload itself, from where it does not reach the pods.
@@ -36,7 +36,7 @@ fn annotations(object: &Value) -> impl Iterator<Item = (&str, &str)> {
     all.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, value.as_str()?)))
 }
 
-fn mistake(name: &str, value: &str) -> Option<String> {
+fn value_error(name: &str, value: &str) -> Option<String> {
     if DURATIONS.contains(&name) {
         millis(value).is_none().then(|| "expected a duration such as 500ms, 10s or 2m".to_owned())
     } else if SWITCHES.contains(&name) {

@@ -154,7 +154,7 @@ pub fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildErro
     let mut options = StoreOptions::in_memory(registry.storage_names());
     options.data_dir.clone_from(&config.data_dir);
     let store = Store::open(&options, index)?;
-    let settings = own_objects(config, bound);
+    let settings = bootstrap_settings(config, bound);
     for notice in bootstrap::run(&store, &registry, &settings, Timestamp::now())? {
         tracing::warn!(%notice, "start");
     }
@@ -168,7 +168,7 @@ fn primary_family(config: &LabConfig) -> Family {
 }
 
 /// Returns the settings of the system objects for a server that listens on `bound`.
-fn own_objects(config: &LabConfig, bound: SocketAddr) -> bootstrap::Settings {
+fn bootstrap_settings(config: &LabConfig, bound: SocketAddr) -> bootstrap::Settings {
     let advertise = address::published(bound, primary_family(config));
     bootstrap::Settings {
         service_cidrs: config.service_cidrs.clone(),
@@ -273,7 +273,7 @@ pub struct Bound {
     app: Arc<App>,
     controllers: Controllers,
     event_ttl: Duration,
-    own_objects: bootstrap::Settings,
+    bootstrap_settings: bootstrap::Settings,
     keeper: Keeper,
 }
 
@@ -286,7 +286,7 @@ impl Bound {
         keeper: Keeper,
     ) -> Result<Self, BuildError> {
         let reached = advertised(address);
-        let own_objects = own_objects(&config, address);
+        let bootstrap_settings = bootstrap_settings(&config, address);
         let authority = match &config.data_dir {
             Some(dir) => Authority::load_or_generate(dir)?,
             None => Authority::generate()?,
@@ -294,7 +294,7 @@ impl Bound {
         let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
         let mut names = loopback.to_vec();
         let own = address::of_machine(address).into_iter().map(|own| own.ip());
-        let more = [reached.ip(), own_objects.advertise.ip()].into_iter().chain(own);
+        let more = [reached.ip(), bootstrap_settings.advertise.ip()].into_iter().chain(own);
         names.extend(more.filter(|ip| !loopback.contains(ip)));
         names.extend(config.service_cidrs.iter().filter_map(|range| range.hosts().next()));
         let tls = authority.server_config(&names)?;
@@ -314,7 +314,7 @@ impl Bound {
             app,
             controllers: config.controllers,
             event_ttl: config.event_ttl,
-            own_objects,
+            bootstrap_settings,
             keeper,
         })
     }
@@ -391,8 +391,8 @@ impl Bound {
         }
         let defaults = self.namespace_defaults();
         tasks.spawn(namespace_defaults::run(self.api(), defaults, app.shared.closing.clone()));
-        let own_objects = self.own_objects.clone();
-        tasks.spawn(bootstrap::keep(self.api(), own_objects, self.keeper, app.shared.closing.clone()));
+        let bootstrap_settings = self.bootstrap_settings.clone();
+        tasks.spawn(bootstrap::keep(self.api(), bootstrap_settings, self.keeper, app.shared.closing.clone()));
         tasks.spawn(event_ttl::run(self.api(), self.event_ttl, app.shared.closing.clone()));
         tasks.spawn(repair::run(self.api(), app.shared.closing.clone()));
         tasks.spawn(unallocated::run(self.api(), app.shared.closing.clone()));

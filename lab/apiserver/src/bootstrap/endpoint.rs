@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use super::{Occasion, born, put};
+use super::{SyncMode, new_metadata, put};
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::Context;
@@ -17,7 +17,7 @@ pub(super) fn publish(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
     at: SocketAddr,
-    occasion: Occasion,
+    mode: SyncMode,
 ) -> Result<(), ApiError> {
     for (group, resource, wanted) in
         [("", "endpoints", endpoints(ctx, at)), ("discovery.k8s.io", "endpointslices", slice(ctx, at))]
@@ -28,7 +28,7 @@ pub(super) fn publish(
             put(tx, ctx, id, None, wanted)?;
             continue;
         };
-        if occasion == Occasion::Beside {
+        if mode == SyncMode::Additional {
             continue;
         }
         if stored.get("addressType") != wanted.get("addressType") {
@@ -67,7 +67,7 @@ fn corrected(stored: &Value, wanted: &Value) -> Option<Value> {
 }
 
 fn endpoints(ctx: &Context<'_>, at: SocketAddr) -> Value {
-    let mut metadata = born("kubernetes", "default", ctx.now);
+    let mut metadata = new_metadata("kubernetes", "default", ctx.now);
     metadata["labels"] = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
     json!({
         "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata,
@@ -76,7 +76,7 @@ fn endpoints(ctx: &Context<'_>, at: SocketAddr) -> Value {
 }
 
 fn slice(ctx: &Context<'_>, at: SocketAddr) -> Value {
-    let mut metadata = born("kubernetes", "default", ctx.now);
+    let mut metadata = new_metadata("kubernetes", "default", ctx.now);
     metadata["labels"] = json!({"kubernetes.io/service-name": "kubernetes"});
     metadata["generation"] = json!(1);
     json!({

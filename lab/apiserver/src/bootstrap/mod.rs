@@ -113,7 +113,7 @@ pub fn run(
     settings: &Settings,
     now: Timestamp,
 ) -> Result<Vec<Notice>, BootstrapError> {
-    bring_up(store, registry, settings, Occasion::Start, now)
+    ensure_system_objects(store, registry, settings, SyncMode::Start, now)
 }
 
 /// The role of a server in maintaining the system objects while several servers share a store.
@@ -136,22 +136,22 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
     ];
     let mut events =
         follow(&api, kinds.iter().filter_map(|(group, resource)| api.registry.id(group, resource)));
-    let occasion = match keeper {
-        Keeper::First => Occasion::Kept,
-        Keeper::Another => Occasion::Beside,
+    let mode = match keeper {
+        Keeper::First => SyncMode::Primary,
+        Keeper::Another => SyncMode::Additional,
     };
     loop {
         tokio::select! {
             () = closing.cancelled() => return,
             () = tokio::time::sleep(INTERVAL) => {}
             Some(batch) = events.next() => {
-                if !batch.iter().any(|event| concerns(event)) {
+                if !batch.iter().any(|event| is_relevant(event)) {
                     continue;
                 }
                 tokio::time::sleep(PAUSE).await;
             }
         }
-        let done = bring_up(&api.store, &api.registry, &settings, occasion, Timestamp::now());
+        let done = ensure_system_objects(&api.store, &api.registry, &settings, mode, Timestamp::now());
         if let Err(error) = done {
             tracing::error!(%error, "failed to reconcile the system objects");
         }
@@ -159,7 +159,7 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
 }
 
 /// Whether the event may concern a system object.
-fn concerns(event: &Event) -> bool {
+fn is_relevant(event: &Event) -> bool {
     match &*event.object.namespace {
         "" => event.ty == EventType::Deleted,
         "default" => &*event.object.name == "kubernetes",
@@ -169,20 +169,20 @@ fn concerns(event: &Event) -> bool {
 
 /// The situation in which the system objects are reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Occasion {
+enum SyncMode {
     /// The server is starting. Its flags are applied, and differences from the stored objects are reported.
     Start,
     /// The first server is running. It creates missing objects and repairs the endpoint. Like upstream, it keeps edits of the Service.
-    Kept,
+    Primary,
     /// An additional server is running. It only creates missing objects.
-    Beside,
+    Additional,
 }
 
-fn bring_up(
+fn ensure_system_objects(
     store: &Store<LabIndex>,
     registry: &Registry,
     settings: &Settings,
-    occasion: Occasion,
+    mode: SyncMode,
     now: Timestamp,
 ) -> Result<Vec<Notice>, BootstrapError> {
     let ctx = Context { registry, now, dry_run: false };
@@ -197,11 +197,10 @@ fn bring_up(
         Ok(())
     })?;
     let allocation = store.read(|view| view.index().services.allocation);
-    if occasion == Occasion::Start && allocation == Allocation::Transaction {
+    if mode == SyncMode::Start && allocation == Allocation::Transaction {
         take_over_services(store, &ctx)?;
     }
-    let created =
-        commit(store, "Service default/kubernetes", |tx| default_service(tx, &ctx, settings, occasion));
+    let created = commit(store, "Service default/kubernetes", |tx| default_service(tx, &ctx, settings, mode));
     match created {
         Ok(()) => {}
         Err(BootstrapError::Refused { reason, .. }) => {
@@ -210,7 +209,7 @@ fn bring_up(
         Err(error) => return Err(error),
     }
     commit(store, "the endpoint of default/kubernetes", |tx| {
-        endpoint::publish(tx, &ctx, settings.advertise, occasion)
+        endpoint::publish(tx, &ctx, settings.advertise, mode)
     })?;
     Ok(notices)
 }
@@ -248,7 +247,8 @@ fn namespace(tx: &mut Tx<'_>, ctx: &Context<'_>, name: &str) -> Result<(), ApiEr
     if tx.get(id, "", name).is_some() {
         return Ok(());
     }
-    let mut object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": born(name, "", ctx.now)});
+    let mut object =
+        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": new_metadata(name, "", ctx.now)});
     let rules = kinds::namespace::Namespace;
     rules.default(&mut object);
     track(ctx, id, None, &mut object, None);
@@ -261,7 +261,7 @@ fn default_service(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
     settings: &Settings,
-    occasion: Occasion,
+    mode: SyncMode,
 ) -> Result<(), ApiError> {
     let Some(id) = ctx.registry.id("", "services") else { return Ok(()) };
     let Some(range) = settings.service_cidrs.first() else { return Ok(()) };
@@ -273,7 +273,7 @@ fn default_service(
         let old: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
         let is_right = old.pointer("/spec/ports") == Some(&ports)
             && old.pointer("/spec/type") == Some(&json!("ClusterIP"));
-        if occasion != Occasion::Start || is_right {
+        if mode != SyncMode::Start || is_right {
             return Ok(());
         }
         let mut object = old.clone();
@@ -285,7 +285,7 @@ fn default_service(
         tx.put(id, object).map_err(ApiError::from)?;
         return Ok(());
     }
-    let mut metadata = born("kubernetes", "default", ctx.now);
+    let mut metadata = new_metadata("kubernetes", "default", ctx.now);
     metadata["labels"] = json!({"component": "apiserver", "provider": "kubernetes"});
     let address = first_address(*range).to_string();
     let mut object = json!({
@@ -329,7 +329,7 @@ fn put(
     Ok(())
 }
 
-fn born(name: &str, namespace: &str, now: Timestamp) -> Value {
+fn new_metadata(name: &str, namespace: &str, now: Timestamp) -> Value {
     let mut metadata =
         json!({"name": name, "uid": uuid::Uuid::new_v4().to_string(), "creationTimestamp": time(now)});
     if !namespace.is_empty() {

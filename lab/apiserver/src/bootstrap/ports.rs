@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use service_allocators::port::DEFAULT_RANGE;
 use service_api::crds;
 
-use super::{Notice, Settings, born, time};
+use super::{Notice, Settings, new_metadata, time};
 use crate::registry::error::ApiError;
 use crate::registry::strategy::Context;
 use crate::registry::{Tx, kinds};
@@ -38,7 +38,7 @@ pub(super) fn publish(
     }
     let object = json!({
         "apiVersion": format!("{}/{}", crds::GROUP, crds::VERSION), "kind": "NodePortRange",
-        "metadata": born(DEFAULT_RANGE, "", ctx.now),
+        "metadata": new_metadata(DEFAULT_RANGE, "", ctx.now),
         "spec": {"firstPort": first, "lastPort": last, "role": "Dynamic"},
         "status": {"conditions": [{
             "type": "Ready", "status": "True", "reason": "InUse", "message": "ports are allocated from this range",

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{DEFAULT_CIDR, NETWORKING, Notice, RangeOrigin, Settings, born, put, time, track};
+use super::{DEFAULT_CIDR, NETWORKING, Notice, RangeOrigin, Settings, new_metadata, put, time, track};
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::CONSISTENT;
@@ -23,13 +23,13 @@ pub(super) fn publish(
     let Some(stored) = tx.get(id, "", DEFAULT_CIDR) else {
         let mut object = json!({
             "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
-            "metadata": born(DEFAULT_CIDR, "", ctx.now),
+            "metadata": new_metadata(DEFAULT_CIDR, "", ctx.now),
             "spec": {"cidrs": wanted},
         });
         track(ctx, id, None, &mut object, None);
-        let made = object.clone();
+        let created = object.clone();
         object["status"] = json!({"conditions": [ready(ctx)]});
-        track(ctx, id, Some(&made), &mut object, Some("status"));
+        track(ctx, id, Some(&created), &mut object, Some("status"));
         tx.put(id, object).map_err(ApiError::from)?;
         return Ok(None);
     };
@@ -53,7 +53,7 @@ pub(super) fn publish(
         tx.put(id, object).map_err(ApiError::from)?;
     }
     let Some(message) = differs else { return Ok(None) };
-    tell(tx, ctx, &before, &message)?;
+    emit_event(tx, ctx, &before, &message)?;
     Ok(Some(Notice::RangeDiffers(message)))
 }
 
@@ -92,13 +92,13 @@ pub(super) fn set_consistent(object: &mut Value, reason: &str, differs: Option<&
         }
         (Some(message), Some(at)) if conditions[at]["message"] == message => {}
         (Some(message), at) => {
-            let told = json!({
+            let inconsistent = json!({
                 "type": CONSISTENT, "status": "False", "reason": reason, "message": message,
                 "lastTransitionTime": time(ctx.now),
             });
             match at {
-                Some(at) => conditions[at] = told,
-                None => conditions.push(told),
+                Some(at) => conditions[at] = inconsistent,
+                None => conditions.push(inconsistent),
             }
         }
         (None, None) => {}
@@ -109,7 +109,7 @@ pub(super) fn set_consistent(object: &mut Value, reason: &str, differs: Option<&
 }
 
 /// Emits an Event on the default ServiceCIDR with upstream's reason, once for each new message.
-fn tell(tx: &mut Tx<'_>, ctx: &Context<'_>, range: &Value, message: &str) -> Result<(), ApiError> {
+fn emit_event(tx: &mut Tx<'_>, ctx: &Context<'_>, range: &Value, message: &str) -> Result<(), ApiError> {
     let Some(events) = ctx.registry.id("", "events") else { return Ok(()) };
     let name = format!("{DEFAULT_CIDR}.{}", REASON.to_lowercase());
     let now = time(ctx.now);
@@ -123,7 +123,7 @@ fn tell(tx: &mut Tx<'_>, ctx: &Context<'_>, range: &Value, message: &str) -> Res
         return Ok(());
     }
     let event = json!({
-        "apiVersion": "v1", "kind": "Event", "metadata": born(&name, "default", ctx.now),
+        "apiVersion": "v1", "kind": "Event", "metadata": new_metadata(&name, "default", ctx.now),
         "involvedObject": {
             "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "namespace": "default", "name": DEFAULT_CIDR,
             "uid": range["metadata"]["uid"],

@@ -65,12 +65,15 @@ fn a_different_range_is_reported_and_not_applied() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let notices =
         run(&lab.store, &lab.registry, &settings(&["10.200.0.0/16"], 6443), Timestamp::UNIX_EPOCH).unwrap();
-    assert!(matches!(&notices[..], [Notice::RangeDiffers(said)] if said.contains("10.96.0.0/12, not")));
+    assert!(
+        matches!(&notices[..], [Notice::RangeDiffers(reported)] if reported.contains("10.96.0.0/12, not"))
+    );
     assert_eq!(lab.names("", "events"), ["kubernetes.kubernetesdefaultservicecidrinconsistent"]);
     let before = lab.revision();
     let later = settings(&["10.200.0.0/16"], 6443);
-    bring_up(&lab.store, &lab.registry, &later, Occasion::Kept, Timestamp::UNIX_EPOCH).unwrap();
-    assert_eq!(lab.revision(), before, "told once");
+    ensure_system_objects(&lab.store, &lab.registry, &later, SyncMode::Primary, Timestamp::UNIX_EPOCH)
+        .unwrap();
+    assert_eq!(lab.revision(), before, "reported only once");
     assert_eq!(
         lab.get(NETWORKING, "servicecidrs", "", "kubernetes").unwrap()["spec"]["cidrs"],
         json!(["10.96.0.0/12"])
@@ -78,7 +81,7 @@ fn a_different_range_is_reported_and_not_applied() {
 }
 
 #[rstest]
-#[case::asked_for(RangeOrigin::Flag, "--service-cluster-ip-range 10.200.0.0/16")]
+#[case::from_flag(RangeOrigin::Flag, "--service-cluster-ip-range 10.200.0.0/16")]
 #[case::by_default(RangeOrigin::Default, "10.200.0.0/16, the default of --service-cluster-ip-range")]
 fn different_ranges_are_reported_in_the_condition_event_and_index(
     #[case] origin: RangeOrigin,
@@ -88,9 +91,9 @@ fn different_ranges_are_reported_in_the_condition_event_and_index(
     let later = Settings { origin, ..settings(&["10.200.0.0/16"], 6443) };
     run(&lab.store, &lab.registry, &later, Timestamp::UNIX_EPOCH).unwrap();
     let range = || lab.get(NETWORKING, "servicecidrs", "", "kubernetes").unwrap();
-    let told = &range()["status"]["conditions"][1];
-    assert_eq!((&told["type"], &told["status"]), (&json!("Consistent"), &json!("False")));
-    let message = told["message"].as_str().unwrap();
+    let consistent = &range()["status"]["conditions"][1];
+    assert_eq!((&consistent["type"], &consistent["status"]), (&json!("Consistent"), &json!("False")));
+    let message = consistent["message"].as_str().unwrap();
     assert!(message.contains(other), "{message}");
     assert_eq!(range()["status"]["conditions"][0]["status"], json!("True"), "addresses can be given");
     let event = "kubernetes.kubernetesdefaultservicecidrinconsistent";
@@ -111,7 +114,8 @@ fn deleted_system_objects_are_recreated() {
     lab.delete((NETWORKING, "servicecidrs", "", "kubernetes"));
     assert_eq!(lab.get("", "endpoints", "default", "kubernetes"), None);
     let settings = settings(&["10.96.0.0/12"], 6443);
-    let done = bring_up(&lab.store, &lab.registry, &settings, Occasion::Kept, Timestamp::UNIX_EPOCH);
+    let done =
+        ensure_system_objects(&lab.store, &lab.registry, &settings, SyncMode::Primary, Timestamp::UNIX_EPOCH);
     assert_eq!(done.unwrap(), []);
     assert!(lab.get(NETWORKING, "servicecidrs", "", "kubernetes").is_some());
     assert_eq!(
@@ -129,9 +133,9 @@ fn a_second_family_is_added() {
     assert_eq!(lab.get(NETWORKING, "servicecidrs", "", "kubernetes").unwrap()["spec"]["cidrs"], json!(both));
 }
 
-fn look_again(lab: &Lab, occasion: Occasion) {
+fn reconcile_again(lab: &Lab, mode: SyncMode) {
     let settings = settings(&["10.96.0.0/12"], 6443);
-    bring_up(&lab.store, &lab.registry, &settings, occasion, Timestamp::UNIX_EPOCH).unwrap();
+    ensure_system_objects(&lab.store, &lab.registry, &settings, mode, Timestamp::UNIX_EPOCH).unwrap();
 }
 
 /// Updates an object through the same steps as a client's request.
@@ -162,9 +166,9 @@ fn labels_added_to_system_objects_are_kept() {
         edit(&lab, kind, |object| object["metadata"]["labels"]["a"] = json!("b")).unwrap();
     }
     let before = lab.revision();
-    look_again(&lab, Occasion::Kept);
-    look_again(&lab, Occasion::Start);
-    assert_eq!(lab.revision(), before, "labels of others are no reason to write");
+    reconcile_again(&lab, SyncMode::Primary);
+    reconcile_again(&lab, SyncMode::Start);
+    assert_eq!(lab.revision(), before, "other clients' labels do not trigger a write");
 }
 
 #[test]
@@ -185,9 +189,9 @@ fn edited_endpoints_are_repaired() {
     assert_ne!(endpoints_of(&lab), right);
     // A second server on the store does not repair them.
     let before = lab.revision();
-    look_again(&lab, Occasion::Beside);
+    reconcile_again(&lab, SyncMode::Additional);
     assert_eq!(lab.revision(), before);
-    look_again(&lab, Occasion::Kept);
+    reconcile_again(&lab, SyncMode::Primary);
     assert_eq!(endpoints_of(&lab), right);
     let labels = |(group, resource): (&str, &str)| {
         lab.get(group, resource, "default", "kubernetes").unwrap()["metadata"]["labels"].clone()
@@ -195,7 +199,7 @@ fn edited_endpoints_are_repaired() {
     assert_eq!(labels(ENDPOINTS), json!({"endpointslice.kubernetes.io/skip-mirror": "true"}));
     assert_eq!(labels(SLICES), json!({"kubernetes.io/service-name": "kubernetes", "mine": "1"}));
     let before = lab.revision();
-    look_again(&lab, Occasion::Kept);
+    reconcile_again(&lab, SyncMode::Primary);
     assert_eq!(lab.revision(), before);
 }
 
@@ -215,17 +219,17 @@ fn a_slice_of_the_other_family_is_recreated() {
 #[test]
 fn an_edited_service_is_repaired_at_the_next_start() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
-    let made = lab.get("", "services", "default", "kubernetes").unwrap();
+    let created = lab.get("", "services", "default", "kubernetes").unwrap();
     edit(&lab, ("", "services"), |object| {
         object["spec"]["type"] = json!("NodePort");
         object["spec"]["ports"][0]["targetPort"] = json!(1);
     })
     .unwrap();
     let before = lab.revision();
-    look_again(&lab, Occasion::Kept);
+    reconcile_again(&lab, SyncMode::Primary);
     assert_eq!(lab.revision(), before, "until then it is its editor's");
-    look_again(&lab, Occasion::Start);
-    assert_eq!(lab.get("", "services", "default", "kubernetes").unwrap()["spec"], made["spec"]);
+    reconcile_again(&lab, SyncMode::Start);
+    assert_eq!(lab.get("", "services", "default", "kubernetes").unwrap()["spec"], created["spec"]);
 }
 
 #[rstest]

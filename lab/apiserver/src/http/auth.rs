@@ -44,11 +44,11 @@ impl Token {
 
 /// The result of authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum Identity {
     /// The client presented the token.
-    Holder,
+    TokenHolder,
     /// The client is anonymous.
-    Nobody,
+    Anonymous,
 }
 
 /// Whether the path is readable without a token, as it is for anonymous clients upstream.
@@ -63,14 +63,14 @@ pub fn is_open(path: &str) -> bool {
 ///
 /// # Errors
 /// 401 if the token is wrong, or if it is missing and the path requires one.
-pub(crate) fn authenticate(token: &Token, headers: &HeaderMap, path: &str) -> Result<Known, ApiError> {
+pub(crate) fn authenticate(token: &Token, headers: &HeaderMap, path: &str) -> Result<Identity, ApiError> {
     let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
         let (scheme, rest) = value.split_once(' ')?;
         scheme.eq_ignore_ascii_case("bearer").then_some(rest.trim())
     });
     match bearer {
-        Some(text) if token.admits(text) => Ok(Known::Holder),
-        None if is_open(path) => Ok(Known::Nobody),
+        Some(text) if token.admits(text) => Ok(Identity::TokenHolder),
+        None if is_open(path) => Ok(Identity::Anonymous),
         _ => Err(service_api::status::unauthorized().into()),
     }
 }

@@ -136,10 +136,10 @@ pub(crate) fn decide(caller: &Caller, action: &Action) -> Option<Grant> {
             }
         }
         Action::Resource { verb, group, resource, subresource, .. } => {
-            let asks =
+            let requested =
                 |(of, resources): &(&str, &[&str])| of == group && resources.contains(&resource.as_str());
             let granted =
-                known && verb == "create" && subresource.is_empty() && SELF_REVIEWS.iter().any(asks);
+                known && verb == "create" && subresource.is_empty() && SELF_REVIEWS.iter().any(requested);
             granted.then_some(Grant::Role("system:basic-user", AUTHENTICATED))
         }
     }
@@ -226,8 +226,8 @@ mod tests {
         Action::of(&Method::POST, "/apis/authentication.k8s.io/v1/selfsubjectreviews", false), true)]
     #[case::others("bob", &[AUTHENTICATED],
         Action::of(&Method::POST, "/apis/authorization.k8s.io/v1/subjectaccessreviews", false), false)]
-    #[case::nobody("system:anonymous", &[UNAUTHENTICATED], get("/readyz", false), true)]
-    #[case::nobody_discovers("system:anonymous", &[UNAUTHENTICATED], get("/api", false), false)]
+    #[case::anonymous_health_check("system:anonymous", &[UNAUTHENTICATED], get("/readyz", false), true)]
+    #[case::anonymous_discovery("system:anonymous", &[UNAUTHENTICATED], get("/api", false), false)]
     #[case::no_group("bob", &[], get("/version", false), false)]
     fn decisions(#[case] name: &str, #[case] groups: &[&str], #[case] action: Action, #[case] allowed: bool) {
         assert_eq!(decide(&Caller::new(name, groups), &action).is_some(), allowed);
@@ -254,7 +254,7 @@ mod tests {
     )]
     #[case(get("/metrics", false), "forbidden: User \"bob\" cannot get path \"/metrics\"")]
     fn denials_have_upstream_messages(#[case] action: Action, #[case] message: &str) {
-        let refused = authorize(&Caller::new("bob", &[AUTHENTICATED]), &action).unwrap_err();
-        assert_eq!((refused.code(), refused.to_string().as_str()), (403, message));
+        let denied = authorize(&Caller::new("bob", &[AUTHENTICATED]), &action).unwrap_err();
+        assert_eq!((denied.code(), denied.to_string().as_str()), (403, message));
     }
 }

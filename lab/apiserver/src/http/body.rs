@@ -19,7 +19,7 @@ use super::negotiate::media_type;
 pub(crate) const LIMIT: usize = 3 * 1024 * 1024;
 
 /// The maximum number of bytes beyond [`LIMIT`] that are read and discarded before the response is sent.
-const PASSED_OVER: usize = 64 * 1024 * 1024;
+const MAX_DISCARDED: usize = 64 * 1024 * 1024;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
@@ -40,7 +40,7 @@ pub(crate) async fn read(mut body: Body) -> Result<Bytes, ApiError> {
     match Limited::new(&mut body, LIMIT).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
-            pass_over(body).await;
+            discard(body).await;
             Err(status::request_entity_too_large(LIMIT).into())
         }
         Err(error) => Err(ApiError::bad_request(format!("unable to read the request body: {error}"))),
@@ -48,8 +48,8 @@ pub(crate) async fn read(mut body: Body) -> Result<Bytes, ApiError> {
 }
 
 /// Reads and discards the rest of a body. A client misses the response if the stream is closed while it is still sending.
-async fn pass_over(mut body: Body) {
-    let mut left = PASSED_OVER;
+async fn discard(mut body: Body) {
+    let mut left = MAX_DISCARDED;
     while let Some(Ok(frame)) = body.frame().await {
         let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
         left = rest;

@@ -97,7 +97,7 @@ impl Caller {
         }
         if wanted.username.is_empty() {
             let named = !(wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty());
-            return if named { Err(nameless(&wanted)) } else { Ok(None) };
+            return if named { Err(missing_user_error(&wanted)) } else { Ok(None) };
         }
         wanted.complete_groups();
         Ok(Some(wanted))
@@ -125,7 +125,7 @@ fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn nameless(wanted: &Caller) -> ApiError {
+fn missing_user_error(wanted: &Caller) -> ApiError {
     let Caller { uid, groups, extra, .. } = wanted;
     let (groups, extra) = (groups.join(" "), extra.keys().map(String::as_str).collect::<Vec<_>>().join(" "));
     ApiError::bad_request(format!(
@@ -192,9 +192,9 @@ mod tests {
     fn impersonation_requires_a_user_name() {
         assert_eq!(Caller::impersonated(&headers(&[("accept", "x")])).unwrap(), None);
         for name in [UID, GROUP, "impersonate-extra-x"] {
-            let refused = Caller::impersonated(&headers(&[(name, "dev")])).unwrap_err();
-            assert_eq!(refused.code(), 400, "{name}");
-            assert!(refused.to_string().contains("without impersonating a user name"), "{refused}");
+            let rejected = Caller::impersonated(&headers(&[(name, "dev")])).unwrap_err();
+            assert_eq!(rejected.code(), 400, "{name}");
+            assert!(rejected.to_string().contains("without impersonating a user name"), "{rejected}");
         }
     }
 }

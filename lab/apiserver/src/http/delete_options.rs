@@ -8,7 +8,7 @@ use crate::registry::error::ApiError;
 use crate::registry::options::{DeleteOptions, Preconditions, Propagation};
 
 use super::body;
-use super::params::{Query, dry_run_faults, propagation_faults, refuse};
+use super::params::{Query, dry_run_faults, propagation_faults, reject_invalid};
 
 /// `DeleteOptions` as the client sent them, before validation.
 #[derive(Debug, Default, serde::Deserialize)]
@@ -73,7 +73,7 @@ impl RawDelete {
         propagation_faults(self.orphan_dependents, self.propagation_policy.as_deref(), &mut faults);
         let dry_run = self.dry_run.unwrap_or_default();
         dry_run_faults(&dry_run, &mut faults);
-        refuse("DeleteOptions", faults)?;
+        reject_invalid("DeleteOptions", faults)?;
         let orphan = self
             .orphan_dependents
             .map(|orphan| if orphan { Propagation::Orphan } else { Propagation::Background });

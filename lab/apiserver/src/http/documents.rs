@@ -51,7 +51,7 @@ const RANGES: &str = "service-ranges";
 
 /// The details that the health checks report in addition to their result.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct HealthDetails {
     /// The reason why the store cannot be written.
     pub(crate) trouble: Option<String>,
     /// How the stored Service ranges differ from the flags. This does not fail a check.
@@ -59,8 +59,13 @@ pub(crate) struct Known {
 }
 
 /// `GET /livez`, `/readyz`, `/healthz` and the individual checks under them.
-pub(crate) fn health(health: &Health, known: &Known, path: &str, query: &Query<'_>) -> Response<Body> {
-    let trouble = known.trouble.as_deref();
+pub(crate) fn health(
+    health: &Health,
+    details: &HealthDetails,
+    path: &str,
+    query: &Query<'_>,
+) -> Response<Body> {
+    let trouble = details.trouble.as_deref();
     let path = path.trim_matches('/');
     let (endpoint, single) =
         path.split_once('/').map_or((path, None), |(endpoint, check)| (endpoint, Some(check)));
@@ -86,7 +91,7 @@ pub(crate) fn health(health: &Health, known: &Known, path: &str, query: &Query<'
     for (name, good) in &checks {
         let _ = match (counted(name), good, trouble) {
             (false, ..) => writeln!(text, "[+]{name} excluded: ok"),
-            (true, true, _) => match known.ranges.as_ref().filter(|_| *name == RANGES) {
+            (true, true, _) => match details.ranges.as_ref().filter(|_| *name == RANGES) {
                 Some(note) => writeln!(text, "[+]{name} ok: {note}"),
                 None => writeln!(text, "[+]{name} ok"),
             },
@@ -196,8 +201,8 @@ pub fn open_api(parts: &Parts) -> Option<Response<Body>> {
         _ => openapi::v3(path.strip_prefix("openapi/v3/")?)?,
     };
     let query = Query::parse(parts.uri.query().unwrap_or_default());
-    if let Some(asked) = query.get("hash").filter(|asked| *asked != document.hash) {
-        let _ = asked;
+    if let Some(requested) = query.get("hash").filter(|requested| *requested != document.hash) {
+        let _ = requested;
         let mut response = respond::text(StatusCode::MOVED_PERMANENTLY, "text/plain", Body::empty());
         let location = format!("{}?hash={}", parts.uri.path(), document.hash);
         if let Ok(location) = HeaderValue::from_str(&location) {
@@ -206,13 +211,13 @@ pub fn open_api(parts: &Parts) -> Option<Response<Body>> {
         return Some(response);
     }
     let tag = HeaderValue::from_str(&format!("\"{}\"", document.hash)).ok();
-    let known = parts.headers.get(IF_NONE_MATCH).is_some_and(|given| Some(given) == tag.as_ref());
-    let mut response = if known {
+    let is_cached = parts.headers.get(IF_NONE_MATCH).is_some_and(|given| Some(given) == tag.as_ref());
+    let mut response = if is_cached {
         respond::text(StatusCode::NOT_MODIFIED, document.media, Body::empty())
     } else {
         respond::text(StatusCode::OK, document.media, document.body)
     };
-    if known {
+    if is_cached {
         response.headers_mut().remove(CONTENT_TYPE);
     }
     if let Some(tag) = tag {

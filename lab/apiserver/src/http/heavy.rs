@@ -11,14 +11,14 @@ use tokio::sync::Semaphore;
 use crate::registry::error::ApiError;
 
 /// A request is heavy if it reads and writes more than this many bytes.
-pub(crate) const LIGHT: usize = 32 << 10;
+pub(crate) const MAX_LIGHT_BYTES: usize = 32 << 10;
 
 /// The number of bytes that one semaphore permit represents.
 const UNIT: usize = 32 << 10;
 
 /// The maximum total size of the heavy requests in flight, which is twice the largest body. A request's memory use is a multiple
 /// of its size (see `docs/decisions/0007-bounded-work.md`), so this also bounds their total memory use.
-const ROOM: usize = 6 << 20;
+const MAX_BYTES_IN_FLIGHT: usize = 6 << 20;
 
 /// Limits the total size of the heavy requests in flight.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub struct Heavy(Arc<Semaphore>);
 
 impl Default for Heavy {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(ROOM / UNIT)))
+        Self(Arc::new(Semaphore::new(MAX_BYTES_IN_FLIGHT / UNIT)))
     }
 }
 
@@ -40,7 +40,7 @@ impl Heavy {
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let permits = u32::try_from(bytes.min(ROOM).div_ceil(UNIT)).unwrap_or(1);
+        let permits = u32::try_from(bytes.min(MAX_BYTES_IN_FLIGHT).div_ceil(UNIT)).unwrap_or(1);
         let failed = |error: &dyn std::fmt::Display| {
             ApiError::internal(&format!("failed to process a large request: {error}"))
         };
@@ -62,8 +62,8 @@ mod tests {
     async fn heavy_work_runs_on_another_thread_with_limited_concurrency() {
         let heavy = Heavy::default();
         let here = std::thread::current().id();
-        let there = heavy.run(LIGHT + 1, || std::thread::current().id()).await.unwrap();
-        assert_ne!(here, there);
+        let heavy_thread = heavy.run(MAX_LIGHT_BYTES + 1, || std::thread::current().id()).await.unwrap();
+        assert_ne!(here, heavy_thread);
 
         // The first request takes all the capacity, so the second waits until it is done.
         let (hold, held) = std::sync::mpsc::channel::<()>();

@@ -135,7 +135,7 @@ impl ListOptions {
             // Invalid selectors are reported before invalid combinations of options.
             Selection::read(&out.label_selector, &out.field_selector)?;
         }
-        refuse("ListOptions", faults)?;
+        reject_invalid("ListOptions", faults)?;
         if out.resource_version == "0" && out.continue_token.is_empty() {
             // A list at resource version 0 ignores the limit.
             out.limit = 0;
@@ -249,7 +249,7 @@ pub(crate) fn write_options(
         WriteVerb::Update => "UpdateOptions",
         WriteVerb::Patch { .. } => "PatchOptions",
     };
-    refuse(kind, faults)?;
+    reject_invalid(kind, faults)?;
     Ok(WriteOptions {
         manager: manager_name(manager, user_agent),
         field_validation,
@@ -287,6 +287,6 @@ pub(crate) fn propagation_faults(orphan: Option<bool>, policy: Option<&str>, fau
 }
 
 /// Returns a 422 for the request's options if there are any errors.
-pub(crate) fn refuse(kind: &str, faults: FieldErrors) -> Result<(), ApiError> {
+pub(crate) fn reject_invalid(kind: &str, faults: FieldErrors) -> Result<(), ApiError> {
     if faults.is_empty() { Ok(()) } else { Err(ApiError::invalid_options(kind, faults)) }
 }

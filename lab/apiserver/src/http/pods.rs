@@ -95,7 +95,7 @@ pub type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
 /// The component that runs pods and serves their subresources.
 pub trait PodServer: Send + Sync {
     /// Handles a request for an existing pod or Service.
-    fn answer(&self, asked: PodRequest<'_>, request: Request) -> Answering;
+    fn answer(&self, pod_request: PodRequest<'_>, request: Request) -> Answering;
 }
 
 #[cfg(test)]
@@ -116,9 +116,13 @@ mod tests {
     #[case("/api/v1/namespaces/demo/pods/a/log/more", None)]
     #[case("/api/v1/namespaces//pods/a/log", None)]
     fn paths(#[case] path: &str, #[case] expected: Option<PodVerb>) {
-        let asked = PodRequest::of(path);
-        assert_eq!(asked.map(|asked| asked.verb), expected);
-        assert!(asked.is_none_or(|asked| (asked.namespace, asked.name, asked.rest) == ("demo", "a", "")));
+        let pod_request = PodRequest::of(path);
+        assert_eq!(pod_request.map(|pod_request| pod_request.verb), expected);
+        assert!(pod_request.is_none_or(|pod_request| (
+            pod_request.namespace,
+            pod_request.name,
+            pod_request.rest
+        ) == ("demo", "a", "")));
     }
 
     #[rstest]
@@ -132,8 +136,16 @@ mod tests {
     #[case(":80/proxy", None)]
     fn proxied(#[case] rest: &str, #[case] expected: Option<(&str, &str, &str, &str)>) {
         let path = format!("/api/v1/namespaces/demo/services/{rest}");
-        let asked = PodRequest::of(&path);
-        assert_eq!(asked.map(|asked| (asked.scheme, asked.name, asked.port, asked.rest)), expected);
-        assert!(asked.is_none_or(|asked| asked.whose == Whose::Service));
+        let pod_request = PodRequest::of(&path);
+        assert_eq!(
+            pod_request.map(|pod_request| (
+                pod_request.scheme,
+                pod_request.name,
+                pod_request.port,
+                pod_request.rest
+            )),
+            expected
+        );
+        assert!(pod_request.is_none_or(|pod_request| pod_request.whose == Whose::Service));
     }
 }

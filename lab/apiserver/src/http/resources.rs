@@ -38,7 +38,7 @@ use super::delete_options::RawDelete;
 use super::negotiate::{Offer, Rendering, Shape, negotiate};
 use super::params::{ListOptions, Query, WriteVerb, write_options};
 use super::respond::{self, View};
-use super::reviews::{self, Asked};
+use super::reviews::{self, ReviewContext};
 use super::table::Include;
 use super::{path, unserved, warning, watch};
 
@@ -82,7 +82,7 @@ pub fn serve(
     let registry = &shared.api.registry;
     let Some((mut target, watched)) = path::resolve(registry, parts.uri.path()) else {
         let place = path::place(parts.uri.path()).unwrap_or_default();
-        return Err(unserved::refusal(&parts.method, &place));
+        return Err(unserved::unserved_error(&parts.method, &place));
     };
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let storage = registry.custom.storage(target.id);
@@ -301,10 +301,10 @@ impl Request<'_> {
         if let Some(review) = self.info.review {
             return self.respond(&verbs::warned(self.answer(review, value, &options), warnings)?);
         }
-        let made = self
+        let created = self
             .take(None, value)
             .and_then(|object| verbs::create(self.api(), &self.target, object, &options, self.now));
-        self.respond(&verbs::warned(made, warnings)?)
+        self.respond(&verbs::warned(created, warnings)?)
     }
 
     fn evict(&self, bytes: &Bytes, options: &WriteOptions) -> Result<Response<Body>, ApiError> {
@@ -327,16 +327,16 @@ impl Request<'_> {
     fn answer(
         &self,
         review: Review,
-        mut question: Value,
+        mut submitted: Value,
         options: &WriteOptions,
     ) -> Result<WriteOutcome, ApiError> {
-        verbs::match_namespace(&mut question, &self.target.namespace)?;
+        verbs::match_namespace(&mut submitted, &self.target.namespace)?;
         let context = UpdateContext { manager: &options.manager, subresource: None, now: self.now };
-        track_update(self.schema, None, &mut question, &context);
+        track_update(self.schema, None, &mut submitted, &context);
         let holder = Arc::new(Caller::admin());
         let caller = self.parts.extensions.get::<Arc<Caller>>().unwrap_or(&holder);
-        let asked = Asked { caller, token: &self.shared.token, now: self.now };
-        let answer = reviews::answer(review, question, &asked)?;
+        let review_context = ReviewContext { caller, token: &self.shared.token, now: self.now };
+        let answer = reviews::answer(review, submitted, &review_context)?;
         Ok(WriteOutcome { answer: Answer::Value(answer), done: Done::Created, warnings: Vec::new() })
     }
 

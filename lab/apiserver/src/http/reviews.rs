@@ -20,7 +20,7 @@ use super::authorize::{self, Action};
 use super::caller::Caller;
 
 /// The context in which a review is evaluated.
-pub(crate) struct Asked<'a> {
+pub(crate) struct ReviewContext<'a> {
     /// The user who sent the request.
     pub(crate) caller: &'a Caller,
     /// The server's token.
@@ -33,52 +33,58 @@ pub(crate) struct Asked<'a> {
 ///
 /// # Errors
 /// 400 if the review lacks its token or namespace, and 422 if it is invalid.
-pub(crate) fn answer(review: Review, question: Value, asked: &Asked<'_>) -> Result<Value, ApiError> {
+pub(crate) fn answer(
+    review: Review,
+    submitted: Value,
+    review_context: &ReviewContext<'_>,
+) -> Result<Value, ApiError> {
     match review {
-        Review::Token => review_token(question, asked.token),
+        Review::Token => review_token(submitted, review_context.token),
         Review::SelfSubject => {
-            let mut answer = bare(&question);
-            answer["metadata"] = json!({ "creationTimestamp": time_text(asked.now) });
-            answer["status"] = json!({ "userInfo": asked.caller.user_info() });
+            let mut answer = bare(&submitted);
+            answer["metadata"] = json!({ "creationTimestamp": time_text(review_context.now) });
+            answer["status"] = json!({ "userInfo": review_context.caller.user_info() });
             Ok(answer)
         }
         Review::SelfSubjectRules => {
-            if text(&question, "/spec/namespace").is_empty() {
+            if text(&submitted, "/spec/namespace").is_empty() {
                 return Err(ApiError::bad_request("no namespace on request"));
             }
-            let mut answer = bare(&question);
+            let mut answer = bare(&submitted);
             answer["spec"] = json!({});
-            answer["status"] = authorize::rules(asked.caller);
+            answer["status"] = authorize::rules(review_context.caller);
             Ok(answer)
         }
-        Review::SelfSubjectAccess => {
-            review_access(question, |_| asked.caller.clone(), |question| spec_faults(question, false))
-        }
-        Review::SubjectAccess => review_access(question, subject, |question| spec_faults(question, true)),
-        Review::LocalSubjectAccess => review_access(question, subject, |question| {
-            let mut faults = spec_faults(question, true);
-            faults.extend(local_faults(question));
+        Review::SelfSubjectAccess => review_access(
+            submitted,
+            |_| review_context.caller.clone(),
+            |submitted| spec_faults(submitted, false),
+        ),
+        Review::SubjectAccess => review_access(submitted, subject, |submitted| spec_faults(submitted, true)),
+        Review::LocalSubjectAccess => review_access(submitted, subject, |submitted| {
+            let mut faults = spec_faults(submitted, true);
+            faults.extend(local_faults(submitted));
             faults
         }),
     }
 }
 
 /// Returns an object with only `kind` and `apiVersion`, for the reviews where upstream responds with a new object.
-fn bare(question: &Value) -> Value {
-    json!({ "kind": question["kind"], "apiVersion": question["apiVersion"], "metadata": {} })
+fn bare(submitted: &Value) -> Value {
+    json!({ "kind": submitted["kind"], "apiVersion": submitted["apiVersion"], "metadata": {} })
 }
 
 fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn review_token(mut question: Value, known: &Token) -> Result<Value, ApiError> {
-    let token = text(&question, "/spec/token");
+fn review_token(mut submitted: Value, known: &Token) -> Result<Value, ApiError> {
+    let token = text(&submitted, "/spec/token");
     if token.is_empty() {
         return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
     }
-    let audiences = question.pointer("/spec/audiences").cloned();
-    question["status"] = if known.admits(token) {
+    let audiences = submitted.pointer("/spec/audiences").cloned();
+    submitted["status"] = if known.admits(token) {
         let mut status = json!({ "authenticated": true, "user": Caller::admin().user_info() });
         // The token is valid for every audience.
         if let Some(audiences) = audiences.filter(|list| list.as_array().is_some_and(|list| !list.is_empty()))
@@ -89,47 +95,47 @@ fn review_token(mut question: Value, known: &Token) -> Result<Value, ApiError> {
     } else {
         json!({ "user": {}, "error": "invalid bearer token" })
     };
-    Ok(question)
+    Ok(submitted)
 }
 
 fn review_access(
-    mut question: Value,
-    who: impl FnOnce(&Value) -> Caller,
+    mut submitted: Value,
+    subject_of: impl FnOnce(&Value) -> Caller,
     faults: impl FnOnce(&Value) -> FieldErrors,
 ) -> Result<Value, ApiError> {
-    let faults = faults(&question);
+    let faults = faults(&submitted);
     if !faults.is_empty() {
         return Err(status::invalid("authorization.k8s.io", "", "", faults).into());
     }
-    let decision = authorize::decide(&who(&question), &action(&question));
+    let decision = authorize::decide(&subject_of(&submitted), &action(&submitted));
     let mut answer = json!({ "allowed": decision.is_some() });
     if let Some(reason) = decision.as_ref().map(authorize::Grant::reason).filter(|reason| !reason.is_empty())
     {
         answer["reason"] = json!(reason);
     }
-    question["status"] = answer;
-    Ok(question)
+    submitted["status"] = answer;
+    Ok(submitted)
 }
 
 /// Returns the user that an access review is about.
-fn subject(question: &Value) -> Caller {
+fn subject(submitted: &Value) -> Caller {
     let list = |value: Option<&Value>| -> Vec<String> {
         let items = value.and_then(Value::as_array).into_iter().flatten();
         items.filter_map(Value::as_str).map(str::to_owned).collect()
     };
-    let extra = question.pointer("/spec/extra").and_then(Value::as_object);
+    let extra = submitted.pointer("/spec/extra").and_then(Value::as_object);
     Caller {
-        username: text(question, "/spec/user").to_owned(),
-        uid: text(question, "/spec/uid").to_owned(),
-        groups: list(question.pointer("/spec/groups")),
+        username: text(submitted, "/spec/user").to_owned(),
+        uid: text(submitted, "/spec/uid").to_owned(),
+        groups: list(submitted.pointer("/spec/groups")),
         extra: extra.into_iter().flatten().map(|(key, values)| (key.clone(), list(Some(values)))).collect(),
     }
 }
 
 /// Returns the action that an access review is about.
-fn action(question: &Value) -> Action {
-    let part = |field: &str| text(question, &format!("/spec/resourceAttributes/{field}")).to_owned();
-    if given(question, "resourceAttributes").is_some() {
+fn action(submitted: &Value) -> Action {
+    let part = |field: &str| text(submitted, &format!("/spec/resourceAttributes/{field}")).to_owned();
+    if given(submitted, "resourceAttributes").is_some() {
         Action::Resource {
             verb: part("verb"),
             group: part("group"),
@@ -140,20 +146,21 @@ fn action(question: &Value) -> Action {
         }
     } else {
         Action::Path {
-            verb: text(question, "/spec/nonResourceAttributes/verb").to_owned(),
-            path: text(question, "/spec/nonResourceAttributes/path").to_owned(),
+            verb: text(submitted, "/spec/nonResourceAttributes/verb").to_owned(),
+            path: text(submitted, "/spec/nonResourceAttributes/path").to_owned(),
         }
     }
 }
 
-fn given<'a>(question: &'a Value, field: &str) -> Option<&'a Value> {
-    question.get("spec")?.get(field).filter(|value| !value.is_null())
+fn given<'a>(submitted: &'a Value, field: &str) -> Option<&'a Value> {
+    submitted.get("spec")?.get(field).filter(|value| !value.is_null())
 }
 
 /// Validates the fields that all access reviews share. If `named` is set, the review must name a user or a group.
-fn spec_faults(question: &Value, named: bool) -> FieldErrors {
+fn spec_faults(submitted: &Value, named: bool) -> FieldErrors {
     let path = Path::root("spec");
-    let (resource, other) = (given(question, "resourceAttributes"), given(question, "nonResourceAttributes"));
+    let (resource, other) =
+        (given(submitted, "resourceAttributes"), given(submitted, "nonResourceAttributes"));
     let mut faults = FieldErrors::new();
     match (resource, other) {
         (Some(_), Some(other)) => {
@@ -166,8 +173,8 @@ fn spec_faults(question: &Value, named: bool) -> FieldErrors {
         }
         _ => {}
     }
-    let groups = question.pointer("/spec/groups").and_then(Value::as_array);
-    if named && text(question, "/spec/user").is_empty() && groups.is_none_or(Vec::is_empty) {
+    let groups = submitted.pointer("/spec/groups").and_then(Value::as_array);
+    if named && text(submitted, "/spec/user").is_empty() && groups.is_none_or(Vec::is_empty) {
         faults.push(errors::invalid(
             path.child("user"),
             "",
@@ -177,11 +184,11 @@ fn spec_faults(question: &Value, named: bool) -> FieldErrors {
     if let Some(attributes) = resource.and_then(|value| ResourceAttributes::deserialize(value).ok()) {
         faults.extend(selector_faults(&attributes, &path.child("resourceAttributes")));
     }
-    let kept: &[&str] = if question["kind"] == "LocalSubjectAccessReview" { &["namespace"] } else { &[] };
-    let rest = metadata_but(question, kept);
+    let kept: &[&str] = if submitted["kind"] == "LocalSubjectAccessReview" { &["namespace"] } else { &[] };
+    let rest = metadata_except(submitted, kept);
     if !rest.is_empty() {
         let why = if kept.is_empty() { "must be empty" } else { "must be empty except for namespace" };
-        let shown = ObjectMeta::deserialize(&question["metadata"]).map(|metadata| BadValue::json(&metadata));
+        let shown = ObjectMeta::deserialize(&submitted["metadata"]).map(|metadata| BadValue::json(&metadata));
         faults.push(errors::invalid("metadata", shown.unwrap_or(BadValue::Null), why));
     }
     faults
@@ -195,8 +202,8 @@ fn internal_form(value: &Value) -> BadValue {
 }
 
 /// Returns the non-empty metadata fields, except `managedFields` and those in `kept`.
-fn metadata_but(question: &Value, kept: &[&str]) -> Map<String, Value> {
-    let mut rest = question["metadata"].as_object().cloned().unwrap_or_default();
+fn metadata_except(submitted: &Value, kept: &[&str]) -> Map<String, Value> {
+    let mut rest = submitted["metadata"].as_object().cloned().unwrap_or_default();
     rest.retain(|name, value| name != "managedFields" && !kept.contains(&name.as_str()) && !is_empty(value));
     rest
 }
@@ -212,14 +219,14 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// Validates that a LocalSubjectAccessReview is about resources in its own namespace.
-fn local_faults(question: &Value) -> FieldErrors {
+fn local_faults(submitted: &Value) -> FieldErrors {
     let mut faults = FieldErrors::new();
-    let namespace = text(question, "/spec/resourceAttributes/namespace");
-    if given(question, "resourceAttributes").is_some() && namespace != meta(question, "namespace") {
+    let namespace = text(submitted, "/spec/resourceAttributes/namespace");
+    if given(submitted, "resourceAttributes").is_some() && namespace != meta(submitted, "namespace") {
         let why = "must match metadata.namespace";
         faults.push(errors::invalid("spec.resourceAttributes.namespace", namespace, why));
     }
-    if let Some(other) = given(question, "nonResourceAttributes") {
+    if let Some(other) = given(submitted, "nonResourceAttributes") {
         let why = "disallowed on this kind of request";
         faults.push(errors::invalid("spec.nonResourceAttributes", internal_form(other), why));
     }

@@ -16,11 +16,11 @@ use tower::ServiceExt as _;
 
 use crate::registry::error::ApiError;
 
-use super::auth::{Known, Token, authenticate};
+use super::auth::{Identity, Token, authenticate};
 use super::authorize::{Action, authorize};
 use super::caller::Caller;
 use super::documents::{self, Discovery, Health};
-use super::heavy::{Heavy, LIGHT};
+use super::heavy::{Heavy, MAX_LIGHT_BYTES};
 use super::metrics::RequestMetrics;
 use super::negotiate::Rendering;
 use super::params::Query;
@@ -56,7 +56,7 @@ pub struct Beside {
 }
 
 impl Beside {
-    fn takes(&self, path: &str) -> bool {
+    fn serves(&self, path: &str) -> bool {
         path.strip_prefix(self.root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
@@ -90,11 +90,11 @@ pub fn trusting(app: Arc<App>) -> Router {
         .with_state(app)
 }
 
-type Shares = State<Arc<App>>;
+type AppState = State<Arc<App>>;
 
 /// Authenticates and authorizes a request, and marks the response as not cacheable. The additional router does both itself.
-async fn guard(State(app): Shares, mut request: Request, next: axum::middleware::Next) -> Response {
-    if let Some(beside) = app.beside.get().filter(|beside| beside.takes(request.uri().path())) {
+async fn guard(State(app): AppState, mut request: Request, next: axum::middleware::Next) -> Response {
+    if let Some(beside) = app.beside.get().filter(|beside| beside.serves(request.uri().path())) {
         return beside.router.clone().oneshot(request).await.into_response();
     }
     let asked = tracing::enabled!(tracing::Level::TRACE)
@@ -113,18 +113,18 @@ async fn guard(State(app): Shares, mut request: Request, next: axum::middleware:
 /// Authenticates a request, applies impersonation and authorizes it. A caller other than the token's user is stored in the
 /// request's extensions.
 fn admit(token: &Token, request: &mut Request) -> Result<(), ApiError> {
-    let known = authenticate(token, request.headers(), request.uri().path())?;
+    let identity = authenticate(token, request.headers(), request.uri().path())?;
     let wanted = Caller::impersonated(request.headers())?;
-    if known == Known::Holder && wanted.is_none() {
+    if identity == Identity::TokenHolder && wanted.is_none() {
         return Ok(());
     }
-    let asks = if known == Known::Holder { Caller::admin() } else { Caller::anonymous() };
+    let authenticated = if identity == Identity::TokenHolder { Caller::admin() } else { Caller::anonymous() };
     let caller = match wanted {
         Some(wanted) => {
-            authorize(&asks, &Action::impersonate(&wanted.username))?;
+            authorize(&authenticated, &Action::impersonate(&wanted.username))?;
             wanted
         }
-        None => asks,
+        None => authenticated,
     };
     let watches = Query::parse(request.uri().query().unwrap_or_default()).flag("watch").unwrap_or(false);
     authorize(&caller, &Action::of(request.method(), request.uri().path(), watches))?;
@@ -133,37 +133,37 @@ fn admit(token: &Token, request: &mut Request) -> Result<(), ApiError> {
 }
 
 /// Converts a result into a response. Errors use the format that the client requested, if it is supported.
-fn settle(parts: &Parts, result: Result<Response, ApiError>) -> Response {
+fn to_response(parts: &Parts, result: Result<Response, ApiError>) -> Response {
     result.unwrap_or_else(|error| {
         let rendering = documents::rendering(parts).unwrap_or_default();
         errors::respond(&error, rendering)
     })
 }
 
-async fn root(State(app): Shares, request: Request) -> Response {
+async fn root(State(app): AppState, request: Request) -> Response {
     let parts = request.into_parts().0;
     let paths = documents::paths(&app.shared.api.registry);
     let result = documents::rendering(&parts).map(|rendering| respond::document(&paths, rendering));
-    settle(&parts, result)
+    to_response(&parts, result)
 }
 
 async fn version(request: Request) -> Response {
     let parts = request.into_parts().0;
     let result = documents::rendering(&parts);
-    settle(&parts, result.map(|rendering| respond::document(&documents::version(), rendering)))
+    to_response(&parts, result.map(|rendering| respond::document(&documents::version(), rendering)))
 }
 
-async fn health(State(app): Shares, request: Request) -> Response {
+async fn health(State(app): AppState, request: Request) -> Response {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let store = &app.shared.api.store;
-    let known = documents::Known {
+    let details = documents::HealthDetails {
         trouble: store.trouble(),
         ranges: store.read(|view| view.index().services.difference().map(str::to_owned)),
     };
-    documents::health(&app.health, &known, request.uri().path(), &query)
+    documents::health(&app.health, &details, request.uri().path(), &query)
 }
 
-async fn metrics(State(app): Shares) -> Response {
+async fn metrics(State(app): AppState) -> Response {
     match app.metrics.render(&app.shared.api.store) {
         Ok(text) => respond::text(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
         Err(error) => errors::respond(&ApiError::internal(&error.to_string()), Rendering::default()),
@@ -173,43 +173,43 @@ async fn metrics(State(app): Shares) -> Response {
 async fn open_api(request: Request) -> Response {
     let parts = request.into_parts().0;
     if parts.method != Method::GET {
-        return settle(&parts, Err(status::method_not_allowed().into()));
+        return to_response(&parts, Err(status::method_not_allowed().into()));
     }
     documents::open_api(&parts).unwrap_or_else(documents::no_such_page)
 }
 
-async fn core(State(app): Shares, request: Request) -> Response {
+async fn core(State(app): AppState, request: Request) -> Response {
     let parts = request.into_parts().0;
-    settle(&parts, app.discovery.roots(&parts, true))
+    to_response(&parts, app.discovery.roots(&parts, true))
 }
 
-async fn groups(State(app): Shares, request: Request) -> Response {
+async fn groups(State(app): AppState, request: Request) -> Response {
     let parts = request.into_parts().0;
     let api = &app.shared.api;
     // The garbage collector deletes definitions without a request.
     api.registry.load_definitions(&api.store);
     let extended = (!api.registry.custom.served().is_empty()).then(|| Discovery::new(&api.registry, ""));
-    settle(&parts, extended.as_ref().unwrap_or(&app.discovery).roots(&parts, false))
+    to_response(&parts, extended.as_ref().unwrap_or(&app.discovery).roots(&parts, false))
 }
 
 async fn not_allowed(request: Request) -> Response {
     let parts = request.into_parts().0;
-    settle(&parts, Err(status::method_not_allowed().into()))
+    to_response(&parts, Err(status::method_not_allowed().into()))
 }
 
-async fn resource(State(app): Shares, request: Request) -> Response {
+async fn resource(State(app): AppState, request: Request) -> Response {
     let begun = Instant::now();
     let path = request.uri().path().to_owned();
     if let Some(server) = app.pods.get()
         && let Some(asked) = PodRequest::of(&path)
     {
-        return ask_pod(&app, server.as_ref(), asked, request).await;
+        return forward_to_pod(&app, server.as_ref(), asked, request).await;
     }
     let (parts, body) = request.into_parts();
     if parts.method == Method::GET
         && let Some(found) = documents::discover(&app.shared.api.registry, &parts)
     {
-        return settle(&parts, found);
+        return to_response(&parts, found);
     }
     if !documents::is_below_api(&app.shared.api.registry, parts.uri.path()) {
         return documents::no_such_page();
@@ -217,7 +217,7 @@ async fn resource(State(app): Shares, request: Request) -> Response {
     // Read the body before rejecting anything, because a connection with an unread body cannot be reused.
     let body = if parts.method == Method::GET { Ok(Bytes::new()) } else { body::read(body).await };
     let weight = weight::of(&app.shared.api, &parts, body.as_ref().unwrap_or(&Bytes::new()));
-    if weight <= LIGHT {
+    if weight <= MAX_LIGHT_BYTES {
         return serve(&app, &parts, body, begun);
     }
     let done = app.heavy.run(weight, {
@@ -228,17 +228,22 @@ async fn resource(State(app): Shares, request: Request) -> Response {
 }
 
 /// Passes a request to the pod server if the pod or the Service exists.
-async fn ask_pod(app: &App, server: &dyn PodServer, asked: PodRequest<'_>, request: Request) -> Response {
+async fn forward_to_pod(
+    app: &App,
+    server: &dyn PodServer,
+    asked: PodRequest<'_>,
+    request: Request,
+) -> Response {
     let api = &app.shared.api;
     let resource = match asked.whose {
         Whose::Pod => "pods",
         Whose::Service => "services",
     };
-    let there = api
+    let exists = api
         .registry
         .id("", resource)
         .is_some_and(|id| api.store.read(|view| view.get(id, asked.namespace, asked.name).is_some()));
-    if there {
+    if exists {
         return server.answer(asked, request).await;
     }
     errors::respond(&status::not_found("", resource, asked.name).into(), Rendering::default())
@@ -251,7 +256,7 @@ fn serve(app: &App, parts: &Parts, body: Result<Bytes, ApiError>, begun: Instant
     if parts.method != Method::GET && kind.resource == app.shared.api.registry.definitions() {
         app.shared.api.registry.load_definitions(&app.shared.api.store);
     }
-    let mut response = settle(parts, result);
+    let mut response = to_response(parts, result);
     let info = kind.resource.map(|id| app.shared.api.registry.info(id));
     if let Some(text) = info.and_then(|info| info.strategy.deprecation()) {
         warning::prepend(response.headers_mut(), text);

@@ -43,7 +43,7 @@ pub(crate) fn is_known(registry: &Registry, group: &str) -> bool {
 }
 
 /// Returns the error for a request for an unserved resource.
-pub(crate) fn refusal(method: &Method, place: &Place) -> ApiError {
+pub(crate) fn unserved_error(method: &Method, place: &Place) -> ApiError {
     let part = PARTS.iter().find(|(resource, part, _)| {
         place.group.is_empty() && *resource == place.resource && *part == place.subresource
     });

@@ -36,9 +36,9 @@ use super::table;
 /// The interval between bookmarks.
 const BOOKMARK_EVERY: Duration = Duration::from_mins(1);
 /// The minimum duration in seconds of a watch without `timeoutSeconds`. A random duration of up to the same length is added.
-const LEAST_LENGTH: u64 = 1800;
+const MIN_DURATION_SECONDS: u64 = 1800;
 /// The maximum duration of a watch. A client could otherwise request a timeout that overflows the clock.
-const MOST_LENGTH: Duration = Duration::from_hours(24 * 365);
+const MAX_DURATION: Duration = Duration::from_hours(24 * 365);
 /// The number of comparisons of an event with a selector term after which a watch yields to other connections.
 const COMPARED: usize = 4096;
 /// Events are sent in chunks of about this many bytes.
@@ -116,8 +116,8 @@ fn start(options: &ListOptions) -> Result<Start, ApiError> {
 
 fn length(seconds: Option<i64>) -> Duration {
     match seconds.and_then(|seconds| u64::try_from(seconds).ok()).filter(|seconds| *seconds > 0) {
-        Some(seconds) => Duration::from_secs(seconds).min(MOST_LENGTH),
-        None => Duration::from_secs(LEAST_LENGTH + rand::random_range(0..LEAST_LENGTH)),
+        Some(seconds) => Duration::from_secs(seconds).min(MAX_DURATION),
+        None => Duration::from_secs(MIN_DURATION_SECONDS + rand::random_range(0..MIN_DURATION_SECONDS)),
     }
 }
 

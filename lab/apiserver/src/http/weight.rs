@@ -33,19 +33,19 @@ pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
     let query = parts.uri.query().unwrap_or_default();
     // Each object is compared with each selector term, and a term has about 16 bytes.
     let compared = if query.len() > LONG_QUERY { stats.objects * query.len() / 16 } else { 0 };
-    let at_once = parts.method == Method::DELETE || reads_objects(query) || is_sent_whole(parts, query);
+    let in_one_piece = parts.method == Method::DELETE || reads_objects(query) || is_sent_whole(parts, query);
     let passed = match parts.method {
-        Method::GET if goes_back(query) => stats.objects * SORTED,
-        Method::GET => stats.objects * PASSED,
+        Method::GET if may_request_old_revision(query) => stats.objects * SORTED,
+        Method::GET => stats.objects * SCAN_COST,
         _ => 0,
     };
-    body.len() + compared + passed + if at_once { stats.object_bytes } else { 0 }
+    body.len() + compared + passed + if in_one_piece { stats.object_bytes } else { 0 }
 }
 
 /// A query longer than this many bytes may contain an expensive selector.
 const LONG_QUERY: usize = 512;
 /// The cost of scanning one object of a collection, in equivalent bytes.
-const PASSED: usize = 8;
+const SCAN_COST: usize = 8;
 /// The cost per object if an older revision of the collection must be reconstructed.
 const SORTED: usize = 64;
 /// The factor by which a JSON patch may add more bytes to the object than it has itself.
@@ -57,7 +57,7 @@ fn reads_objects(query: &str) -> bool {
 }
 
 /// Whether the query may request an older revision of the collection.
-fn goes_back(query: &str) -> bool {
+fn may_request_old_revision(query: &str) -> bool {
     query.contains("continue=") || query.contains("resourceVersion=")
 }
 
@@ -80,7 +80,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::http::heavy::LIGHT;
+    use crate::http::heavy::MAX_LIGHT_BYTES;
     use crate::registry::testing::lab;
 
     fn weigh(method: &str, path: &str, body: usize) -> usize {
@@ -102,14 +102,14 @@ mod tests {
     #[rstest]
     #[case::a_body("POST", MAPS, 100_000, true)]
     #[case::a_small_body("POST", MAPS, 1000, false)]
-    #[case::a_question("POST", REVIEWS, 100_000, true)]
+    #[case::a_review("POST", REVIEWS, 100_000, true)]
     #[case::options_of_a_delete("DELETE", "/api/v1/namespaces/default/configmaps/c1", 100_000, true)]
     #[case::an_eviction("POST", "/api/v1/namespaces/default/pods/p/eviction", 100_000, true)]
-    #[case::what_is_not_served("POST", "/apis/example.com/v1/things", 100_000, true)]
+    #[case::unserved_resource("POST", "/apis/example.com/v1/things", 100_000, true)]
     #[case::a_list("GET", MAPS, 0, false)]
     #[case::by_name("GET", "/api/v1/namespaces/default/configmaps?fieldSelector=metadata.name=c1", 0, false)]
     #[case::by_another_field("GET", "/api/v1/namespaces/default/configmaps?fieldSelector=a=b", 0, true)]
-    #[case::of_old("GET", "/api/v1/namespaces/default/configmaps?resourceVersion=2&limit=5", 0, true)]
+    #[case::old_revision("GET", "/api/v1/namespaces/default/configmaps?resourceVersion=2&limit=5", 0, true)]
     #[case::all_are_deleted("DELETE", MAPS, 0, true)]
     fn requests_are_classified_as_heavy_or_light(
         #[case] method: &str,
@@ -118,6 +118,6 @@ mod tests {
         #[case] heavy: bool,
     ) {
         let weight = weigh(method, path, body);
-        assert_eq!(weight > LIGHT, heavy, "{weight}");
+        assert_eq!(weight > MAX_LIGHT_BYTES, heavy, "{weight}");
     }
 }

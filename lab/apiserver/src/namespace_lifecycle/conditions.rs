@@ -137,7 +137,7 @@ mod tests {
         list.iter().map(|one| (text(one, "status"), text(one, "reason"), text(one, "message"))).collect()
     }
 
-    fn said(status: &str, reason: &str, message: &str) -> (String, String, String) {
+    fn expected_condition(status: &str, reason: &str, message: &str) -> (String, String, String) {
         (status.to_owned(), reason.to_owned(), message.to_owned())
     }
 
@@ -146,15 +146,23 @@ mod tests {
         assert_eq!(
             shown(&Content::default()),
             [
-                said("False", "ResourcesDiscovered", "All resources successfully discovered"),
-                said("False", "ParsedGroupVersions", "All legacy kube types successfully parsed"),
-                said(
+                expected_condition("False", "ResourcesDiscovered", "All resources successfully discovered"),
+                expected_condition(
+                    "False",
+                    "ParsedGroupVersions",
+                    "All legacy kube types successfully parsed"
+                ),
+                expected_condition(
                     "False",
                     "ContentDeleted",
                     "All content successfully deleted, may be waiting on finalization"
                 ),
-                said("False", "ContentRemoved", "All content successfully removed"),
-                said("False", "ContentHasNoFinalizers", "All content-preserving finalizers finished"),
+                expected_condition("False", "ContentRemoved", "All content successfully removed"),
+                expected_condition(
+                    "False",
+                    "ContentHasNoFinalizers",
+                    "All content-preserving finalizers finished"
+                ),
             ]
         );
     }
@@ -172,13 +180,17 @@ mod tests {
         assert_eq!(
             shown(&content)[2..],
             [
-                said("True", "ContentDeletionFailed", "Failed to delete all resource types, 1 remaining: no"),
-                said(
+                expected_condition(
+                    "True",
+                    "ContentDeletionFailed",
+                    "Failed to delete all resource types, 1 remaining: no"
+                ),
+                expected_condition(
                     "True",
                     "SomeResourcesRemain",
                     "Some resources are remaining: deployments.apps has 2 resource instances, services. has 1 resource instances"
                 ),
-                said(
+                expected_condition(
                     "True",
                     "SomeFinalizersRemain",
                     "Some content in the namespace has finalizers remaining: a.example.com/b in 1 resource instances, \

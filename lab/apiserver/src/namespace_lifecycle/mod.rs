@@ -25,7 +25,7 @@ use crate::store::{ListWatch, ResourceId, View};
 /// The finalizer in a namespace's spec that this controller removes.
 const FINALIZER: &str = "kubernetes";
 /// The delay before a namespace that is not yet empty is checked again.
-const AGAIN: Duration = Duration::from_millis(500);
+const RECHECK_DELAY: Duration = Duration::from_millis(500);
 /// The field manager of its writes.
 const MANAGER: &str = "kube-controller-manager";
 
@@ -42,7 +42,7 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
         tokio::select! {
             () = closing.cancelled() => return,
             _ = namespaces.next() => {}
-            () = tokio::time::sleep(AGAIN), if left => {}
+            () = tokio::time::sleep(RECHECK_DELAY), if left => {}
         }
     }
 }
@@ -76,8 +76,8 @@ fn empty(api: &Api, id: ResourceId, name: &str) -> bool {
         }
     }
     let done = content.remaining.is_empty() && content.failures.is_empty();
-    let said = report(api, id, name, &content);
-    let result = if done { said.and_then(|()| finalize(api, id, name)) } else { said };
+    let reported = report(api, id, name, &content);
+    let result = if done { reported.and_then(|()| finalize(api, id, name)) } else { reported };
     match result {
         Err(error) if error.code() != 404 => {
             tracing::warn!(namespace = name, %error, "failed to finalize a namespace");

@@ -56,10 +56,10 @@ impl Scope {
 /// The allocation metrics.
 pub(crate) struct Attempts {
     addresses: Family<OfAddress, Counter>,
-    addresses_refused: Family<OfAddress, Counter>,
+    address_failures: Family<OfAddress, Counter>,
     durations: Family<OfRange, Histogram>,
     ports: Family<OfPort, Counter>,
-    ports_refused: Family<OfPort, Counter>,
+    port_failures: Family<OfPort, Counter>,
 }
 
 impl fmt::Debug for Attempts {
@@ -72,29 +72,29 @@ impl Default for Attempts {
     fn default() -> Self {
         Self {
             addresses: Family::default(),
-            addresses_refused: Family::default(),
+            address_failures: Family::default(),
             durations: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
             ports: Family::default(),
-            ports_refused: Family::default(),
+            port_failures: Family::default(),
         }
     }
 }
 
 /// The values that a Service requests explicitly, before any are allocated.
 #[derive(Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct ExplicitValues {
     addresses: Vec<IpAddr>,
     ports: Vec<i32>,
 }
 
-impl Asked {
+impl ExplicitValues {
     /// Returns the values that `new` requests and `old` does not have.
     pub(crate) fn of(new: &Service, old: Option<&Service>) -> Self {
         let had = old.map(Self::all).unwrap_or_default();
-        let mut asked = Self::all(new);
-        asked.addresses.retain(|address| !had.addresses.contains(address));
-        asked.ports.retain(|port| !had.ports.contains(port));
-        asked
+        let mut explicit = Self::all(new);
+        explicit.addresses.retain(|address| !had.addresses.contains(address));
+        explicit.ports.retain(|port| !had.ports.contains(port));
+        explicit
     }
 
     fn all(service: &Service) -> Self {
@@ -109,35 +109,35 @@ impl Asked {
 
 /// Wraps a source and records which kind of value it failed to choose.
 #[derive(Debug)]
-pub(crate) struct Watched<S> {
+pub(crate) struct TrackingSource<S> {
     source: S,
-    lacked: Option<Lacked>,
+    exhausted: Option<Exhausted>,
 }
 
 /// The kind of value that a source failed to choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lacked {
+pub(crate) enum Exhausted {
     /// An address of this family.
     Address(IpFamily),
     /// A node port.
     Port,
 }
 
-impl<S> Watched<S> {
+impl<S> TrackingSource<S> {
     pub(crate) fn new(source: S) -> Self {
-        Self { source, lacked: None }
+        Self { source, exhausted: None }
     }
 
     /// Returns the kind of value of the last choice, if that choice failed.
-    pub(crate) fn lacked(&self) -> Option<Lacked> {
-        self.lacked
+    pub(crate) fn exhausted(&self) -> Option<Exhausted> {
+        self.exhausted
     }
 }
 
-impl<S: Source> Source for Watched<S> {
+impl<S: Source> Source for TrackingSource<S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: IpFamily) -> Result<IpAddr, AddressError> {
         let chosen = self.source.choose_address(ledger, family);
-        self.lacked = chosen.is_err().then_some(Lacked::Address(family));
+        self.exhausted = chosen.is_err().then_some(Exhausted::Address(family));
         chosen
     }
 
@@ -152,7 +152,7 @@ impl<S: Source> Source for Watched<S> {
         except: &[u16],
     ) -> Result<u16, PortError> {
         let chosen = self.source.choose_port_for(port, ledger, except);
-        self.lacked = chosen.is_err().then_some(Lacked::Port);
+        self.exhausted = chosen.is_err().then_some(Exhausted::Port);
         chosen
     }
 
@@ -177,10 +177,16 @@ fn range_of(ledger: &Ledger, address: IpAddr) -> Option<ServicePrefix> {
 
 impl Attempts {
     /// Counts the allocations of a successful plan. `took` is the time that planning took.
-    pub(crate) fn given(&self, ledger: &Ledger, asked: &Asked, plan: &Plan, took: Duration) {
+    pub(crate) fn count_success(
+        &self,
+        ledger: &Ledger,
+        explicit: &ExplicitValues,
+        plan: &Plan,
+        took: Duration,
+    ) {
         for address in &plan.take_addresses {
             let Some(range) = range_of(ledger, *address) else { continue };
-            let scope = if asked.addresses.contains(address) { Scope::Static } else { Scope::Dynamic };
+            let scope = if explicit.addresses.contains(address) { Scope::Static } else { Scope::Dynamic };
             let cidr = range.to_string();
             self.durations.get_or_create(&OfRange { cidr: cidr.clone() }).observe(took.as_secs_f64());
             self.addresses.get_or_create(&OfAddress { cidr, scope: scope.name() }).inc();
@@ -190,35 +196,41 @@ impl Attempts {
             if ledger.ports.holders(claim.port).iter().any(|holder| holder.owner == plan.service) {
                 continue;
             }
-            let named = asked.ports.contains(&i32::from(claim.port));
+            let named = explicit.ports.contains(&i32::from(claim.port));
             let scope = if named { Scope::Static } else { Scope::Dynamic };
             self.ports.get_or_create(&OfPort { scope: scope.name() }).inc();
         }
     }
 
-    /// Counts a failed allocation. `lacked` is the kind of value that could not be chosen. Other validation errors are not counted.
-    pub(crate) fn refused(&self, ledger: &Ledger, asked: &Asked, lacked: Option<Lacked>) {
+    /// Counts a failed allocation. `exhausted` is the kind of value that could not be chosen. Other validation errors are not counted.
+    pub(crate) fn count_failure(
+        &self,
+        ledger: &Ledger,
+        explicit: &ExplicitValues,
+        exhausted: Option<Exhausted>,
+    ) {
         let address = |range: &ServicePrefix, scope: Scope| {
             let labels = OfAddress { cidr: range.to_string(), scope: scope.name() };
-            self.addresses_refused.get_or_create(&labels).inc();
+            self.address_failures.get_or_create(&labels).inc();
         };
         let port = |scope: Scope| {
-            self.ports_refused.get_or_create(&OfPort { scope: scope.name() }).inc();
+            self.port_failures.get_or_create(&OfPort { scope: scope.name() }).inc();
         };
-        match lacked {
-            Some(Lacked::Address(family)) => {
+        match exhausted {
+            Some(Exhausted::Address(family)) => {
                 let ready = ledger.addresses.usage().filter(|range| range.ready);
                 let own = ready.filter(|range| range.prefix.family() == family);
                 own.for_each(|range| address(&range.prefix, Scope::Dynamic));
             }
-            Some(Lacked::Port) => port(Scope::Dynamic),
+            Some(Exhausted::Port) => port(Scope::Dynamic),
             None => {
-                let taken = asked.addresses.iter().find(|address| ledger.addresses.check(**address).is_err());
+                let taken =
+                    explicit.addresses.iter().find(|address| ledger.addresses.check(**address).is_err());
                 if let Some(taken) = taken {
                     if let Some(range) = range_of(ledger, *taken) {
                         address(&range, Scope::Static);
                     }
-                } else if asked.ports.iter().any(|port| !is_free(ledger, *port)) {
+                } else if explicit.ports.iter().any(|port| !is_free(ledger, *port)) {
                     port(Scope::Static);
                 }
             }
@@ -235,7 +247,7 @@ impl Attempts {
         metrics.register(
             "kube_apiserver_clusterip_allocator_allocation_errors",
             "Number of errors trying to allocate Cluster IPs",
-            self.addresses_refused.clone(),
+            self.address_failures.clone(),
         );
         metrics.register(
             "kube_apiserver_clusterip_allocator_allocation_duration_seconds",
@@ -250,7 +262,7 @@ impl Attempts {
         metrics.register(
             "kube_apiserver_nodeport_allocator_allocation_errors",
             "Number of errors trying to allocate NodePort",
-            self.ports_refused.clone(),
+            self.port_failures.clone(),
         );
     }
 }

@@ -137,7 +137,7 @@ impl ServiceIndex {
 
     /// Whether the allocation controller is in charge of an IPAddress or NodePort object, and so will delete it.
     pub(crate) fn is_left_to_controller(&self, object: &Value) -> bool {
-        self.allocation == Allocation::Reconcile && is_of_controller(object)
+        self.allocation == Allocation::Reconcile && is_controller_managed(object)
     }
 
     /// Whether an IPAddress or NodePort object makes its value unavailable to requests.
@@ -245,7 +245,7 @@ impl ServiceIndex {
 }
 
 /// Whether the allocation controller has created or reclaimed an IPAddress or NodePort object.
-pub(crate) fn is_of_controller(object: &Value) -> bool {
+pub(crate) fn is_controller_managed(object: &Value) -> bool {
     !object["metadata"]["annotations"][SERVICE_UID].is_null()
 }
 
@@ -270,8 +270,9 @@ fn is_default_range(change: &ObjectChange<'_>) -> bool {
 
 fn difference(range: &Value) -> Option<String> {
     let conditions = range.pointer("/status/conditions")?.as_array()?;
-    let told = conditions.iter().find(|told| told["type"] == CONSISTENT && told["status"] == "False")?;
-    told["message"].as_str().map(str::to_owned)
+    let inconsistent =
+        conditions.iter().find(|entry| entry["type"] == CONSISTENT && entry["status"] == "False")?;
+    inconsistent["message"].as_str().map(str::to_owned)
 }
 
 /// The fields of a Service that determine its addresses.

@@ -47,14 +47,14 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
             update = follower.next() => match update {
                 Update::Listed(()) => {}
                 Update::Events(events) => {
-                    let seen = events.iter().map(|event| Call::of(&api.store, services, event)).max();
-                    match seen.unwrap_or(Call::None) {
-                        Call::None => continue,
-                        Call::Later => {
+                    let seen = events.iter().map(|event| Trigger::of(&api.store, services, event)).max();
+                    match seen.unwrap_or(Trigger::None) {
+                        Trigger::None => continue,
+                        Trigger::Later => {
                             leak.get_or_insert_with(|| Instant::now() + GRACE);
                             continue;
                         }
-                        Call::Now => {}
+                        Trigger::Now => {}
                     }
                 }
             },
@@ -77,7 +77,7 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
 
 /// Whether and when an IPAddress event triggers a repair pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Call {
+enum Trigger {
     None,
     /// An IPAddress with the allocator's label names a Service that does not have the address.
     Later,
@@ -85,20 +85,20 @@ enum Call {
     Now,
 }
 
-impl Call {
+impl Trigger {
     fn of(store: &Store<LabIndex>, services: ResourceId, event: &Event) -> Self {
         let Some(holding) = holding(&event.object.name, &parse(&event.object)) else { return Self::None };
         let Some(parent) = holding.parent else { return Self::None };
         let address = Value::from(&*event.object.name).to_string();
-        let (is_there, has_it) = store.read(|view| {
+        let (exists, has_it) = store.read(|view| {
             let service = view.get(services, parent.namespace(), parent.name());
             let names = |service: &Stored| {
                 service.body.windows(address.len()).any(|window| window == address.as_bytes())
             };
-            let is_there = view.get(event.object.resource, "", &event.object.name).is_some();
-            (is_there, service.is_some_and(|service| names(service)))
+            let exists = view.get(event.object.resource, "", &event.object.name).is_some();
+            (exists, service.is_some_and(|service| names(service)))
         });
-        match (is_there, has_it) {
+        match (exists, has_it) {
             (false, true) if event.ty == EventType::Deleted => Self::Now,
             (true, false) if holding.managed => Self::Later,
             _ => Self::None,
@@ -128,7 +128,7 @@ pub fn apply(
             Objects { services: all("", "services"), addresses: all(ipaddress::GROUP, ipaddress::RESOURCE) };
         (objects, Limits::of(&view.index().services.live.ledger))
     });
-    if stored.look(&limits).is_empty() {
+    if stored.audit_objects(&limits).is_empty() {
         return Ok(Vec::new());
     }
     store.write(|tx| {
@@ -137,11 +137,11 @@ pub fn apply(
         };
         let stored =
             Objects { services: all("", "services"), addresses: all(ipaddress::GROUP, ipaddress::RESOURCE) };
-        let findings = stored.look(&Limits::of(&tx.index().services.live.ledger));
+        let findings = stored.audit_objects(&Limits::of(&tx.index().services.live.ledger));
         for finding in &findings {
             repair(tx, registry, finding, now)?;
             if let Some(service) = finding.service() {
-                tell(tx, registry, service, (finding.reason(), &finding.repair_message()), now)?;
+                emit_events(tx, registry, service, (finding.reason(), &finding.repair_message()), now)?;
             }
         }
         Ok(findings)
@@ -156,7 +156,7 @@ struct Objects {
 
 impl Objects {
     /// Reduces each parsed object to the compared fields and drops it, so that tens of thousands are never in memory together.
-    fn look(&self, limits: &Limits) -> Vec<Finding> {
+    fn audit_objects(&self, limits: &Limits) -> Vec<Finding> {
         let claim = |stored: &Arc<Stored>| Some(Claim::of(&serde_json::from_slice(&stored.body).ok()?));
         let claims: Vec<Claim> = self.services.iter().filter_map(claim).collect();
         let holdings: Vec<AddressRecord> =
@@ -170,7 +170,7 @@ fn holding(name: &str, object: &Value) -> Option<AddressRecord> {
     let parent = |field: &str| {
         object.pointer(&format!("/spec/parentRef/{field}")).and_then(Value::as_str).unwrap_or_default()
     };
-    let of_a_service = ipaddress::is_of_a_service(object);
+    let of_a_service = ipaddress::has_service_parent(object);
     Some(AddressRecord {
         address: name.parse().ok()?,
         parent: of_a_service.then(|| ServiceKey::new(parent("namespace"), parent("name"))),
@@ -211,7 +211,7 @@ fn repair(tx: &mut Tx<'_>, registry: &Registry, finding: &Finding, now: Timestam
 }
 
 /// Emits one Event for each Service and reason. A repeated finding increments its count.
-fn tell(
+fn emit_events(
     tx: &mut Tx<'_>,
     registry: &Registry,
     service: &ServiceKey,
@@ -317,24 +317,28 @@ mod tests {
         let lab = lab(&["10.96.0.0/12"]);
         let id = |group: &str, resource: &str| lab.registry.id(group, resource).unwrap();
         let mut watch = lab.store.read_and_watch(id(ADDRESSES.0, ADDRESSES.1), |_| ()).1;
-        let mut calls = || -> Vec<Call> {
+        let mut triggers = || -> Vec<Trigger> {
             let events = watch.poll().unwrap();
-            events.iter().map(|event| Call::of(&lab.store, id("", "services"), event)).collect()
+            events.iter().map(|event| Trigger::of(&lab.store, id("", "services"), event)).collect()
         };
         let spec = json!({"ports": [{"port": 80}], "clusterIP": "10.96.0.60"});
         create(&lab, "a", &spec);
         lab.delete(("", "services", "default", "a"));
-        assert_eq!(calls(), [Call::None; 2], "both at once come and go");
+        assert_eq!(
+            triggers(),
+            [Trigger::None; 2],
+            "creating or deleting both in one transaction triggers no repair"
+        );
         create(&lab, "a", &spec);
         lab.remove_unchecked(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60");
-        assert_eq!(calls(), [Call::None, Call::Now]);
+        assert_eq!(triggers(), [Trigger::None, Trigger::Now]);
         let parent = json!({"resource": "services", "namespace": "default", "name": "a"});
         let managed = json!({"ipaddress.kubernetes.io/managed-by": ipaddress::MANAGER});
         for (name, labels) in [("10.96.0.70", &managed), ("10.96.0.71", &json!({}))] {
             let object = json!({"metadata": {"name": name, "labels": labels}, "spec": {"parentRef": parent}});
             lab.create(ADDRESSES.0, ADDRESSES.1, object).unwrap();
         }
-        assert_eq!(calls(), [Call::Later, Call::None]);
+        assert_eq!(triggers(), [Trigger::Later, Trigger::None]);
     }
 
     #[test]

@@ -25,10 +25,10 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 #[case("/apis/example.com/v1/things", 404)]
 #[tokio::test]
 async fn paths(#[case] path: &str, #[case] code: u16) {
-    let answer = client().get(path).await;
-    assert_eq!(answer.code.as_u16(), code, "{}", answer.text);
+    let response = client().get(path).await;
+    assert_eq!(response.code.as_u16(), code, "{}", response.text);
     if code == 404 {
-        assert_eq!(answer.text, "404 page not found\n");
+        assert_eq!(response.text, "404 page not found\n");
     }
 }
 
@@ -93,8 +93,8 @@ async fn errors_name_the_unserved_resource(
     #[case] reason: &str,
     #[case] message: &str,
 ) {
-    let refused = client().request(method, path, "", "").await.expect(code);
-    assert_eq!((&refused["reason"], &refused["message"]), (&json!(reason), &json!(message)));
+    let rejected = client().request(method, path, "", "").await.expect(code);
+    assert_eq!((&rejected["reason"], &rejected["message"]), (&json!(reason), &json!(message)));
 }
 
 async fn make_pod(client: &Client, name: &str) -> Value {
@@ -109,8 +109,8 @@ async fn evictions() {
     let client = client();
     let pod = make_pod(&client, "web").await;
     let path = format!("{PODS}/web/eviction");
-    let refused = client.post(&path, &json!({"metadata": {"name": "other"}})).await.expect(400);
-    assert_eq!(refused["message"], json!("name in URL does not match name in Eviction object"));
+    let rejected = client.post(&path, &json!({"metadata": {"name": "other"}})).await.expect(400);
+    assert_eq!(rejected["message"], json!("name in URL does not match name in Eviction object"));
     let missing = client.post(&format!("{PODS}/none/eviction"), &json!({"metadata": {"name": "none"}})).await;
     assert_eq!(missing.expect(404)["message"], json!("pods \"none\" not found"));
     let before = client.revision();
@@ -147,11 +147,11 @@ async fn pod_subresources_update_only_their_own_fields() {
     let debugged = client.request("PATCH", &path, strategic, &debugger.to_string()).await.expect(200);
     assert_eq!(debugged["spec"]["ephemeralContainers"][0]["name"], json!("debugger"));
     assert_eq!(debugged["spec"]["hostname"], json!(null));
-    let asked = json!({"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "1"}}}]}});
+    let requested = json!({"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "1"}}}]}});
     let path = format!("{PODS}/p/resize");
-    let refused = client.request("PATCH", &path, strategic, &asked.to_string()).await.expect(422);
+    let rejected = client.request("PATCH", &path, strategic, &requested.to_string()).await.expect(422);
     assert!(
-        refused["message"]
+        rejected["message"]
             .as_str()
             .unwrap()
             .ends_with("Pod QOS Class may not change as a result of resizing")
@@ -167,12 +167,15 @@ async fn secrets_as_helm_writes_them() {
         "metadata": {"name": "sh.helm.release.v1.shop.v1", "labels": labels},
         "type": "helm.sh/release.v1", "data": {"release": "SDRzSUFB"},
     });
-    let made = client.post(SECRETS, &release).await.expect(201);
-    assert_eq!((&made["type"], &made["data"]["release"]), (&json!("helm.sh/release.v1"), &json!("SDRzSUFB")));
+    let created = client.post(SECRETS, &release).await.expect(201);
+    assert_eq!(
+        (&created["type"], &created["data"]["release"]),
+        (&json!("helm.sh/release.v1"), &json!("SDRzSUFB"))
+    );
     let found = client.get(&format!("{SECRETS}?labelSelector=name%3Dshop%2Cowner%3Dhelm")).await.expect(200);
     assert_eq!(found["items"].as_array().unwrap().len(), 1);
     let path = format!("{SECRETS}/sh.helm.release.v1.shop.v1");
-    let mut next = made.clone();
+    let mut next = created.clone();
     next["metadata"]["labels"]["status"] = json!("superseded");
     assert_eq!(
         client.put(&path, &next).await.expect(200)["metadata"]["labels"]["status"],
@@ -193,11 +196,12 @@ async fn secrets_as_helm_writes_them() {
 async fn secret_values_are_stored_as_base64() {
     let client = client();
     let body = json!({"metadata": {"name": "s"}, "data": {"a": "eA=="}, "stringData": {"a": "y", "b": "z"}});
-    let made = client.post(SECRETS, &body).await.expect(201);
-    assert_eq!((&made["type"], &made["data"]), (&json!("Opaque"), &json!({"a": "eQ==", "b": "eg=="})));
-    assert!(made.get("stringData").is_none(), "{made}");
-    let refused = client.post(SECRETS, &json!({"metadata": {"name": "t"}, "data": {"a": "no base64"}})).await;
-    assert_eq!(refused.code, 400, "{}", refused.text);
+    let created = client.post(SECRETS, &body).await.expect(201);
+    assert_eq!((&created["type"], &created["data"]), (&json!("Opaque"), &json!({"a": "eQ==", "b": "eg=="})));
+    assert!(created.get("stringData").is_none(), "{created}");
+    let rejected =
+        client.post(SECRETS, &json!({"metadata": {"name": "t"}, "data": {"a": "no base64"}})).await;
+    assert_eq!(rejected.code, 400, "{}", rejected.text);
     let changed = client.merge(&format!("{SECRETS}/s"), &json!({"stringData": {"b": "w"}})).await.expect(200);
     assert_eq!(changed["data"], json!({"a": "eQ==", "b": "dw=="}));
     client.merge(&format!("{SECRETS}/s"), &json!({"immutable": true})).await.expect(200);

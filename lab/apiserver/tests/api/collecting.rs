@@ -19,7 +19,7 @@ fn owned(name: &str, owner: &Value, blocks: bool) -> Value {
 }
 
 /// Waits until the watch reports that the object was deleted.
-async fn gone(watch: &mut Watch, name: &str) {
+async fn wait_for_deletion(watch: &mut Watch, name: &str) {
     let seen = async {
         while let Some(event) = watch.next().await {
             if event["type"] == "DELETED" && event["object"]["metadata"]["name"] == name {
@@ -54,8 +54,8 @@ async fn dependents_are_deleted_after_their_owner() {
     let child = client.post(CONFIG_MAPS, &owned("child", &owner, false)).await.expect(201);
     client.post(CONFIG_MAPS, &owned("grandchild", &child, false)).await.expect(201);
     client.delete(&path(CONFIG_MAPS, "owner")).await.expect(200);
-    gone(&mut watch, "child").await;
-    gone(&mut watch, "grandchild").await;
+    wait_for_deletion(&mut watch, "child").await;
+    wait_for_deletion(&mut watch, "grandchild").await;
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_dependent_of_a_missing_owner_is_deleted() {
     let mut watch = client.open_watch(&format!("{CONFIG_MAPS}?watch=1")).await;
     let ghost = json!({"metadata": {"name": "ghost", "uid": "11111111-2222-3333-4444-555555555555"}});
     client.post(CONFIG_MAPS, &owned("child", &ghost, false)).await.expect(201);
-    gone(&mut watch, "child").await;
+    wait_for_deletion(&mut watch, "child").await;
 }
 
 #[tokio::test]
@@ -90,8 +90,8 @@ async fn a_foreground_deletion_waits_for_its_dependents() {
     tokio::time::timeout(Duration::from_secs(20), marked).await.unwrap();
     client.get(&path(CONFIG_MAPS, "owner")).await.expect(200);
     client.merge(&path(CONFIG_MAPS, "child"), &json!({"metadata": {"finalizers": null}})).await.expect(200);
-    gone(&mut watch, "child").await;
-    gone(&mut watch, "owner").await;
+    wait_for_deletion(&mut watch, "child").await;
+    wait_for_deletion(&mut watch, "owner").await;
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn orphans_lose_their_owner_and_stay() {
     let owner = client.post(CONFIG_MAPS, &config_map("owner")).await.expect(201);
     client.post(CONFIG_MAPS, &owned("child", &owner, true)).await.expect(201);
     client.delete(&format!("{}?propagationPolicy=Orphan", path(CONFIG_MAPS, "owner"))).await.expect(200);
-    gone(&mut watch, "owner").await;
+    wait_for_deletion(&mut watch, "owner").await;
     let child = client.get(&path(CONFIG_MAPS, "child")).await.expect(200);
     assert_eq!(child["metadata"].get("ownerReferences"), None);
 }
@@ -125,7 +125,7 @@ async fn a_namespace_is_deleted_once_it_is_empty(#[case] held: bool) {
     client.post("/api/v1/namespaces/shop/services", &service("a")).await.expect(201);
     client.delete("/api/v1/namespaces/shop").await.expect(200);
     if held {
-        let told = async {
+        let deletion = async {
             loop {
                 let event = watch.next().await.unwrap();
                 let text = event.to_string();
@@ -134,10 +134,10 @@ async fn a_namespace_is_deleted_once_it_is_empty(#[case] held: bool) {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), told).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(20), deletion).await.unwrap();
         let free = json!({"metadata": {"finalizers": null}});
         client.merge("/api/v1/namespaces/shop/configmaps/a", &free).await.expect(200);
     }
-    gone(&mut watch, "shop").await;
+    wait_for_deletion(&mut watch, "shop").await;
     client.get("/api/v1/namespaces/shop/services/a").await.expect(404);
 }

@@ -121,10 +121,10 @@ async fn orphan_dependents_false_returns_202_while_the_object_exists() {
 async fn an_unknown_policy_is_rejected_with_the_supported_values() {
     let client = client();
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    let refused =
+    let rejected =
         client.delete(&format!("{}?propagationPolicy=Now", path(CONFIG_MAPS, "a"))).await.expect(422);
     assert_eq!(
-        refused["details"]["causes"][0]["message"],
+        rejected["details"]["causes"][0]["message"],
         "Unsupported value: \"Now\": supported values: \"Foreground\", \"Background\", \"Orphan\", \"nil\""
     );
 }
@@ -148,8 +148,8 @@ async fn a_terminating_namespace_rejects_new_objects() {
     client.post("/api/v1/namespaces", &namespace).await.expect(201);
     let marked = client.delete("/api/v1/namespaces/shop").await.expect(200);
     assert_eq!(marked["status"]["phase"], "Terminating");
-    let refused = client.post("/api/v1/namespaces/shop/configmaps", &config_map("a")).await.expect(403);
-    assert_eq!(refused["details"]["causes"][0]["reason"], "NamespaceTerminating");
+    let rejected = client.post("/api/v1/namespaces/shop/configmaps", &config_map("a")).await.expect(403);
+    assert_eq!(rejected["details"]["causes"][0]["reason"], "NamespaceTerminating");
     let mut finalized = marked.clone();
     finalized["spec"]["finalizers"] = json!([]);
     client.put("/api/v1/namespaces/shop/finalize", &finalized).await.expect(200);

@@ -40,7 +40,7 @@ async fn all_pages_are_read_at_the_revision_of_the_first() {
 async fn a_full_page_has_a_continue_token_if_any_object_follows(
     #[case] query: &str,
     #[case] expected: &[&str],
-    #[case] goes_on: bool,
+    #[case] continues: bool,
 ) {
     let client = with_maps(&["a", "b", "c", "d"]).await;
     for name in ["b", "c"] {
@@ -53,10 +53,10 @@ async fn a_full_page_has_a_continue_token_if_any_object_follows(
     let page = client.get(&format!("{CONFIG_MAPS}?{query}")).await.expect(200);
     assert_eq!(names(&page), expected);
     let Some(token) = page["metadata"]["continue"].as_str() else {
-        assert!(!goes_on);
+        assert!(!continues);
         return;
     };
-    assert!(goes_on);
+    assert!(continues);
     assert_eq!(page["metadata"]["remainingItemCount"], json!(null));
     let rest = client.get(&format!("{CONFIG_MAPS}?{query}&continue={token}")).await.expect(200);
     assert_eq!((names(&rest), &rest["metadata"]["continue"]), (vec![], &json!(null)));
@@ -127,9 +127,9 @@ async fn responses_have_the_requested_format() {
         let list = client.get_as(&format!("{CONFIG_MAPS}?includeObject={include}"), table).await.expect(200);
         assert_eq!(list["rows"][0]["object"].get("kind").cloned().unwrap_or_default(), object);
     }
-    let refused = client.get_as(&format!("{CONFIG_MAPS}?includeObject=All"), table).await.expect(400);
+    let rejected = client.get_as(&format!("{CONFIG_MAPS}?includeObject=All"), table).await.expect(400);
     assert_eq!(
-        refused["message"],
+        rejected["message"],
         "Unable to convert to Table as requested: includeObject: Invalid value: \"All\": must be 'Metadata', 'Object', 'None', or empty"
     );
     client.get(&format!("{CONFIG_MAPS}?includeObject=All")).await.expect(200);
@@ -138,9 +138,9 @@ async fn responses_have_the_requested_format() {
     assert_eq!(list["apiVersion"], "meta.k8s.io/v1beta1");
     assert_eq!(list["rows"][0]["object"]["apiVersion"], "meta.k8s.io/v1beta1");
     let metadata = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
-    let refused = client.get_as(CONFIG_MAPS, metadata).await.expect(406);
+    let rejected = client.get_as(CONFIG_MAPS, metadata).await.expect(406);
     assert_eq!(
-        refused["message"],
+        rejected["message"],
         "you requested PartialObjectMetadata, but the requested object is a list (*core.ConfigMapList)"
     );
     client.get_as(&path(CONFIG_MAPS, "a"), metadata).await.expect(200);
@@ -188,9 +188,9 @@ async fn invalid_and_conflicting_options_are_rejected() {
 #[tokio::test]
 async fn a_malformed_continue_token_is_rejected(#[case] token: &str, #[case] why: &str) {
     for more in ["", "&resourceVersion=5"] {
-        let refused =
+        let rejected =
             client().get(&format!("{CONFIG_MAPS}?limit=1&continue={token}{more}")).await.expect(400);
-        assert_eq!(refused["message"], format!("invalid continue token: {why}"));
+        assert_eq!(rejected["message"], format!("invalid continue token: {why}"));
     }
 }
 
@@ -204,8 +204,8 @@ async fn a_malformed_continue_token_is_rejected(#[case] token: &str, #[case] why
 #[case("fieldSelector=%3D", 200)]
 #[tokio::test]
 async fn options_are_validated_in_order(#[case] query: &str, #[case] code: u16) {
-    let answer = client().get(&format!("{CONFIG_MAPS}?{query}")).await;
-    assert_eq!(answer.code.as_u16(), code, "{}", answer.text);
+    let response = client().get(&format!("{CONFIG_MAPS}?{query}")).await;
+    assert_eq!(response.code.as_u16(), code, "{}", response.text);
 }
 
 #[rstest]

@@ -19,7 +19,7 @@ fn list_services() -> Value {
 }
 
 /// Sends a request with the token and the given impersonation headers.
-async fn ask(
+async fn send_as(
     client: &Client,
     method: &str,
     path: &str,
@@ -32,26 +32,26 @@ async fn ask(
         request = request.header(*name, *value);
     }
     let text = if body.is_null() { String::new() } else { body.to_string() };
-    let answer = client.send(request.body(Body::from(text)).unwrap()).await;
-    (answer.code.as_u16(), answer.json())
+    let response = client.send(request.body(Body::from(text)).unwrap()).await;
+    (response.code.as_u16(), response.json())
 }
 
 /// Client libraries send neither `kind` nor `apiVersion`, so the server takes both from the path.
 #[tokio::test]
 async fn a_review_needs_no_kind() {
     let client = client();
-    let answer =
+    let response =
         client.post(ACCESS, &json!({"spec": {"resourceAttributes": list_services()}})).await.expect(201);
-    assert_eq!(answer["kind"], json!("SelfSubjectAccessReview"));
-    assert_eq!(answer["apiVersion"], json!("authorization.k8s.io/v1"));
-    assert_eq!(answer["status"], json!({"allowed": true}));
-    assert_eq!(answer["metadata"]["managedFields"][0]["manager"], json!("test"));
-    let answer = client.post(WHOAMI, &json!({})).await.expect(201);
+    assert_eq!(response["kind"], json!("SelfSubjectAccessReview"));
+    assert_eq!(response["apiVersion"], json!("authorization.k8s.io/v1"));
+    assert_eq!(response["status"], json!({"allowed": true}));
+    assert_eq!(response["metadata"]["managedFields"][0]["manager"], json!("test"));
+    let response = client.post(WHOAMI, &json!({})).await.expect(201);
     let user = json!({"username": "kubernetes-admin", "groups": ["system:masters", "system:authenticated"]});
-    assert_eq!(answer["status"]["userInfo"], user);
-    let made =
+    assert_eq!(response["status"]["userInfo"], user);
+    let created =
         client.post("/api/v1/namespaces/default/configmaps", &json!({"metadata": {"name": "a"}})).await;
-    assert_eq!(made.expect(201)["kind"], json!("ConfigMap"));
+    assert_eq!(created.expect(201)["kind"], json!("ConfigMap"));
 }
 
 #[rstest]
@@ -61,7 +61,7 @@ async fn a_review_needs_no_kind() {
 #[case::both(ACCESS, json!({"resourceAttributes": {}, "nonResourceAttributes": {"path": "/x", "verb": "get"}}),
     ".authorization.k8s.io \"\" is invalid: spec.nonResourceAttributes: Invalid value: {\"Path\":\"/x\",\"Verb\":\"get\"}: \
      cannot be specified in combination with resourceAttributes")]
-#[case::nobody(SUBJECT, json!({"resourceAttributes": list_services()}),
+#[case::no_subject(SUBJECT, json!({"resourceAttributes": list_services()}),
     ".authorization.k8s.io \"\" is invalid: spec.user: Invalid value: \"\": at least one of user or group must be specified")]
 #[case::elsewhere(LOCAL, json!({"user": "bob", "resourceAttributes": {"namespace": "other"}}),
     ".authorization.k8s.io \"\" is invalid: spec.resourceAttributes.namespace: Invalid value: \"other\": must match \
@@ -74,15 +74,15 @@ async fn a_review_needs_no_kind() {
      spec.resourceAttributes.labelSelector is specified, requirements or rawSelector is required")]
 #[tokio::test]
 async fn invalid_access_reviews_are_rejected(#[case] path: &str, #[case] spec: Value, #[case] message: &str) {
-    let refused = client().post(path, &json!({"spec": spec})).await.expect(422);
-    assert_eq!(refused["message"], json!(message));
+    let rejected = client().post(path, &json!({"spec": spec})).await.expect(422);
+    assert_eq!(rejected["message"], json!(message));
 }
 
 #[tokio::test]
 async fn an_access_review_with_metadata_is_rejected() {
     let body = json!({"metadata": {"name": "x"}, "spec": {"resourceAttributes": {}}});
-    let refused = client().post(ACCESS, &body).await.expect(422);
-    assert_eq!(refused["details"]["causes"][0]["field"], json!("metadata"));
+    let rejected = client().post(ACCESS, &body).await.expect(422);
+    assert_eq!(rejected["details"]["causes"][0]["field"], json!("metadata"));
 }
 
 #[rstest]
@@ -93,11 +93,11 @@ async fn an_access_review_with_metadata_is_rejected() {
 async fn tokens(#[case] token: &str, #[case] expected: Value) {
     let client = guarded("secret");
     let body = json!({"spec": {"token": token, "audiences": ["a"]}});
-    let (code, answer) = ask(&client, "POST", TOKENS, &[], &body).await;
-    assert_eq!((code, &answer["status"]), (201, &expected));
-    let (code, answer) = ask(&client, "POST", TOKENS, &[], &json!({"spec": {}})).await;
+    let (code, response) = send_as(&client, "POST", TOKENS, &[], &body).await;
+    assert_eq!((code, &response["status"]), (201, &expected));
+    let (code, response) = send_as(&client, "POST", TOKENS, &[], &json!({"spec": {}})).await;
     assert_eq!(
-        (code, &answer["message"]),
+        (code, &response["message"]),
         (400, &json!("token is required for TokenReview in authentication"))
     );
 }
@@ -110,8 +110,8 @@ async fn tokens(#[case] token: &str, #[case] expected: Value) {
 #[case::bob_metrics(json!({"user": "bob", "nonResourceAttributes": {"path": "/metrics", "verb": "get"}}), false)]
 #[tokio::test]
 async fn subject_access_reviews_check_other_users(#[case] spec: Value, #[case] allowed: bool) {
-    let answer = client().post(SUBJECT, &json!({"spec": spec})).await.expect(201);
-    assert_eq!(answer["status"]["allowed"], json!(allowed));
+    let response = client().post(SUBJECT, &json!({"spec": spec})).await.expect(201);
+    assert_eq!(response["status"]["allowed"], json!(allowed));
 }
 
 /// An impersonated request has exactly the permissions of the impersonated user.
@@ -119,29 +119,30 @@ async fn subject_access_reviews_check_other_users(#[case] spec: Value, #[case] a
 async fn impersonation_uses_the_permissions_of_the_impersonated_user() {
     let client = guarded("secret");
     let bob = [("impersonate-user", "bob"), ("impersonate-group", "dev"), ("impersonate-uid", "7")];
-    let (_, who) = ask(&client, "POST", WHOAMI, &bob, &json!({})).await;
+    let (_, identity) = send_as(&client, "POST", WHOAMI, &bob, &json!({})).await;
     let expected = json!({"username": "bob", "uid": "7", "groups": ["dev", "system:authenticated"]});
-    assert_eq!(who["status"]["userInfo"], expected);
-    let question = json!({"spec": {"resourceAttributes": list_services()}});
-    let (_, may) = ask(&client, "POST", ACCESS, &bob, &question).await;
+    assert_eq!(identity["status"]["userInfo"], expected);
+    let access_review = json!({"spec": {"resourceAttributes": list_services()}});
+    let (_, may) = send_as(&client, "POST", ACCESS, &bob, &access_review).await;
     assert_eq!(may["status"], json!({"allowed": false}));
-    let (_, rules) = ask(&client, "POST", RULES, &bob, &json!({"spec": {"namespace": "shop"}})).await;
+    let (_, rules) = send_as(&client, "POST", RULES, &bob, &json!({"spec": {"namespace": "shop"}})).await;
     assert_eq!(rules["status"]["resourceRules"][0]["verbs"], json!(["create"]));
     let services = "/api/v1/namespaces/shop/services";
     for (method, path, verb) in [("GET", services, "list"), ("POST", services, "create")] {
-        let (code, refused) = ask(&client, method, path, &bob, &Value::Null).await;
+        let (code, rejected) = send_as(&client, method, path, &bob, &Value::Null).await;
         let why = format!(
             "services is forbidden: User \"bob\" cannot {verb} resource \"services\" in API group \"\" in the namespace \
              \"shop\""
         );
-        assert_eq!((code, &refused["message"]), (403, &json!(why)));
+        assert_eq!((code, &rejected["message"]), (403, &json!(why)));
     }
-    let (code, _) = ask(&client, "GET", "/api/v1", &bob, &Value::Null).await;
+    let (code, _) = send_as(&client, "GET", "/api/v1", &bob, &Value::Null).await;
     assert_eq!(code, 200);
     let root = [("impersonate-user", "root"), ("impersonate-group", "system:masters")];
-    assert_eq!(ask(&client, "GET", services, &root, &Value::Null).await.0, 200);
-    let (code, refused) = ask(&client, "GET", services, &[("impersonate-group", "dev")], &Value::Null).await;
-    assert_eq!(code, 400, "{refused}");
+    assert_eq!(send_as(&client, "GET", services, &root, &Value::Null).await.0, 200);
+    let (code, rejected) =
+        send_as(&client, "GET", services, &[("impersonate-group", "dev")], &Value::Null).await;
+    assert_eq!(code, 400, "{rejected}");
 }
 
 #[tokio::test]

@@ -26,9 +26,9 @@ fn widget() -> Value {
 async fn unenforced_kinds_warn_and_keep_zero_values() {
     let client = client();
     let role = json!({"metadata": {"name": "system:a"}});
-    let answer = client.post("/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).await;
-    assert!(answer.headers["warning"].to_str().unwrap().contains("does not enforce"));
-    answer.expect(201);
+    let response = client.post("/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).await;
+    assert!(response.headers["warning"].to_str().unwrap().contains("does not enforce"));
+    response.expect(201);
     let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets?fieldValidation=Strict";
     let budget = json!({"metadata": {"name": "a"}, "spec": {"maxUnavailable": 0, "selector": {}}});
     assert_eq!(client.post(budgets, &budget).await.expect(201)["spec"], budget["spec"]);

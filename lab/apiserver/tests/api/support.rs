@@ -18,13 +18,13 @@ pub struct Client {
     api: Arc<Api>,
 }
 
-pub struct Answer {
+pub struct TestResponse {
     pub code: StatusCode,
     pub headers: HeaderMap,
     pub text: String,
 }
 
-impl Answer {
+impl TestResponse {
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error} in {}", self.text))
@@ -69,45 +69,45 @@ impl Client {
         self.api.store.read(|view| view.revision())
     }
 
-    pub async fn send(&self, request: Request<Body>) -> Answer {
+    pub async fn send(&self, request: Request<Body>) -> TestResponse {
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let bytes = body.collect().await.unwrap().to_bytes();
         let text = String::from_utf8(bytes.to_vec()).unwrap();
-        Answer { code: parts.status, headers: parts.headers, text }
+        TestResponse { code: parts.status, headers: parts.headers, text }
     }
 
-    pub async fn request(&self, method: &str, path: &str, media: &str, body: &str) -> Answer {
+    pub async fn request(&self, method: &str, path: &str, media: &str, body: &str) -> TestResponse {
         let request = Request::builder().method(method).uri(path).header("user-agent", "test");
         let request = if media.is_empty() { request } else { request.header("content-type", media) };
         self.send(request.body(Body::from(body.to_owned())).unwrap()).await
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> TestResponse {
         self.request("GET", path, "", "").await
     }
 
-    pub async fn get_as(&self, path: &str, accept: &str) -> Answer {
+    pub async fn get_as(&self, path: &str, accept: &str) -> TestResponse {
         self.send(Request::get(path).header("accept", accept).body(Body::empty()).unwrap()).await
     }
 
-    pub async fn post(&self, path: &str, body: &Value) -> Answer {
+    pub async fn post(&self, path: &str, body: &Value) -> TestResponse {
         self.request("POST", path, "application/json", &body.to_string()).await
     }
 
-    pub async fn put(&self, path: &str, body: &Value) -> Answer {
+    pub async fn put(&self, path: &str, body: &Value) -> TestResponse {
         self.request("PUT", path, "application/json", &body.to_string()).await
     }
 
-    pub async fn merge(&self, path: &str, body: &Value) -> Answer {
+    pub async fn merge(&self, path: &str, body: &Value) -> TestResponse {
         self.request("PATCH", path, "application/merge-patch+json", &body.to_string()).await
     }
 
-    pub async fn delete(&self, path: &str) -> Answer {
+    pub async fn delete(&self, path: &str) -> TestResponse {
         self.request("DELETE", path, "", "").await
     }
 
-    pub async fn delete_with(&self, path: &str, options: &Value) -> Answer {
+    pub async fn delete_with(&self, path: &str, options: &Value) -> TestResponse {
         self.request("DELETE", path, "application/json", &options.to_string()).await
     }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use service_lab_apiserver::server::LabConfig;
 
-use crate::support::{Answer, Client, client, client_of, config};
+use crate::support::{Client, TestResponse, client, client_of, config};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const ADDRESSES: &str = "/apis/networking.k8s.io/v1/ipaddresses";
@@ -36,8 +36,8 @@ async fn the_address_of_an_existing_service_is_never_free() {
     assert_eq!(again["spec"]["parentRef"]["name"], json!("a"));
     assert_ne!(again["metadata"]["uid"], uid);
     let events = client.watch(&format!("{ADDRESSES}?watch=1&resourceVersion={before}"), 2).await;
-    let told: Vec<_> = events.iter().map(|event| event["type"].clone()).collect();
-    assert_eq!(told, [json!("DELETED"), json!("ADDED")]);
+    let reported: Vec<_> = events.iter().map(|event| event["type"].clone()).collect();
+    assert_eq!(reported, [json!("DELETED"), json!("ADDED")]);
     client.delete(ADDRESSES).await.expect(200);
     client.post(SERVICES, &thief).await.expect(422);
     assert_eq!(client.get(&held).await.expect(200)["spec"]["parentRef"]["name"], json!("a"));
@@ -95,9 +95,9 @@ async fn dry_runs(#[case] spec: Value, #[case] code: u16) {
         let port = dry["spec"]["ports"][0]["nodePort"].as_i64().unwrap();
         assert!((30000..=32767).contains(&port), "{dry}");
         assert_ne!(dry["spec"]["clusterIP"], json!("10.96.0.0"));
-        let mut asked = service("a", dry["spec"].clone());
-        asked["spec"]["clusterIP"] = dry["spec"]["clusterIP"].clone();
-        client.post(SERVICES, &asked).await.expect(201);
+        let mut requested = service("a", dry["spec"].clone());
+        requested["spec"]["clusterIP"] = dry["spec"]["clusterIP"].clone();
+        client.post(SERVICES, &requested).await.expect(201);
     } else {
         let real = client.post(SERVICES, &service("a", spec)).await.expect(code);
         assert_eq!(dry["message"], real["message"]);
@@ -125,8 +125,8 @@ async fn the_error_names_a_terminating_range() {
     let range = json!({"metadata": {"name": "extra", "finalizers": ["example.com/hold"]}, "spec": {"cidrs": ["10.200.0.0/24"]}});
     client.post("/apis/networking.k8s.io/v1/servicecidrs", &range).await.expect(201);
     client.delete("/apis/networking.k8s.io/v1/servicecidrs/extra").await;
-    let refused = client.post(SERVICES, &service("a", json!({"clusterIP": "10.200.0.9"}))).await.expect(422);
-    let message = refused["message"].as_str().unwrap();
+    let rejected = client.post(SERVICES, &service("a", json!({"clusterIP": "10.200.0.9"}))).await.expect(422);
+    let message = rejected["message"].as_str().unwrap();
     assert!(
         message.ends_with(
             "failed to allocate IP 10.200.0.9: the provided network does not match the current range: it is \
@@ -155,27 +155,27 @@ async fn an_invalid_apply_is_rejected_with_its_field(#[case] change: Value, #[ca
     }
     let path = format!("{SERVICES}/u?fieldManager=m");
     let sent = client().request("PATCH", &path, "application/apply-patch+yaml", &body.to_string()).await;
-    let refused = sent.expect(422);
-    assert_eq!(refused["reason"], json!("Invalid"));
-    assert_eq!(refused["details"]["causes"][0]["field"], json!(field), "{refused}");
+    let rejected = sent.expect(422);
+    assert_eq!(rejected["reason"], json!("Invalid"));
+    assert_eq!(rejected["details"]["causes"][0]["field"], json!(field), "{rejected}");
 }
 
 #[tokio::test]
 async fn invalid_resource_versions_are_rejected() {
     let client = client();
-    let made = make(&client, "a", json!({})).await;
-    let mut dumped = made.clone();
+    let created = make(&client, "a", json!({})).await;
+    let mut dumped = created.clone();
     dumped["metadata"]["name"] = json!("b");
     for path in [SERVICES.to_owned(), format!("{SERVICES}?dryRun=All")] {
         dumped["spec"] = json!({"ports": [{"port": 80}]});
-        let refused = client.post(&path, &dumped).await.expect(422);
-        assert_eq!(refused["details"]["causes"][0]["field"], json!("metadata.resourceVersion"));
-        let words = "resourceVersion should not be set on objects to be created";
-        assert!(refused["message"].as_str().unwrap().ends_with(words), "{refused}");
+        let rejected = client.post(&path, &dumped).await.expect(422);
+        assert_eq!(rejected["details"]["causes"][0]["field"], json!("metadata.resourceVersion"));
+        let expected_message = "resourceVersion should not be set on objects to be created";
+        assert!(rejected["message"].as_str().unwrap().ends_with(expected_message), "{rejected}");
     }
     let path = format!("{SERVICES}/a");
-    let refused = client.merge(&path, &json!({"metadata": {"resourceVersion": "abc"}})).await.expect(422);
-    assert_eq!(refused["details"]["causes"][0]["field"], json!("metadata.resourceVersion"));
+    let rejected = client.merge(&path, &json!({"metadata": {"resourceVersion": "abc"}})).await.expect(422);
+    assert_eq!(rejected["details"]["causes"][0]["field"], json!("metadata.resourceVersion"));
 }
 
 /// A lab that starts with other ranges than the stored ones keeps those, and reports that in its readiness check and in warnings.
@@ -189,13 +189,13 @@ async fn a_range_flag_that_differs_from_the_store_is_reported() {
     let ready = client.get("/readyz?verbose").await;
     assert_eq!(ready.code, 200);
     assert!(ready.text.contains(&format!("[+]service-ranges ok: {difference}")), "{}", ready.text);
-    let warned = |made: &Answer| {
-        let told = made.headers.get("warning").map(|text| text.to_str().unwrap().to_owned());
-        told.is_some_and(|text| text.contains(difference))
+    let warned = |created: &TestResponse| {
+        let reported = created.headers.get("warning").map(|text| text.to_str().unwrap().to_owned());
+        reported.is_some_and(|text| text.contains(difference))
     };
-    let made = client.post(SERVICES, &service("a", json!({}))).await;
-    assert!(warned(&made), "{:?}", made.headers);
-    assert!(made.expect(201)["spec"]["clusterIP"].as_str().unwrap().starts_with("10.96."));
+    let created = client.post(SERVICES, &service("a", json!({}))).await;
+    assert!(warned(&created), "{:?}", created.headers);
+    assert!(created.expect(201)["spec"]["clusterIP"].as_str().unwrap().starts_with("10.96."));
     let headless = client.post(SERVICES, &service("b", json!({"clusterIP": "None"}))).await;
     assert!(!warned(&headless), "{:?}", headless.headers);
 }

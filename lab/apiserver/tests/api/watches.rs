@@ -3,7 +3,7 @@
 use super::support::*;
 use serde_json::{Value, json};
 
-fn told(events: &[Value]) -> Vec<(&str, &str)> {
+fn summarize(events: &[Value]) -> Vec<(&str, &str)> {
     let name = |event: &'_ Value| event["object"]["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     events.iter().map(|event| (event["type"].as_str().unwrap(), &*name(event).leak())).collect()
 }
@@ -26,7 +26,7 @@ async fn an_object_enters_and_leaves_a_selection() {
     let events = client
         .watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion={from}&labelSelector=x%3D1"), 4)
         .await;
-    assert_eq!(told(&events), [("ADDED", "a"), ("DELETED", "a"), ("ADDED", "a"), ("DELETED", "a")]);
+    assert_eq!(summarize(&events), [("ADDED", "a"), ("DELETED", "a"), ("ADDED", "a"), ("DELETED", "a")]);
     let versions: Vec<u64> = events.iter().map(|e| version(&e["object"]).parse().unwrap()).collect();
     assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
     // An object that stops matching is sent in its last matching version.
@@ -45,16 +45,16 @@ async fn a_streaming_list_ends_with_a_bookmark() {
     assert_eq!(mark["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
     assert_eq!(version(&mark["object"]), client.revision().to_string());
     client.post(CONFIG_MAPS, &config_map("b")).await.expect(201);
-    assert_eq!(told(&[watch.next().await.unwrap()]), [("ADDED", "b")]);
+    assert_eq!(summarize(&[watch.next().await.unwrap()]), [("ADDED", "b")]);
     for query in ["watch=1&allowWatchBookmarks=1", "watch=1&allowWatchBookmarks=1&resourceVersion=0"] {
         let events = client.watch(&format!("{CONFIG_MAPS}?{query}"), 3).await;
-        assert_eq!(told(&events), [("ADDED", "a"), ("ADDED", "b"), ("BOOKMARK", "")]);
+        assert_eq!(summarize(&events), [("ADDED", "a"), ("ADDED", "b"), ("BOOKMARK", "")]);
         assert_eq!(events[2]["object"]["metadata"]["annotations"], mark["object"]["metadata"]["annotations"]);
     }
     let query = "watch=1&sendInitialEvents=false&resourceVersionMatch=NotOlderThan";
     let mut silent = client.open_watch(&format!("{CONFIG_MAPS}?{query}")).await;
     client.post(CONFIG_MAPS, &config_map("c")).await.expect(201);
-    assert_eq!(told(&[silent.next().await.unwrap()]), [("ADDED", "c")]);
+    assert_eq!(summarize(&[silent.next().await.unwrap()]), [("ADDED", "c")]);
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn one_object_is_watched_by_its_path() {
     let shown = client.get(&format!("{}?watch=1", path(CONFIG_MAPS, "b"))).await.expect(200);
     assert_eq!(shown["metadata"]["name"], "b");
     let old_form = client.watch("/api/v1/watch/namespaces/default/configmaps/a", 1).await;
-    assert_eq!(told(&old_form), [("ADDED", "a")]);
+    assert_eq!(summarize(&old_form), [("ADDED", "a")]);
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn extreme_timeouts_are_accepted() {
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     for seconds in [i64::MAX, i64::MAX / 1000, -1, 0] {
         let events = client.watch(&format!("{CONFIG_MAPS}?watch=1&timeoutSeconds={seconds}"), 1).await;
-        assert_eq!(told(&events), [("ADDED", "a")]);
+        assert_eq!(summarize(&events), [("ADDED", "a")]);
         client.get(&format!("{CONFIG_MAPS}?timeoutSeconds={seconds}")).await.expect(200);
     }
 }

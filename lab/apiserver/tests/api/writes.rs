@@ -61,10 +61,10 @@ async fn a_rejected_request_writes_nothing(
 ) {
     let client = client();
     let before = client.revision();
-    let answer = client.request(method, path, media, body).await;
-    assert_eq!(answer.code.as_u16(), code, "{}", answer.text);
+    let response = client.request(method, path, media, body).await;
+    assert_eq!(response.code.as_u16(), code, "{}", response.text);
     if method != "HEAD" {
-        let status = answer.json();
+        let status = response.json();
         assert_eq!((&status["kind"], &status["code"]), (&json!("Status"), &json!(code)));
     }
     assert_eq!(client.revision(), before);
@@ -109,11 +109,11 @@ const UNKNOWN: &str = r#"299 - "unknown field \"spec.x\"""#;
 const IGNORED: &str = r#"299 - "spec.externalName is ignored when spec.type is not \"ExternalName\"""#;
 
 #[rstest]
-#[case::faults("POST", "", JSON, json!({"ports": [{"port": 0}], "x": 1}), 422, &[UNKNOWN])]
+#[case::invalid_create("POST", "", JSON, json!({"ports": [{"port": 0}], "x": 1}), 422, &[UNKNOWN])]
 #[case::exists("POST", "", JSON, json!({"ports": [{"port": 80}], "x": 1, "externalName": "e"}), 409, &[UNKNOWN, IGNORED])]
-#[case::faults_of_an_update("PUT", "/a", JSON, json!({"ports": [{"port": 0}], "x": 1}), 422, &[UNKNOWN])]
+#[case::invalid_update("PUT", "/a", JSON, json!({"ports": [{"port": 0}], "x": 1}), 422, &[UNKNOWN])]
 #[case::another_name("PUT", "/b", JSON, json!({"ports": [{"port": 80}], "x": 1}), 400, &[UNKNOWN])]
-#[case::faults_of_a_patch("PATCH", "/a", MERGE, json!({"ports": [{"port": 0}], "x": 1}), 422, &[UNKNOWN])]
+#[case::invalid_patch("PATCH", "/a", MERGE, json!({"ports": [{"port": 0}], "x": 1}), 422, &[UNKNOWN])]
 #[case::strict("POST", "?fieldValidation=Strict", JSON, json!({"ports": [{"port": 0}], "x": 1}), 400, &[])]
 #[case::ignored("POST", "?fieldValidation=Ignore", JSON, json!({"ports": [{"port": 0}], "x": 1}), 422, &[])]
 #[tokio::test]
@@ -128,10 +128,10 @@ async fn a_rejection_includes_the_earlier_warnings(
     let client = client();
     client.post(SERVICES, &service("a")).await.expect(201);
     let body = json!({"metadata": {"name": "a"}, "spec": spec});
-    let answer = client.request(method, &format!("{SERVICES}{at}"), media, &body.to_string()).await;
-    let told: Vec<_> =
-        answer.headers.get_all("warning").iter().map(|value| value.to_str().unwrap()).collect();
-    assert_eq!((answer.code.as_u16(), told), (code, warnings.to_vec()), "{}", answer.text);
+    let response = client.request(method, &format!("{SERVICES}{at}"), media, &body.to_string()).await;
+    let reported: Vec<_> =
+        response.headers.get_all("warning").iter().map(|value| value.to_str().unwrap()).collect();
+    assert_eq!((response.code.as_u16(), reported), (code, warnings.to_vec()), "{}", response.text);
 }
 
 #[rstest]
@@ -154,9 +154,9 @@ async fn an_apply_with_a_uid_does_not_create_an_object() {
     wanted["kind"] = json!("Service");
     wanted["metadata"]["uid"] = json!("u");
     let at = format!("{SERVICES}/a?fieldManager=m");
-    let answer = client.request("PATCH", &at, "application/apply-patch+yaml", &wanted.to_string()).await;
+    let response = client.request("PATCH", &at, "application/apply-patch+yaml", &wanted.to_string()).await;
     assert_eq!(
-        answer.expect(409)["message"],
+        response.expect(409)["message"],
         "Operation cannot be fulfilled on services \"a\": uid mismatch: the provided object specified uid u, and no existing object was found"
     );
 }
@@ -166,9 +166,9 @@ async fn a_wrong_namespace_is_reported_before_a_wrong_name() {
     let client = client();
     let mut other = config_map("b");
     other["metadata"]["namespace"] = json!("other");
-    let refused = client.put(&path(CONFIG_MAPS, "a"), &other).await.expect(400);
-    let told = refused["message"].as_str().unwrap().to_owned();
-    assert!(told.starts_with("the namespace of the provided object"), "{told}");
+    let rejected = client.put(&path(CONFIG_MAPS, "a"), &other).await.expect(400);
+    let reported = rejected["message"].as_str().unwrap().to_owned();
+    assert!(reported.starts_with("the namespace of the provided object"), "{reported}");
 }
 
 #[tokio::test]
@@ -192,8 +192,8 @@ async fn create_rejects_only_a_valid_nonzero_resource_version() {
         map
     };
     for path in [CONFIG_MAPS.to_owned(), format!("{CONFIG_MAPS}?dryRun=All")] {
-        let refused = client.post(&path, &of("a", "5")).await.expect(422);
-        assert_eq!(refused["details"]["causes"][0]["field"], "metadata.resourceVersion");
+        let rejected = client.post(&path, &of("a", "5")).await.expect(422);
+        assert_eq!(rejected["details"]["causes"][0]["field"], "metadata.resourceVersion");
     }
     for (name, version) in [("b", "0"), ("c", "x")] {
         client.post(CONFIG_MAPS, &of(name, version)).await.expect(201);
@@ -206,8 +206,8 @@ async fn names_are_generated_and_stay_unique() {
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..200 {
         let map = json!({"metadata": {"generateName": "m-"}});
-        let made = client.post(CONFIG_MAPS, &map).await.expect(201);
-        let name = made["metadata"]["name"].as_str().unwrap().to_owned();
+        let created = client.post(CONFIG_MAPS, &map).await.expect(201);
+        let name = created["metadata"]["name"].as_str().unwrap().to_owned();
         let suffix = name.strip_prefix("m-").unwrap();
         assert!(
             suffix.len() == 5 && suffix.bytes().all(|b| b"bcdfghjklmnpqrstvwxz2456789".contains(&b)),
@@ -237,15 +237,15 @@ async fn a_duplicate_create_allocates_nothing() {
     };
     client.post(SERVICES, &node_port("a1", "NodePort")).await.expect(409);
     client.delete(&path(SERVICES, "f0")).await.expect(200);
-    let made = client.post(SERVICES, &node_port("new", "NodePort")).await.expect(201);
-    assert_eq!(made["spec"]["ports"][0]["nodePort"], 30123);
+    let created = client.post(SERVICES, &node_port("new", "NodePort")).await.expect(201);
+    assert_eq!(created["spec"]["ports"][0]["nodePort"], 30123);
 }
 
 #[tokio::test]
 async fn odd_names_in_paths_are_decoded_once() {
     let client = client();
-    let answer = client.get("/api/v1/namespaces/default/configmaps/%6bube%2Froot").await.expect(404);
-    assert_eq!(answer["message"], "configmaps \"kube/root\" not found");
+    let response = client.get("/api/v1/namespaces/default/configmaps/%6bube%2Froot").await.expect(404);
+    assert_eq!(response["message"], "configmaps \"kube/root\" not found");
     client.get("/api/v1/namespaces/default/configmaps/%zz%00").await.expect(404);
     client.get("/api/v1//configmaps").await.expect(404);
 }
@@ -256,10 +256,10 @@ async fn a_repeated_owner_is_stored_once_with_a_warning() {
     let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "o", "uid": "u"});
     let mut map = config_map("a");
     map["metadata"]["ownerReferences"] = json!([owner, owner]);
-    let answer = client.post(CONFIG_MAPS, &map).await;
-    let warning = answer.headers["warning"].to_str().unwrap().to_owned();
+    let response = client.post(CONFIG_MAPS, &map).await;
+    let warning = response.headers["warning"].to_str().unwrap().to_owned();
     assert!(warning.ends_with("duplicate UID(s) observed: u\""), "{warning}");
-    assert_eq!(answer.expect(201)["metadata"]["ownerReferences"], json!([owner]));
+    assert_eq!(response.expect(201)["metadata"]["ownerReferences"], json!([owner]));
 }
 
 #[tokio::test]
@@ -320,8 +320,8 @@ async fn the_kind_field_is_case_insensitive(#[case] body: Value, #[case] code: u
 #[tokio::test]
 async fn only_the_first_yaml_document_is_read() {
     let text = "metadata: {name: a}\ndata: {x: z}\n---\nmetadata: {name: b}\n";
-    let answer = client().request("POST", CONFIG_MAPS, "application/yaml", text).await.expect(201);
-    assert_eq!(answer["metadata"]["name"], "a");
+    let response = client().request("POST", CONFIG_MAPS, "application/yaml", text).await.expect(201);
+    assert_eq!(response["metadata"]["name"], "a");
 }
 
 #[tokio::test]
@@ -338,8 +338,8 @@ async fn a_put_with_a_uid_does_not_create_a_missing_object() {
 async fn a_dropped_deletion_timestamp_has_no_field_manager() {
     let body =
         json!({"metadata": {"name": "a", "deletionTimestamp": "2026-01-01T00:00:00Z"}, "data": {"x": "y"}});
-    let made = client().post(CONFIG_MAPS, &body).await.expect(201);
-    let owned = &made["metadata"]["managedFields"][0]["fieldsV1"];
+    let created = client().post(CONFIG_MAPS, &body).await.expect(201);
+    let owned = &created["metadata"]["managedFields"][0]["fieldsV1"];
     assert_eq!(owned.get("f:metadata"), None, "{owned}");
 }
 
@@ -351,8 +351,8 @@ async fn an_apply_that_changes_nothing_has_no_time() {
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"x": "y"}});
     for (manager, timed) in [("one", true), ("two", false)] {
         let at = format!("{}?fieldManager={manager}", path(CONFIG_MAPS, "a"));
-        let answer = client.request("PATCH", &at, "application/apply-patch+yaml", &body.to_string()).await;
-        let shown = answer.json();
+        let response = client.request("PATCH", &at, "application/apply-patch+yaml", &body.to_string()).await;
+        let shown = response.json();
         let entries = shown["metadata"]["managedFields"].as_array().unwrap();
         let entry = entries.iter().find(|entry| entry["manager"] == manager).unwrap();
         assert_eq!(entry.get("time").is_some(), timed, "{entry}");
@@ -366,9 +366,9 @@ async fn events_v1_is_validated_strictly() {
     let events = "/apis/events.k8s.io/v1/namespaces/default/events";
     let poor =
         json!({"metadata": {"name": "e"}, "regarding": {"kind": "Pod", "namespace": "default", "name": "p"}});
-    let refused = client.post(events, &poor).await.expect(422);
+    let rejected = client.post(events, &poor).await.expect(422);
     assert_eq!(
-        refused["message"],
+        rejected["message"],
         json!(
             "Event \"e\" is invalid: [eventTime: Required value, type: Invalid value: \"\": has invalid value: ]"
         )
@@ -384,11 +384,11 @@ async fn events_v1_is_validated_strictly() {
     ] {
         event[field] = json!(value);
     }
-    let made = client.post(events, &event).await.expect(201);
-    let mut changed = made.clone();
+    let created = client.post(events, &event).await.expect(201);
+    let mut changed = created.clone();
     changed["note"] = json!("new");
-    let refused = client.put(&path(events, "e"), &changed).await.expect(422);
-    assert_eq!(refused["details"]["causes"][0]["field"], json!("message"));
+    let rejected = client.put(&path(events, "e"), &changed).await.expect(422);
+    assert_eq!(rejected["details"]["causes"][0]["field"], json!("message"));
     // As upstream, core/v1 allows the change.
     let core = "/api/v1/namespaces/default/events";
     client.merge(&path(core, "e"), &json!({"message": "new"})).await.expect(200);
@@ -442,8 +442,11 @@ async fn a_body_with_too_many_objects_is_rejected(
     let body = format!(
         r#"{{"apiVersion":"v1","kind":"Service","metadata":{{"name":"a"}},"spec":{{"ports":[{ports}]}}}}"#
     );
-    let answer = client().request(method, path, media, &body).await;
-    let said = answer.text.clone();
-    answer.expect(code);
-    assert!(said.contains("more than 131072 objects and lists") || media.contains("yaml"), "{said}");
+    let response = client().request(method, path, media, &body).await;
+    let response_text = response.text.clone();
+    response.expect(code);
+    assert!(
+        response_text.contains("more than 131072 objects and lists") || media.contains("yaml"),
+        "{response_text}"
+    );
 }

@@ -37,7 +37,7 @@ fn run(target: &Target, seed: u64) -> Result<(), String> {
     // In YAML, a hyphen can start a list item.
     let containers = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b'-')).count();
     let allowed = target.base
-        + FACTOR * (body.len() + target.beside)
+        + FACTOR * (body.len() + target.extra_bytes)
         + CONTAINER * containers.min(service_lab_machinery::decode::scan::MAX_CONTAINERS);
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();

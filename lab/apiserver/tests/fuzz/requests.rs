@@ -35,7 +35,7 @@ fn start() -> Server {
     let server = Server { router: lab.unwrap().trusting(), runtime };
     for name in ["a", "b", "c"] {
         let body = json!({"metadata": {"name": name, "labels": {"a0": "b"}}}).to_string();
-        server.ask(
+        server.send_request(
             "POST",
             "/api/v1/namespaces/default/configmaps",
             &[("content-type", "application/json")],
@@ -45,7 +45,7 @@ fn start() -> Server {
     let mut service = live();
     service["metadata"].as_object_mut().unwrap().remove("managedFields");
     let body = service.to_string();
-    server.ask(
+    server.send_request(
         "POST",
         "/api/v1/namespaces/default/services",
         &[("content-type", "application/json")],
@@ -55,7 +55,7 @@ fn start() -> Server {
 }
 
 impl Server {
-    fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
+    fn send_request(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
         // A path that is not a valid URI could never reach a server.
         let Ok(uri) = path.parse::<Uri>() else { return };
         let mut request = Request::builder().method(method).uri(uri);
@@ -67,23 +67,28 @@ impl Server {
             let response = self.router.clone().oneshot(request).await.unwrap();
             let code = response.status();
             let mut frames = BodyDataStream::new(response.into_body());
-            let mut answer = Vec::new();
+            let mut response_body = Vec::new();
             // A watch does not end, so read only the frames that are ready immediately.
             while let Some(frame) = futures::FutureExt::now_or_never(frames.next()).flatten() {
-                answer.extend(frame.unwrap());
+                response_body.extend(frame.unwrap());
             }
             // The OpenAPI document has a fixed size, which grows with the number of kinds.
             let limit = if path.starts_with("/openapi/") { 2 * LONGEST } else { LONGEST };
-            assert!(answer.len() < limit, "an answer of {} bytes", answer.len());
+            assert!(response_body.len() < limit, "a response of {} bytes", response_body.len());
             // An invalid resource version is the only client error that gets a 500, as upstream.
-            let told = String::from_utf8_lossy(&answer).contains("resourceVersion: Invalid value");
-            assert!(code.as_u16() != 500 || told, "{method} {path}: {}", String::from_utf8_lossy(&answer));
+            let is_reported =
+                String::from_utf8_lossy(&response_body).contains("resourceVersion: Invalid value");
+            assert!(
+                code.as_u16() != 500 || is_reported,
+                "{method} {path}: {}",
+                String::from_utf8_lossy(&response_body)
+            );
         });
     }
 }
 
-fn ask(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
-    SERVER.with(|server| server.ask(method, path, headers, body));
+fn send_request(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
+    SERVER.with(|server| server.send_request(method, path, headers, body));
 }
 
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -105,7 +110,7 @@ pub(crate) fn list(query: &[u8]) {
     for path in
         ["/api/v1/namespaces/default/configmaps", "/api/v1/pods", "/api/v1/namespaces/default/configmaps/a"]
     {
-        ask("GET", &format!("{path}?{query}"), &[], b"");
+        send_request("GET", &format!("{path}?{query}"), &[], b"");
     }
 }
 
@@ -118,29 +123,29 @@ pub(crate) fn accept(header: &[u8]) {
         "/version",
         "/openapi/v2",
     ] {
-        ask("GET", path, &[("accept", &text)], b"");
+        send_request("GET", path, &[("accept", &text)], b"");
     }
 }
 
 pub(crate) fn create(body: &[u8]) {
     for path in COLLECTIONS {
-        ask("POST", &format!("{path}?dryRun=All"), &[JSON], body);
+        send_request("POST", &format!("{path}?dryRun=All"), &[JSON], body);
     }
-    ask("POST", "/api/v1/namespaces/default/pods/p/eviction?dryRun=All", &[JSON], body);
-    ask("POST", "/api/v1/namespaces/default/pods/p/binding?dryRun=All", &[JSON], body);
-    ask("PUT", "/api/v1/namespaces/default/services/a?dryRun=All", &[JSON], body);
-    ask("PUT", "/api/v1/namespaces/default/services/a/status?dryRun=All", &[JSON], body);
+    send_request("POST", "/api/v1/namespaces/default/pods/p/eviction?dryRun=All", &[JSON], body);
+    send_request("POST", "/api/v1/namespaces/default/pods/p/binding?dryRun=All", &[JSON], body);
+    send_request("PUT", "/api/v1/namespaces/default/services/a?dryRun=All", &[JSON], body);
+    send_request("PUT", "/api/v1/namespaces/default/services/a/status?dryRun=All", &[JSON], body);
 }
 
 pub(crate) fn create_yaml(body: &[u8]) {
-    ask(
+    send_request(
         "POST",
         "/api/v1/namespaces/default/services?dryRun=All",
         &[("content-type", "application/yaml")],
         body,
     );
     let apply = ("content-type", "application/apply-patch+yaml");
-    ask("PATCH", "/api/v1/namespaces/default/services/a?dryRun=All&fieldManager=f", &[apply], body);
+    send_request("PATCH", "/api/v1/namespaces/default/services/a?dryRun=All&fieldManager=f", &[apply], body);
 }
 
 pub(crate) fn change(body: &[u8]) {
@@ -149,7 +154,12 @@ pub(crate) fn change(body: &[u8]) {
         "application/merge-patch+json",
         "application/strategic-merge-patch+json",
     ] {
-        ask("PATCH", "/api/v1/namespaces/default/services/a?dryRun=All", &[("content-type", media)], body);
+        send_request(
+            "PATCH",
+            "/api/v1/namespaces/default/services/a?dryRun=All",
+            &[("content-type", media)],
+            body,
+        );
     }
 }
 
@@ -160,19 +170,19 @@ pub(crate) fn review(body: &[u8]) {
         "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews",
         "/apis/authorization.k8s.io/v1/namespaces/default/localsubjectaccessreviews",
     ] {
-        ask("POST", path, &[JSON], body);
+        send_request("POST", path, &[JSON], body);
     }
 }
 
 pub(crate) fn delete(body: &[u8]) {
-    ask("DELETE", "/api/v1/namespaces/default/configmaps/a?dryRun=All", &[JSON], body);
-    ask(
+    send_request("DELETE", "/api/v1/namespaces/default/configmaps/a?dryRun=All", &[JSON], body);
+    send_request(
         "DELETE",
         "/api/v1/namespaces/default/configmaps/missing",
         &[("content-type", "application/yaml")],
         body,
     );
-    ask(
+    send_request(
         "DELETE",
         "/api/v1/namespaces/other/configmaps",
         &[("content-type", "application/vnd.kubernetes.protobuf")],

@@ -20,12 +20,12 @@ pub(crate) struct Target {
     /// The memory that an empty request may use.
     pub(crate) base: usize,
     /// The size of the object that is changed.
-    pub(crate) beside: usize,
+    pub(crate) extra_bytes: usize,
 }
 
 pub(crate) fn targets() -> Vec<Target> {
-    let beside = live().to_string().len();
-    let target = |name, input, run| Target { name, input, run, base: 16 << 20, beside };
+    let extra_bytes = live().to_string().len();
+    let target = |name, input, run| Target { name, input, run, base: 16 << 20, extra_bytes };
     vec![
         target("json", bodies::json_body, |body| decoded(body, Media::Json)),
         target("yaml", bodies::yaml_body, |body| decoded(body, Media::Yaml)),
@@ -84,13 +84,13 @@ pub(crate) fn live() -> Value {
 fn decoded(body: &[u8], media: Media) {
     for kind in kinds() {
         for validation in [FieldValidation::Strict, FieldValidation::Warn] {
-            answered(decode(kind, body, media, validation).err());
+            assert_bounded_error(decode(kind, body, media, validation).err());
         }
     }
 }
 
 fn patched(body: &[u8], form: PatchForm) {
-    answered(patch(kinds()[0], &live(), form, body, FieldValidation::Strict).err());
+    assert_bounded_error(patch(kinds()[0], &live(), form, body, FieldValidation::Strict).err());
 }
 
 fn applied(body: &[u8]) {
@@ -101,8 +101,8 @@ fn applied(body: &[u8]) {
         now: "2026-01-01T00:00:00Z".parse().unwrap(),
         validation: FieldValidation::Strict,
     };
-    answered(apply(kinds()[0], Some(&live()), body, &context).err());
-    answered(apply(kinds()[0], None, body, &ApplyContext { force: true, ..context }).err());
+    assert_bounded_error(apply(kinds()[0], Some(&live()), body, &context).err());
+    assert_bounded_error(apply(kinds()[0], None, body, &ApplyContext { force: true, ..context }).err());
 }
 
 fn labels_selected(body: &[u8]) {
@@ -132,13 +132,13 @@ fn fields_selected(body: &[u8]) {
 /// Asserts that a selector's error message is at most a few times as long as the selector.
 fn short(error: &dyn std::fmt::Display, selector: &[u8]) {
     let length = error.to_string().len();
-    assert!(length < (64 << 10) + 8 * selector.len(), "an answer of {length} bytes");
+    assert!(length < (64 << 10) + 8 * selector.len(), "a response of {length} bytes");
 }
 
 /// Asserts that the size of an error response, including its causes, is bounded.
-fn answered<S: serde::Serialize>(refused: Option<S>) {
-    if let Some(status) = refused {
+fn assert_bounded_error<S: serde::Serialize>(rejected: Option<S>) {
+    if let Some(status) = rejected {
         let length = serde_json::to_vec(&status).unwrap().len();
-        assert!(length < 1 << 20, "an answer of {length} bytes");
+        assert!(length < 1 << 20, "a response of {length} bytes");
     }
 }

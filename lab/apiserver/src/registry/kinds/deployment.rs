@@ -141,7 +141,7 @@ fn rolling_faults(rolling: &Value, path: &Path, faults: &mut FieldErrors) {
         }
     }
     let shown = BadValue::json(&rolling["maxUnavailable"]);
-    if is_nothing(&rolling["maxUnavailable"]) && is_nothing(&rolling["maxSurge"]) {
+    if is_zero(&rolling["maxUnavailable"]) && is_zero(&rolling["maxSurge"]) {
         let why = "may not be 0 when `maxSurge` is 0";
         faults.push(errors::invalid(path.child("maxUnavailable"), shown.clone(), why));
     }
@@ -158,7 +158,7 @@ fn percent(text: &str) -> Option<u64> {
 }
 
 /// Whether the value is 0 or 0%. A malformed value counts as 0.
-fn is_nothing(value: &Value) -> bool {
+fn is_zero(value: &Value) -> bool {
     value.as_i64().unwrap_or_default() == 0 && value.as_str().and_then(percent).unwrap_or_default() == 0
 }
 

@@ -56,11 +56,11 @@ fn generic(stored: &StoredKind, singular: &'static str) -> ResourceInfo {
         .subresources(if has_status { &[Sub::STATUS] } else { &[] });
     let info = if namespaced { info } else { info.cluster() };
     match kind {
-        "StatefulSet" => info.ruled_by(PodOwner::StatefulSet).all().subresources(&[SCALE, Sub::STATUS]),
-        "DaemonSet" => info.ruled_by(PodOwner::DaemonSet).all(),
-        "Job" => info.ruled_by(PodOwner::Job).all(),
+        "StatefulSet" => info.with_strategy(PodOwner::StatefulSet).all().subresources(&[SCALE, Sub::STATUS]),
+        "DaemonSet" => info.with_strategy(PodOwner::DaemonSet).all(),
+        "Job" => info.with_strategy(PodOwner::Job).all(),
         "CronJob" | "HorizontalPodAutoscaler" | "ReplicationController" => info.all(),
-        "CustomResourceDefinition" => info.ruled_by(Crd),
+        "CustomResourceDefinition" => info.with_strategy(Crd),
         _ => info,
     }
 }
@@ -200,7 +200,7 @@ impl Group {
 }
 
 impl ResourceInfo {
-    fn ruled_by(self, strategy: impl Strategy + 'static) -> Self {
+    fn with_strategy(self, strategy: impl Strategy + 'static) -> Self {
         Self { strategy: Arc::new(strategy), ..self }
     }
 

@@ -199,7 +199,7 @@ mod tests {
         event
     }
 
-    fn told(faults: &FieldErrors) -> Vec<String> {
+    fn messages(faults: &FieldErrors) -> Vec<String> {
         faults.iter().map(ToString::to_string).collect()
     }
 
@@ -220,7 +220,7 @@ mod tests {
     )]
     #[case("involvedObject", json!({"kind": "Node", "name": "n"}), &[])]
     fn create_validates_each_field(#[case] field: &str, #[case] value: Value, #[case] expected: &[&str]) {
-        assert_eq!(told(&create_faults(&with(field, &value))), expected);
+        assert_eq!(messages(&create_faults(&with(field, &value))), expected);
     }
 
     #[rstest]
@@ -240,13 +240,13 @@ mod tests {
         #[case] value: Value,
         #[case] expected: &str,
     ) {
-        assert_eq!(told(&update_faults(&with(field, &value), &event())), [expected]);
+        assert_eq!(messages(&update_faults(&with(field, &value), &event())), [expected]);
     }
 
     #[test]
     fn update_may_add_a_series() {
         let again = json!({"count": 2, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
-        assert_eq!(told(&update_faults(&with("series", &again), &event())), [""; 0]);
+        assert_eq!(messages(&update_faults(&with("series", &again), &event())), [""; 0]);
     }
 
     #[rstest]

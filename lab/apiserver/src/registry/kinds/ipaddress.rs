@@ -53,16 +53,16 @@ impl Strategy for IPAddress {
     /// Recreates the IPAddress of an existing Service in the same transaction, so no other client can allocate the address in between.
     fn restore(&self, old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
         match text(old, "/metadata/name").parse() {
-            Ok(address) => hand_on(address, None, tx, ctx),
+            Ok(address) => transfer_address(address, None, tx, ctx),
             Err(_) => Ok(()),
         }
     }
 }
 
-/// Creates the IPAddress for an address that a Service other than `given_up_by` still uses.
-pub(crate) fn hand_on(
+/// Creates the IPAddress for an address that a Service other than `released_by` still uses.
+pub(crate) fn transfer_address(
     address: IpAddr,
-    given_up_by: Option<&ServiceKey>,
+    released_by: Option<&ServiceKey>,
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
 ) -> Result<(), ApiError> {
@@ -71,10 +71,10 @@ pub(crate) fn hand_on(
     }
     let ids = (ctx.registry.id(GROUP, RESOURCE), ctx.registry.id("", "services"));
     let (Some(addresses), Some(services)) = ids else { return Ok(()) };
-    let is_there = |service: &&ServiceKey| {
-        Some(*service) != given_up_by && tx.get(services, service.namespace(), service.name()).is_some()
+    let exists = |service: &&ServiceKey| {
+        Some(*service) != released_by && tx.get(services, service.namespace(), service.name()).is_some()
     };
-    let Some(service) = tx.index().services.services_with(address).iter().find(is_there) else {
+    let Some(service) = tx.index().services.services_with(address).iter().find(exists) else {
         return Ok(());
     };
     tx.put(addresses, object(address, Family::of(address), service.namespace(), service.name(), ctx.now))?;
@@ -109,13 +109,13 @@ pub(crate) fn object(address: IpAddr, family: Family, namespace: &str, name: &st
 
 /// Whether this Service is the parent of the IPAddress.
 pub(crate) fn belongs_to(address: &Value, namespace: &str, name: &str) -> bool {
-    is_of_a_service(address)
+    has_service_parent(address)
         && text(address, "/spec/parentRef/namespace") == namespace
         && text(address, "/spec/parentRef/name") == name
 }
 
 /// Whether the parent of the IPAddress is a Service.
-pub(crate) fn is_of_a_service(address: &Value) -> bool {
+pub(crate) fn has_service_parent(address: &Value) -> bool {
     text(address, "/spec/parentRef/group").is_empty()
         && text(address, "/spec/parentRef/resource") == "services"
 }

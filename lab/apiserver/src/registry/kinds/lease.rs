@@ -54,7 +54,7 @@ mod tests {
 
     #[rstest]
     #[case(json!({"holderIdentity": "a", "leaseDurationSeconds": 15, "leaseTransitions": 0}), &[])]
-    #[case::let_go(json!({"holderIdentity": "", "leaseDurationSeconds": 1}), &[])]
+    #[case::released(json!({"holderIdentity": "", "leaseDurationSeconds": 1}), &[])]
     #[case(json!({"leaseDurationSeconds": 0, "leaseTransitions": -1}), &["spec.leaseDurationSeconds", "spec.leaseTransitions"])]
     fn specs(#[case] spec: Value, #[case] fields: &[&str]) {
         let faults: Vec<String> =

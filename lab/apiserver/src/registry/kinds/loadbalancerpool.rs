@@ -16,7 +16,7 @@ pub(super) fn validate(pool: &Value) -> FieldErrors {
     if pool["spec"]["addresses"].as_array().is_none_or(Vec::is_empty) {
         return required("spec.addresses", "").into();
     }
-    own::judge(pool, |pool: &LoadBalancerPool| {
+    own::validate_as(pool, |pool: &LoadBalancerPool| {
         let spec = &pool.spec;
         let mut errors = FieldErrors::new();
         for (field, count, limit) in [

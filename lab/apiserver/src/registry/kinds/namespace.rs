@@ -15,7 +15,7 @@ pub const FINALIZER: &str = "kubernetes";
 /// The label that carries a namespace's own name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// Namespaces that cannot be deleted.
-const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+const UNDELETABLE: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// The rules of Namespace.
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,7 +87,7 @@ impl Strategy for Namespace {
 
     fn refuse_delete(&self, obj: &Value) -> Option<ApiError> {
         let name = text(obj, "/metadata/name");
-        IMMORTAL
+        UNDELETABLE
             .contains(&name)
             .then(|| status::forbidden("", "namespaces", name, "this namespace may not be deleted").into())
     }
@@ -160,12 +160,12 @@ mod tests {
     #[test]
     fn finalizers_have_qualified_names() {
         let with = |name: &str| json!({"metadata": {"name": "shop", "resourceVersion": "1"}, "spec": {"finalizers": [name]}});
-        let told = |faults: FieldErrors| faults.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let messages = |faults: FieldErrors| faults.iter().map(ToString::to_string).collect::<Vec<_>>();
         let why =
             "Invalid value: \"foo\": name is neither a standard finalizer name nor is it fully qualified";
-        assert_eq!(told(Namespace.validate_create(&with("foo"))), [format!("spec.finalizers: {why}")]);
+        assert_eq!(messages(Namespace.validate_create(&with("foo"))), [format!("spec.finalizers: {why}")]);
         let (old, new) = (with("kubernetes"), with("foo"));
-        let update = |sub| told(Namespace.validate_update(&new, &old, sub));
+        let update = |sub| messages(Namespace.validate_update(&new, &old, sub));
         assert_eq!(update(Subresource::Finalize), [format!("spec.finalizers[0]: {why}")]);
         assert!(update(Subresource::None).is_empty());
         assert!(Namespace.validate_create(&with("example.com/hold")).is_empty());
@@ -189,8 +189,8 @@ mod tests {
         if deleted {
             object["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         }
-        let told = phase_fault(&object).map(|fault| fault.to_string());
-        assert_eq!(told, expected.map(|text| format!("status.Phase: Invalid value: {text}")));
+        let messages = phase_fault(&object).map(|fault| fault.to_string());
+        assert_eq!(messages, expected.map(|text| format!("status.Phase: Invalid value: {text}")));
     }
 
     #[test]

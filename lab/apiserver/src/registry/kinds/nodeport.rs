@@ -28,7 +28,7 @@ impl Strategy for NodePort {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        own::judge(obj, nodeport::validate_create)
+        own::validate_as(obj, nodeport::validate_create)
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _sub: Subresource) {
@@ -36,7 +36,7 @@ impl Strategy for NodePort {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        own::judge_update(new, old, nodeport::validate_update)
+        own::validate_update_as(new, old, nodeport::validate_update)
     }
 }
 
@@ -61,6 +61,6 @@ pub(crate) fn belongs_to(port: &Value, parent: &PortParent) -> bool {
 }
 
 /// Whether the stored NodePort already has this spec.
-pub(crate) fn says(port: &Value, spec: &NodePortSpec) -> bool {
+pub(crate) fn has_spec(port: &Value, spec: &NodePortSpec) -> bool {
     port.get("spec").is_some_and(|held| *held == json!(spec))
 }

@@ -23,7 +23,7 @@ impl Strategy for NodePortRange {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        own::judge(obj, nodeportrange::validate_create)
+        own::validate_as(obj, nodeportrange::validate_create)
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
@@ -36,8 +36,8 @@ impl Strategy for NodePortRange {
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
         match sub {
-            Subresource::Status => own::judge_update(new, old, nodeportrange::validate_status_update),
-            _ => own::judge_update(new, old, nodeportrange::validate_update),
+            Subresource::Status => own::validate_update_as(new, old, nodeportrange::validate_status_update),
+            _ => own::validate_update_as(new, old, nodeportrange::validate_update),
         }
     }
 }

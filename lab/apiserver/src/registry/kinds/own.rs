@@ -8,7 +8,7 @@ use service_api::errors::{BadValue, FieldErrors, invalid};
 use super::typed;
 
 /// Deserializes a new object into its Rust type and validates it.
-pub(super) fn judge<T: DeserializeOwned>(
+pub(super) fn validate_as<T: DeserializeOwned>(
     object: &Value,
     rules: impl FnOnce(&T) -> FieldErrors,
 ) -> FieldErrors {
@@ -16,7 +16,7 @@ pub(super) fn judge<T: DeserializeOwned>(
 }
 
 /// Deserializes both versions of an updated object into their Rust type and validates the update.
-pub(super) fn judge_update<T: DeserializeOwned>(
+pub(super) fn validate_update_as<T: DeserializeOwned>(
     new: &Value,
     old: &Value,
     rules: impl FnOnce(&T, &T) -> FieldErrors,

@@ -117,9 +117,9 @@ impl Strategy for Pod {
         warnings
     }
 
-    fn grace_seconds(&self, obj: &Value, asked: Option<i64>) -> Option<i64> {
+    fn grace_seconds(&self, obj: &Value, requested: Option<i64>) -> Option<i64> {
         let wanted =
-            asked.or_else(|| obj.pointer("/spec/terminationGracePeriodSeconds").and_then(Value::as_i64));
+            requested.or_else(|| obj.pointer("/spec/terminationGracePeriodSeconds").and_then(Value::as_i64));
         let unscheduled = text(obj, "/spec/nodeName").is_empty();
         let ended = matches!(text(obj, "/status/phase"), "Failed" | "Succeeded");
         match wanted.unwrap_or_default() {
@@ -146,7 +146,7 @@ fn admit(pod: &mut Value) {
             ("preemptionPolicy", json!("PreemptLowerPriority")),
         ],
     );
-    stand_lost_nodes(spec);
+    add_default_tolerations(spec);
 }
 
 /// Applies the same defaults to an update, because a client that replaces a pod from its manifest omits them.
@@ -155,11 +155,11 @@ fn admit_update(new: &mut Value, old: &Value) {
     let fields = ["serviceAccountName", "serviceAccount", "priority", "preemptionPolicy"];
     let filled = fields.into_iter().filter_map(|field| Some((field, old.get("spec")?.get(field)?.clone())));
     default_fields(spec, filled);
-    stand_lost_nodes(spec);
+    add_default_tolerations(spec);
 }
 
 /// Adds five-minute tolerations of not-ready and unreachable nodes, unless the pod already tolerates those taints.
-fn stand_lost_nodes(spec: &mut Value) {
+fn add_default_tolerations(spec: &mut Value) {
     let known: Vec<String> =
         list(spec, "/tolerations").iter().map(|toleration| text(toleration, "/key").to_owned()).collect();
     let everything = list(spec, "/tolerations").iter().any(|toleration| {
@@ -327,11 +327,11 @@ mod tests {
 
     #[rstest]
     #[case::default(json!({"phase": "Running"}), None, 30)]
-    #[case::asked(json!({"phase": "Running"}), Some(5), 5)]
+    #[case::requested(json!({"phase": "Running"}), Some(5), 5)]
     #[case::negative(json!({"phase": "Running"}), Some(-1), 1)]
     #[case::ended(json!({"phase": "Succeeded"}), Some(5), 0)]
-    fn grace(#[case] status: Value, #[case] asked: Option<i64>, #[case] seconds: i64) {
-        assert_eq!(Pod.grace_seconds(&pod(&status), asked), Some(seconds));
+    fn grace(#[case] status: Value, #[case] requested: Option<i64>, #[case] seconds: i64) {
+        assert_eq!(Pod.grace_seconds(&pod(&status), requested), Some(seconds));
     }
 
     #[test]

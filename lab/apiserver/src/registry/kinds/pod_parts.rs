@@ -24,9 +24,9 @@ pub(super) fn take_resources(new: &mut Value, old: &Value) {
         let sent = list(&sent, containers);
         for container in each_mut(&mut new["spec"], containers) {
             let name = text(container, "/name").to_owned();
-            let Some(asked) = sent.iter().find(|sent| text(sent, "/name") == name) else { continue };
+            let Some(requested) = sent.iter().find(|sent| text(sent, "/name") == name) else { continue };
             for field in ["resources", "resizePolicy"] {
-                super::fields::keep(container, asked, field);
+                super::fields::keep(container, requested, field);
             }
         }
     }

@@ -93,7 +93,7 @@ fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
             let (host_port, host_ip) = (number("hostPort"), text(port, "/hostIP"));
             let others = seen.entry((number("containerPort"), text(port, "/protocol"))).or_default();
             // Compare with only a few, because thousands of equal ports would otherwise produce a useless number of warnings.
-            for (other, their_port, their_ip) in others.iter().take(MOST_OTHERS) {
+            for (other, their_port, their_ip) in others.iter().take(MAX_COMPARED_PORTS) {
                 let what = if (host_ip, host_port) == (*their_ip, *their_port) {
                     "duplicate"
                 } else if host_port == 0 || *their_port == 0 {
@@ -111,7 +111,7 @@ fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
 }
 
 /// The maximum number of ports with the same number and protocol that a port is compared with.
-const MOST_OTHERS: usize = 8;
+const MAX_COMPARED_PORTS: usize = 8;
 
 fn port_name_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
     let mut seen: BTreeMap<&str, Path> = BTreeMap::new();

@@ -17,7 +17,7 @@ use service_api::{crds, service, status};
 use super::fields::text;
 use super::{deferred, ipaddress, nodeport, service_log, service_size, typed};
 use crate::registry::Tx;
-use crate::registry::attempts::{Asked, Lacked, Watched};
+use crate::registry::attempts::{Exhausted, ExplicitValues, TrackingSource};
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::{Allocation, ServiceIndex, now};
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
@@ -196,11 +196,11 @@ fn allocate(
     let options = PlanOptions { dry_run: exists };
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
-    let (asked, begun) = (Asked::of(new, None), Instant::now());
-    let mut source = Watched::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng));
+    let (explicit, begun) = (ExplicitValues::of(new, None), Instant::now());
+    let mut source = TrackingSource::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng));
     let planned = services.live.ledger.plan_create_from(new, &mut source, options);
     if !exists {
-        count(services, &asked, &planned, source.lacked(), begun, ctx);
+        count(services, &explicit, &planned, source.exhausted(), begun, ctx);
     }
     let plan = planned.map_err(|error| {
         if exists {
@@ -233,11 +233,12 @@ fn reallocate(
     }
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
-    let (asked, begun) = (Asked::of(new, Some(old)), Instant::now());
-    let mut source =
-        Watched::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old)));
+    let (explicit, begun) = (ExplicitValues::of(new, Some(old)), Instant::now());
+    let mut source = TrackingSource::new(
+        Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old)),
+    );
     let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
-    count(services, &asked, &planned, source.lacked(), begun, ctx);
+    count(services, &explicit, &planned, source.exhausted(), begun, ctx);
     let plan = planned.map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
     let mut released = stage_addresses(&plan, tx, ctx)?;
     released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
@@ -267,17 +268,17 @@ fn release(
 /// for a dry run.
 fn count(
     services: &ServiceIndex,
-    asked: &Asked,
+    explicit: &ExplicitValues,
     planned: &Result<Plan, PlanError>,
-    lacked: Option<Lacked>,
+    exhausted: Option<Exhausted>,
     begun: Instant,
     ctx: &Context<'_>,
 ) {
     let ledger = &services.live.ledger;
     match planned {
         _ if ctx.dry_run => {}
-        Ok(plan) => services.attempts.given(ledger, asked, plan, begun.elapsed()),
-        Err(_) => services.attempts.refused(ledger, asked, lacked),
+        Ok(plan) => services.attempts.count_success(ledger, explicit, plan, begun.elapsed()),
+        Err(_) => services.attempts.count_failure(ledger, explicit, exhausted),
     }
 }
 
@@ -413,7 +414,7 @@ pub(super) fn stage_ports(
             {
                 continue;
             }
-            Some(held) if nodeport::says(&held, spec) => continue,
+            Some(held) if nodeport::has_spec(&held, spec) => continue,
             held => nodeport::object(name, spec, held, ctx.now),
         };
         tx.put(id, object).map_err(ApiError::from)?;
@@ -440,7 +441,7 @@ pub(super) fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -
         {
             tx.delete(id, "", &key, object).map_err(ApiError::from)?;
             released.insert(pools::Value::Address(*address));
-            ipaddress::hand_on(*address, Some(&plan.service), tx, ctx)?;
+            ipaddress::transfer_address(*address, Some(&plan.service), tx, ctx)?;
         }
     }
     for address in &plan.take_addresses {

@@ -82,7 +82,7 @@ fn take(lab: &Lab, step: &Step) {
                 json!({"metadata": {"name": format!("s{name}"), "namespace": "default"}, "spec": spec});
             let before = lab.revision();
             if lab.create("", "services", object).is_err() {
-                assert_eq!(lab.revision(), before, "a refused request left something behind");
+                assert_eq!(lab.revision(), before, "a rejected request changed the state");
             }
         }
         Step::Change { name, spec } => {
@@ -95,7 +95,7 @@ fn take(lab: &Lab, step: &Step) {
                 new["spec"] = spec.clone();
             });
             if changed.is_err() {
-                assert_eq!(lab.revision(), before, "a refused request left something behind");
+                assert_eq!(lab.revision(), before, "a rejected request changed the state");
             }
         }
         Step::Delete { name } => {

@@ -61,7 +61,7 @@ pub(super) fn faults(obj: &Value) -> FieldErrors {
         }
     }
     if ports > MANY {
-        let faults = typed::judge(obj, service::port_faults);
+        let faults = typed::validate_as(obj, service::port_faults);
         if faults.is_cut() {
             return faults;
         }

@@ -11,7 +11,7 @@ use super::fields::text;
 use super::service::{namespace_labels, read, stage_addresses, stage_ports};
 use super::{ipaddress, nodeport, service_log};
 use crate::registry::error::ApiError;
-use crate::registry::ledger_index::{is_of_controller, now};
+use crate::registry::ledger_index::{is_controller_managed, now};
 use crate::registry::strategy::Context;
 use crate::registry::{Tx, object};
 use crate::store::Stored;
@@ -22,7 +22,7 @@ pub(crate) fn release_unused_records(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Resu
     for id in kinds.into_iter().filter_map(|(group, resource)| ctx.registry.id(group, resource)) {
         for stored in tx.list(id, None) {
             let record = object::parse(&stored.body);
-            if is_of_controller(&record) && !is_in_use(&record, tx, ctx)? {
+            if is_controller_managed(&record) && !is_in_use(&record, tx, ctx)? {
                 tracing::info!(objects = &*stored.name, "released a value that its Service does not have");
                 tx.delete(id, "", &stored.name, record)?;
             }

@@ -28,9 +28,9 @@ fn key(name: &str) -> (&str, &str, &str, &str) {
 #[test]
 fn an_ip_address_is_created_and_deleted_with_its_service() {
     let lab = lab(&["10.96.0.0/12"]);
-    let made = lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.10"}))).unwrap();
-    assert_eq!(made["spec"]["clusterIPs"], json!(["10.96.0.10"]));
-    assert_eq!(made["status"], json!({"loadBalancer": {}}));
+    let created = lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.10"}))).unwrap();
+    assert_eq!(created["spec"]["clusterIPs"], json!(["10.96.0.10"]));
+    assert_eq!(created["status"], json!({"loadBalancer": {}}));
     let held = lab.get(NET, "ipaddresses", "", "10.96.0.10").unwrap();
     assert_eq!(
         held["spec"]["parentRef"],
@@ -48,9 +48,9 @@ fn a_user_created_ip_address_blocks_allocation() {
     let gateway = json!({"metadata": {"name": "10.96.0.50"}, "spec": {"parentRef":
         {"group": "example.com", "resource": "gateways", "namespace": "default", "name": "gw"}}});
     lab.create(NET, "ipaddresses", gateway).unwrap();
-    let refused = lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.50"}))).unwrap_err();
+    let rejected = lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.50"}))).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        rejected.to_string(),
         "Service \"a\" is invalid: spec.clusterIPs: Invalid value: [\"10.96.0.50\"]: failed to allocate IP 10.96.0.50: \
          provided IP is already allocated"
     );
@@ -76,18 +76,18 @@ fn deleting_a_service_spares_an_address_that_is_no_longer_its_own() {
 #[test]
 fn an_address_in_use_is_never_free() {
     let lab = lab(&["10.96.0.0/12"]);
-    let asked = || service("b", json!({"clusterIP": "10.96.0.60"}));
+    let requested = || service("b", json!({"clusterIP": "10.96.0.60"}));
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.60"}))).unwrap();
     let before = lab.get(NET, "ipaddresses", "", "10.96.0.60").unwrap();
     lab.delete((NET, "ipaddresses", "", "10.96.0.60"));
     let after = lab.get(NET, "ipaddresses", "", "10.96.0.60").unwrap();
     assert_eq!(after["spec"], before["spec"]);
     assert_ne!(after["metadata"]["uid"], before["metadata"]["uid"]);
-    assert_eq!(lab.create("", "services", asked()).unwrap_err().code(), 422);
+    assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.remove_unchecked(NET, "ipaddresses", "", "10.96.0.60");
-    assert_eq!(lab.create("", "services", asked()).unwrap_err().code(), 422);
+    assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.delete(key("a"));
-    lab.create("", "services", asked()).unwrap();
+    lab.create("", "services", requested()).unwrap();
 }
 
 /// An older server may have stored two Services with the same address. A third Service cannot get it, and when one of the two is
@@ -99,21 +99,21 @@ fn an_address_of_two_services_stays_allocated() {
     let mut twin = lab.get("", "services", "default", "a").unwrap();
     twin["metadata"]["name"] = json!("b");
     lab.put_unchecked("", "services", &twin);
-    let asked = || service("c", json!({"clusterIP": "10.96.0.60"}));
-    assert_eq!(lab.create("", "services", asked()).unwrap_err().code(), 422);
+    let requested = || service("c", json!({"clusterIP": "10.96.0.60"}));
+    assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.delete(key("a"));
     let held = lab.get(NET, "ipaddresses", "", "10.96.0.60").unwrap();
     assert_eq!(held["spec"]["parentRef"]["name"], json!("b"));
-    assert_eq!(lab.create("", "services", asked()).unwrap_err().code(), 422);
+    assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.delete(key("b"));
     assert_eq!(lab.get(NET, "ipaddresses", "", "10.96.0.60"), None);
-    lab.create("", "services", asked()).unwrap();
+    lab.create("", "services", requested()).unwrap();
 }
 
 #[test]
 fn a_rejected_dual_stack_service_allocates_nothing() {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]);
-    let ask = |second: &str| {
+    let dual_stack_service = |second: &str| {
         service(
             "resolver",
             json!({"clusterIP": "10.97.0.11", "clusterIPs": ["10.97.0.11", second], "ipFamilies": ["IPv4", "IPv6"],
@@ -122,12 +122,12 @@ fn a_rejected_dual_stack_service_allocates_nothing() {
     };
     let before = lab.revision();
     for _ in 0..3 {
-        let refused = lab.create("", "services", ask("fd00::b")).unwrap_err();
-        assert_eq!(refused.code(), 422);
-        assert!(refused.to_string().contains("failed to allocate IP fd00::b"), "{refused}");
+        let rejected = lab.create("", "services", dual_stack_service("fd00::b")).unwrap_err();
+        assert_eq!(rejected.code(), 422);
+        assert!(rejected.to_string().contains("failed to allocate IP fd00::b"), "{rejected}");
     }
     assert_eq!(lab.revision(), before);
-    lab.create("", "services", ask("fd00:97::b")).unwrap();
+    lab.create("", "services", dual_stack_service("fd00:97::b")).unwrap();
     assert_eq!(lab.names(NET, "ipaddresses").len(), 3);
 }
 
@@ -144,9 +144,10 @@ fn an_invalid_second_address_is_reported_and_the_first_stays_free(
     let holder = json!({"clusterIP": "fd00:97::aa", "ipFamilies": ["IPv6"]});
     lab.create("", "services", service("holder", holder)).unwrap();
     let before = lab.revision();
-    let ask = json!({"clusterIP": good, "clusterIPs": [good, bad], "ipFamilyPolicy": "RequireDualStack"});
-    let refused = lab.create("", "services", service("a", ask)).unwrap_err();
-    assert!(refused.to_string().contains(&format!("failed to allocate IP {blamed}")), "{refused}");
+    let wanted_spec =
+        json!({"clusterIP": good, "clusterIPs": [good, bad], "ipFamilyPolicy": "RequireDualStack"});
+    let rejected = lab.create("", "services", service("a", wanted_spec)).unwrap_err();
+    assert!(rejected.to_string().contains(&format!("failed to allocate IP {blamed}")), "{rejected}");
     assert_eq!(lab.revision(), before);
     lab.create("", "services", service("a", json!({"clusterIP": good, "ipFamilies": [family_of(good)]})))
         .unwrap();
@@ -161,12 +162,12 @@ fn an_upgrade_with_a_bad_second_address_changes_nothing() {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.97.0.11"}))).unwrap();
     let before = lab.revision();
-    let refused = lab.update(key("a"), Subresource::None, |new| {
+    let rejected = lab.update(key("a"), Subresource::None, |new| {
         new["spec"]["clusterIPs"] = json!(["10.97.0.11", "fd00::b"]);
         new["spec"]["ipFamilies"] = json!(["IPv4", "IPv6"]);
         new["spec"]["ipFamilyPolicy"] = json!("RequireDualStack");
     });
-    assert!(refused.unwrap_err().to_string().contains("failed to allocate IP fd00::b"));
+    assert!(rejected.unwrap_err().to_string().contains("failed to allocate IP fd00::b"));
     assert_eq!(lab.revision(), before);
     assert!(lab.get(NET, "ipaddresses", "", "10.97.0.11").is_some());
 }
@@ -175,13 +176,13 @@ fn an_upgrade_with_a_bad_second_address_changes_nothing() {
 fn an_update_to_headless_dual_stack_is_rejected_on_a_single_stack_cluster() {
     let lab = lab(&["10.96.0.0/12"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.10"}))).unwrap();
-    let refused = lab.update(key("a"), Subresource::None, |new| {
+    let rejected = lab.update(key("a"), Subresource::None, |new| {
         new["spec"]["clusterIP"] = json!("None");
         new["spec"]["clusterIPs"] = json!(["None"]);
         new["spec"]["ipFamilyPolicy"] = json!("PreferDualStack");
     });
     assert_eq!(
-        refused.unwrap_err().to_string(),
+        rejected.unwrap_err().to_string(),
         "Service \"a\" is invalid: spec.clusterIPs[0]: Invalid value: [\"None\"]: may not change once set"
     );
 }
@@ -220,8 +221,9 @@ fn a_dry_run_allocates_nothing() {
     assert_eq!(lab.names(NET, "ipaddresses"), ["10.96.0.1"]);
     // The values in the response can really be allocated.
     let (address, port) = (&shown["spec"]["clusterIP"], &shown["spec"]["ports"][0]["nodePort"]);
-    let asked = json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
-    lab.create("", "services", service("a", asked)).unwrap();
+    let requested =
+        json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
+    lab.create("", "services", service("a", requested)).unwrap();
 }
 
 /// A dry run is rejected with the same error as the real request.
@@ -281,8 +283,8 @@ fn a_condition_may_lack_its_time() {
     let timeless = json!({"conditions": [{"type": "A", "status": "True", "lastTransitionTime": null, "reason": "", "message": ""}]});
     let mut new = service("a", json!({}));
     new["status"] = timeless.clone();
-    let made = lab.create("", "services", new).unwrap();
-    assert_eq!(made["status"], json!({"loadBalancer": {}}));
+    let created = lab.create("", "services", new).unwrap();
+    assert_eq!(created["status"], json!({"loadBalancer": {}}));
     let after = lab.update(key("a"), Subresource::Status, |new| new["status"] = timeless.clone()).unwrap();
     assert_eq!(after["status"]["conditions"], timeless["conditions"]);
 }
@@ -305,22 +307,22 @@ fn a_status_update_leaves_the_spec_alone() {
 #[test]
 fn an_added_range_is_used_and_a_removed_one_is_not() {
     let lab = lab(&["10.96.0.0/12"]);
-    let ask =
+    let try_create =
         |name: &str, address: &str| lab.create("", "services", service(name, json!({"clusterIP": address})));
-    assert_eq!(ask("a", "10.200.0.5").unwrap_err().code(), 422);
+    assert_eq!(try_create("a", "10.200.0.5").unwrap_err().code(), 422);
     lab.create(
         NET,
         "servicecidrs",
         json!({"metadata": {"name": "extra"}, "spec": {"cidrs": ["10.200.0.0/24"]}}),
     )
     .unwrap();
-    ask("a", "10.200.0.5").unwrap();
+    try_create("a", "10.200.0.5").unwrap();
     let gauge = |lab: &Lab| {
         usage(lab).ranges.iter().map(|range| (range.prefix.to_string(), range.allocated)).collect::<Vec<_>>()
     };
     assert_eq!(gauge(&lab), [("10.96.0.0/12".to_owned(), 1), ("10.200.0.0/24".to_owned(), 1)]);
     lab.delete((NET, "servicecidrs", "", "extra"));
-    assert_eq!(ask("b", "10.200.0.6").unwrap_err().code(), 422);
+    assert_eq!(try_create("b", "10.200.0.6").unwrap_err().code(), 422);
     lab.update(key("a"), Subresource::None, |new| new["spec"]["selector"] = json!({"x": "y"})).unwrap();
     assert!(lab.get(NET, "ipaddresses", "", "10.200.0.5").is_some());
     assert_eq!(gauge(&lab), [("10.96.0.0/12".to_owned(), 1)]);
@@ -331,9 +333,9 @@ fn an_added_range_is_used_and_a_removed_one_is_not() {
 #[test]
 fn a_service_without_a_name_is_rejected() {
     let lab = lab(&["10.96.0.0/12"]);
-    let refused = lab.create("", "services", service("", json!({"clusterIP": "10.96.0.10"}))).unwrap_err();
+    let rejected = lab.create("", "services", service("", json!({"clusterIP": "10.96.0.10"}))).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        rejected.to_string(),
         "Service \"\" is invalid: metadata.name: Required value: name or generateName is required"
     );
     assert_eq!(lab.get(NET, "ipaddresses", "", "10.96.0.10"), None);
@@ -348,13 +350,13 @@ fn an_update_may_not_change_the_health_check_port() {
         service("a", json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"})),
     )
     .unwrap();
-    let refused = lab
+    let rejected = lab
         .update(key("a"), Subresource::None, |new| new["spec"]["healthCheckNodePort"] = json!(30012))
         .unwrap_err();
-    assert_eq!(refused.code(), 422);
+    assert_eq!(rejected.code(), 422);
     assert!(
-        refused.to_string().contains("spec.healthCheckNodePort: Forbidden: field is immutable"),
-        "{refused}"
+        rejected.to_string().contains("spec.healthCheckNodePort: Forbidden: field is immutable"),
+        "{rejected}"
     );
 }
 

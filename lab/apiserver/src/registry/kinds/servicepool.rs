@@ -36,7 +36,7 @@ impl Strategy for ServicePool {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        own::judge(obj, servicepool::validate_create)
+        own::validate_as(obj, servicepool::validate_create)
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
@@ -51,8 +51,8 @@ impl Strategy for ServicePool {
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
         match sub {
-            Subresource::Status => own::judge_update(new, old, servicepool::validate_status_update),
-            _ => own::judge_update(new, old, servicepool::validate_update),
+            Subresource::Status => own::validate_update_as(new, old, servicepool::validate_status_update),
+            _ => own::validate_update_as(new, old, servicepool::validate_update),
         }
     }
 }

@@ -20,7 +20,7 @@ const TRANSITION: &str = "lastTransitionTime";
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// Converts missing transition times from one representation to the other.
-fn respell(object: &mut Value, from: &Value, to: &Value) {
+fn convert_missing_times(object: &mut Value, from: &Value, to: &Value) {
     let conditions = object.pointer_mut(CONDITIONS).and_then(Value::as_array_mut);
     for time in conditions.into_iter().flatten().filter_map(|condition| condition.get_mut(TRANSITION)) {
         if time == from {
@@ -34,7 +34,7 @@ fn deserialize<T: DeserializeOwned>(object: &Value) -> Result<T, serde_json::Err
     let timeless = |condition: &Value| condition.get(TRANSITION).is_some_and(Value::is_null);
     let mut object = Cow::Borrowed(object);
     if conditions.is_some_and(|conditions| conditions.iter().any(timeless)) {
-        respell(object.to_mut(), &Value::Null, &NO_TIME.into());
+        convert_missing_times(object.to_mut(), &Value::Null, &NO_TIME.into());
     }
     T::deserialize(&*object)
 }
@@ -75,7 +75,7 @@ pub(super) fn write<T: Serialize>(object: &mut Value, typed: &T) {
     }
     let kind = value.get("kind").and_then(Value::as_str).unwrap_or_default().to_owned();
     complete(&kind, &mut value);
-    respell(&mut value, &NO_TIME.into(), &Value::Null);
+    convert_missing_times(&mut value, &NO_TIME.into(), &Value::Null);
     *object = value;
 }
 
@@ -83,13 +83,13 @@ pub(super) fn write<T: Serialize>(object: &mut Value, typed: &T) {
 pub(super) fn check_create<T: DeserializeOwned + Serialize>(
     object: &mut Value,
     prepare: impl FnOnce(&mut T),
-    judge: impl FnOnce(&T) -> Findings,
+    validator: impl FnOnce(&T) -> Findings,
 ) -> Findings {
     let prepare = |new: &mut T| {
         prepare(new);
         Ok::<(), Infallible>(())
     };
-    match allocate_create(object, prepare, judge) {
+    match allocate_create(object, prepare, validator) {
         Ok(findings) => findings,
         Err(never) => match never {},
     }
@@ -102,7 +102,7 @@ pub(super) fn check_create<T: DeserializeOwned + Serialize>(
 pub(super) fn allocate_create<T: DeserializeOwned + Serialize, E>(
     object: &mut Value,
     allocate: impl FnOnce(&mut T) -> Result<(), E>,
-    judge: impl FnOnce(&T) -> Findings,
+    validator: impl FnOnce(&T) -> Findings,
 ) -> Result<Findings, E> {
     let mut typed = match read(object) {
         Ok(typed) => typed,
@@ -110,7 +110,7 @@ pub(super) fn allocate_create<T: DeserializeOwned + Serialize, E>(
     };
     allocate(&mut typed)?;
     write(object, &typed);
-    Ok(judge(&typed))
+    Ok(validator(&typed))
 }
 
 /// Copies the system fields from `old`, then prepares and validates the update. Each version is deserialized once, and the new
@@ -119,13 +119,13 @@ pub(super) fn check_update<T: DeserializeOwned + Serialize>(
     new: &mut Value,
     old: &Value,
     prepare: impl FnOnce(&mut T, &T),
-    judge: impl FnOnce(&T, &T) -> Findings,
+    validator: impl FnOnce(&T, &T) -> Findings,
 ) -> Findings {
     let prepare = |new: &mut T, old: &T| {
         prepare(new, old);
         Ok::<(), Infallible>(())
     };
-    match allocate_update(new, old, prepare, judge) {
+    match allocate_update(new, old, prepare, validator) {
         Ok(findings) => findings,
         Err(never) => match never {},
     }
@@ -139,7 +139,7 @@ pub(super) fn allocate_update<T: DeserializeOwned + Serialize, E>(
     new: &mut Value,
     old: &Value,
     allocate: impl FnOnce(&mut T, &T) -> Result<(), E>,
-    judge: impl FnOnce(&T, &T) -> Findings,
+    validator: impl FnOnce(&T, &T) -> Findings,
 ) -> Result<Findings, E> {
     carry_meta(new, old, "generation");
     carry_system_fields(new, old);
@@ -149,11 +149,11 @@ pub(super) fn allocate_update<T: DeserializeOwned + Serialize, E>(
     };
     allocate(&mut typed, &before)?;
     write(new, &typed);
-    Ok(judge(&typed, &before))
+    Ok(validator(&typed, &before))
 }
 
 /// Deserializes an object and validates it.
-pub(super) fn judge<T: DeserializeOwned>(
+pub(super) fn validate_as<T: DeserializeOwned>(
     object: &Value,
     rules: impl FnOnce(&T) -> FieldErrors,
 ) -> FieldErrors {

@@ -42,22 +42,22 @@ pub fn bind(
         let found = tx.get(target.id, &target.namespace, &target.name).cloned();
         let stored = found.ok_or_else(|| ApiError::not_found(info, &target.name))?;
         let mut pod = object::parse(&stored.body);
-        let refuse = |why: String| {
+        let reject = |why: String| {
             let conflict = ApiError::conflict(info, &target.name, &why);
             Err(conflict)
         };
         if !uid.is_empty() && uid != meta(&pod, "uid") {
             let found = meta(&pod, "uid");
-            return refuse(format!(
+            return reject(format!(
                 "Precondition failed: UID in precondition: {uid}, UID in object meta: {found}"
             ));
         }
         if is_deleting(&pod) {
-            return refuse(format!("pod {} is being deleted, cannot be assigned to a host", target.name));
+            return reject(format!("pod {} is being deleted, cannot be assigned to a host", target.name));
         }
         let bound = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
         if !bound.is_empty() {
-            return refuse(format!("pod {} is already assigned to node {bound:?}", target.name));
+            return reject(format!("pod {} is already assigned to node {bound:?}", target.name));
         }
         pod["spec"]["nodeName"] = json!(node);
         for part in ["annotations", "labels"] {

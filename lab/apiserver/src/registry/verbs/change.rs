@@ -109,11 +109,11 @@ enum Step {
     /// Allocate the object's values, then replace it.
     Allocate { old: Value, repaired: bool, new: Value },
     /// Replace the object.
-    Replace(Settled),
+    Replace(ValidatedUpdate),
 }
 
 /// An update that is prepared and valid.
-struct Settled {
+struct ValidatedUpdate {
     old: Value,
     new: Value,
     warnings: Vec<String>,
@@ -154,7 +154,7 @@ impl UpdateRequest<'_> {
             self.track(Some(&old), &mut computed);
             let mut new = computed.object;
             self.check_version(&mut new, &old, stored)?;
-            self.check_at_sight(&new)?;
+            self.check_oversized(&new)?;
             if self.info.strategy.allocates() {
                 return Ok(Step::Allocate { old, repaired, new });
             }
@@ -210,11 +210,11 @@ impl UpdateRequest<'_> {
         given_version(self.info, &computed.object)?;
         warnings.append(&mut computed.warnings);
         self.track(None, &mut computed);
-        self.check_at_sight(&computed.object)?;
+        self.check_oversized(&computed.object)?;
         Ok(Draft::new(&*self.info.strategy, computed.object, self.now))
     }
 
-    fn check_at_sight(&self, object: &Value) -> Result<(), ApiError> {
+    fn check_oversized(&self, object: &Value) -> Result<(), ApiError> {
         let faults = self.info.strategy.faults_at_sight(object);
         if faults.is_empty() {
             return Ok(());
@@ -248,7 +248,7 @@ impl UpdateRequest<'_> {
         repaired: bool,
         mut new: Value,
         tx: &mut Tx<'_>,
-    ) -> Result<Settled, ApiError> {
+    ) -> Result<ValidatedUpdate, ApiError> {
         let context = self.api.context(self.now, self.options);
         let strategy = &*self.info.strategy;
         let findings = strategy.allocate_update(&mut new, &old, self.target.part(), tx, &context)?;
@@ -262,19 +262,24 @@ impl UpdateRequest<'_> {
         repaired: bool,
         mut new: Value,
         findings: Findings,
-    ) -> Result<Settled, ApiError> {
+    ) -> Result<ValidatedUpdate, ApiError> {
         let Findings { faults, warnings } = findings;
         if !faults.is_empty() {
             return Err(ApiError::invalid(self.info, meta(&new, "name"), faults));
         }
         settle_times(&old, &mut new);
         let differs = repaired || new != old;
-        Ok(Settled { old, new, warnings, differs })
+        Ok(ValidatedUpdate { old, new, warnings, differs })
     }
 
     /// Replaces the old object, or removes it if the update completes its deletion.
-    fn put(&self, stored: &Arc<Stored>, settled: Settled, tx: &mut Tx<'_>) -> Result<WriteOutcome, ApiError> {
-        let Settled { old, new, warnings, differs } = settled;
+    fn put(
+        &self,
+        stored: &Arc<Stored>,
+        settled: ValidatedUpdate,
+        tx: &mut Tx<'_>,
+    ) -> Result<WriteOutcome, ApiError> {
+        let ValidatedUpdate { old, new, warnings, differs } = settled;
         let strategy = &*self.info.strategy;
         if self.is_last_step_of_deletion(&new, &old) {
             let context = self.api.context(self.now, self.options);
@@ -297,7 +302,7 @@ impl UpdateRequest<'_> {
 
     fn check(&self, mut computed: Computed, rules: Rules<'_>) -> Result<Computed, ApiError> {
         match_target(&mut computed.object, self.target)?;
-        let seen = if rules.patch { owners::Seen::Patched } else { owners::Seen::Sent };
+        let seen = if rules.patch { owners::Stage::Patched } else { owners::Stage::Sent };
         computed.warnings.extend(owners::dedup(&mut computed.object, seen));
         Ok(computed)
     }

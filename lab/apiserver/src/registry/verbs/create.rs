@@ -30,7 +30,7 @@ pub fn create(
     now: Timestamp,
 ) -> Result<WriteOutcome, ApiError> {
     match_namespace(&mut object, &target.namespace)?;
-    let repeated = owners::dedup(&mut object, owners::Seen::Sent);
+    let repeated = owners::dedup(&mut object, owners::Stage::Sent);
     drop_deletion(&mut object);
     let context = UpdateContext { manager: &options.manager, subresource: None, now };
     track_update(api.registry.schema(target.id), None, &mut object, &context);
@@ -38,7 +38,7 @@ pub fn create(
     let versioned = meta(&object, "resourceVersion").parse::<u64>().is_ok_and(|version| version != 0);
     let strategy = &*api.info(target).strategy;
     let faults = strategy.faults_at_sight(&object);
-    let made = if faults.is_empty() {
+    let created = if faults.is_empty() {
         let mut draft = Draft::new(strategy, object, now);
         let info = api.info(target);
         match draft.take_faults() {
@@ -55,7 +55,7 @@ pub fn create(
     } else {
         Err(ApiError::invalid(api.info(target), meta(&object, "name"), faults))
     };
-    warned(made, Vec::from_iter(repeated))
+    warned(created, Vec::from_iter(repeated))
 }
 
 /// A new object that is ready for its transaction.
@@ -140,10 +140,10 @@ pub(super) fn create_in(
         Some(findings) if target.sub.is_some() => Ok(findings),
         Some(findings) => strategy.begin_create(&mut object, tx, &context).map(|()| findings),
     };
-    let Findings { faults, mut warnings } = findings.map_err(|refused| {
+    let Findings { faults, mut warnings } = findings.map_err(|rejected| {
         // If the object already exists, report that instead of a full range, because a retry could not succeed.
-        let moot = taken && refused.code() >= 500;
-        if moot { ApiError::already_exists(info, &name) } else { refused }
+        let moot = taken && rejected.code() >= 500;
+        if moot { ApiError::already_exists(info, &name) } else { rejected }
     })?;
     if !faults.is_empty() {
         return Err(ApiError::invalid(info, &name, faults));

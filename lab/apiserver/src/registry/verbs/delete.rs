@@ -39,8 +39,8 @@ pub fn delete(
         let found = tx.get(target.id, &target.namespace, &target.name).cloned();
         let stored = found.ok_or_else(|| ApiError::not_found(info, &target.name))?;
         let context = Context { registry: &api.registry, now, dry_run: options.dry_run };
-        let (answer, still_there) = Deletion { info, options, context }.run(&stored, tx)?;
-        let done = if still_there && options.waits { Done::Accepted } else { Done::Now };
+        let (answer, still_exists) = Deletion { info, options, context }.run(&stored, tx)?;
+        let done = if still_exists && options.waits { Done::Accepted } else { Done::Now };
         Ok(WriteOutcome { answer, done, warnings: Vec::new() })
     })
 }
@@ -88,7 +88,7 @@ impl Deletion<'_> {
         let mut new = old.clone();
         let graceful = match self.grace(&mut new, &old) {
             Grace::Pending => {
-                return Ok((self.gone_or_shown(Answer::Stored(Arc::clone(stored)), &old), true));
+                return Ok((self.deleted_response(Answer::Stored(Arc::clone(stored)), &old), true));
             }
             Grace::Until(seconds) => Some(seconds),
             Grace::Unknown => None,
@@ -105,12 +105,12 @@ impl Deletion<'_> {
         // With a grace period of zero, upstream marks the object and then deletes it, so watches see the deletion timestamp.
         let last = if graceful.is_some() { new } else { old.clone() };
         if self.options.dry_run {
-            return Ok((self.gone_or_shown(Answer::Value(last.clone()), &last), false));
+            return Ok((self.deleted_response(Answer::Value(last.clone()), &last), false));
         }
         let uid = meta(&last, "uid").to_owned();
         let removed = tx.delete(stored.resource, &stored.namespace, &stored.name, last)?;
         strategy.restore(&old, tx, &self.context)?;
-        Ok((self.shown_or_status(Answer::Stored(removed), &stored.name, &uid), false))
+        Ok((self.object_or_status(Answer::Stored(removed), &stored.name, &uid), false))
     }
 
     fn check(&self, wanted: &Preconditions, old: &Value) -> Result<(), ApiError> {
@@ -151,13 +151,13 @@ impl Deletion<'_> {
 
     /// Determines the grace period and sets the deletion fields, if the kind supports graceful deletion.
     fn grace(&self, new: &mut Value, old: &Value) -> Grace {
-        let asked = self.options.grace_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
+        let requested = self.options.grace_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
         if is_deleting(old) {
             let Some(pending) = meta_number(old, "deletionGracePeriodSeconds") else { return Grace::Unknown };
-            if self.info.strategy.grace_seconds(old, asked).is_none() {
+            if self.info.strategy.grace_seconds(old, requested).is_none() {
                 return Grace::Unknown;
             }
-            let Some(seconds) = asked.filter(|seconds| *seconds < pending) else { return Grace::Pending };
+            let Some(seconds) = requested.filter(|seconds| *seconds < pending) else { return Grace::Pending };
             if let Some(until) = object::parse_time(meta(old, "deletionTimestamp")) {
                 let sooner = until.saturating_add(SignedDuration::from_secs(seconds - pending));
                 let until = sooner.unwrap_or(until);
@@ -166,7 +166,7 @@ impl Deletion<'_> {
             set_meta(new, "deletionGracePeriodSeconds", Some(json!(seconds)));
             return Grace::Until(seconds);
         }
-        let Some(seconds) = self.info.strategy.grace_seconds(old, asked) else { return Grace::Unknown };
+        let Some(seconds) = self.info.strategy.grace_seconds(old, requested) else { return Grace::Unknown };
         let seconds = if seconds < 0 { 1 } else { seconds };
         let until = self.context.now.saturating_add(SignedDuration::from_secs(seconds));
         let until = until.unwrap_or(self.context.now);
@@ -211,11 +211,11 @@ impl Deletion<'_> {
         }
     }
 
-    fn gone_or_shown(&self, answer: Answer, object: &Value) -> Answer {
-        self.shown_or_status(answer, meta(object, "name"), meta(object, "uid"))
+    fn deleted_response(&self, answer: Answer, object: &Value) -> Answer {
+        self.object_or_status(answer, meta(object, "name"), meta(object, "uid"))
     }
 
-    fn shown_or_status(&self, answer: Answer, name: &str, uid: &str) -> Answer {
+    fn object_or_status(&self, answer: Answer, name: &str, uid: &str) -> Answer {
         if self.info.strategy.returns_deleted() {
             return answer;
         }

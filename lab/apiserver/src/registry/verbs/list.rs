@@ -157,7 +157,7 @@ fn read(
     let narrow = target.namespace_filter();
     // The remaining objects are counted only without a selector. With one, it is enough to know whether any follow, and a
     // selector for a single name has no next page.
-    let most_left = match (only, selection.is_everything()) {
+    let max_remaining = match (only, selection.is_everything()) {
         (Some(_), _) => 0,
         (None, true) => usize::MAX,
         (None, false) => 1,
@@ -177,7 +177,7 @@ fn read(
     });
     if !selection.is_everything() {
         // This runs outside the store's read lock, because a selector may have thousands of terms.
-        (objects, rest) = select(objects.into_iter(), selected, enough, most_left);
+        (objects, rest) = select(objects.into_iter(), selected, enough, max_remaining);
     }
     let wanted = match at {
         ListAt::Latest => revision,
@@ -199,21 +199,21 @@ fn read(
         }
         let past = past(now, target, before);
         let follows = |stored: &Arc<Stored>| after.is_none_or(|after| is_after(stored, after));
-        (objects, rest) = select(past.into_iter().filter(follows), selected, enough, most_left);
+        (objects, rest) = select(past.into_iter().filter(follows), selected, enough, max_remaining);
         return Ok(page(wanted, objects, rest, selection));
     }
     Ok(page(revision, objects, rest, selection))
 }
 
-/// Returns the first `enough` matching objects, and the number of objects after them, matching or not, up to `most_left`.
+/// Returns the first `enough` matching objects, and the number of objects after them, matching or not, up to `max_remaining`.
 fn select(
     mut all: impl Iterator<Item = Arc<Stored>>,
     selected: impl Fn(&Arc<Stored>) -> bool,
     enough: usize,
-    most_left: usize,
+    max_remaining: usize,
 ) -> (Vec<Arc<Stored>>, usize) {
     let objects = all.by_ref().filter(selected).take(enough).collect();
-    (objects, all.take(most_left).count())
+    (objects, all.take(max_remaining).count())
 }
 
 /// Builds a page, with a continue token if any objects follow. Those have not been matched yet, so the last page may be empty.

@@ -9,7 +9,7 @@ use crate::registry::resource_info::ResourceInfo;
 use crate::registry::{Registry, Tx};
 
 /// Namespaces that no request may delete.
-const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
+const UNDELETABLE: &[&str] = &["default", "kube-system", "kube-public"];
 
 /// Checks that an object may be created in the namespace.
 ///
@@ -51,7 +51,7 @@ pub(super) fn admit_create(
 /// # Errors
 /// 403 if it does.
 pub(super) fn admit_delete(info: &ResourceInfo, name: &str) -> Result<(), ApiError> {
-    if info.group.is_empty() && info.resource == "namespaces" && IMMORTAL.contains(&name) {
+    if info.group.is_empty() && info.resource == "namespaces" && UNDELETABLE.contains(&name) {
         return Err(ApiError::forbidden(info, name, "this namespace may not be deleted"));
     }
     Ok(())

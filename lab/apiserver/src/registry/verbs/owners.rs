@@ -8,7 +8,7 @@ use crate::registry::object::meta_mut;
 
 /// The stage at which upstream finds the duplicates, which its warning names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum Stage {
     /// In the body of a create or an update.
     Sent,
     /// In the result of a patch, which upstream checks only after mutating admission.
@@ -16,7 +16,7 @@ pub(super) enum Seen {
 }
 
 /// Drops repeated owner references. Returns the text of the warning, if there were any.
-pub(super) fn dedup(object: &mut Value, seen: Seen) -> Option<String> {
+pub(super) fn dedup(object: &mut Value, seen: Stage) -> Option<String> {
     let repeated = |object: &Value| {
         let list = object.pointer("/metadata/ownerReferences").and_then(Value::as_array);
         list.is_some_and(|list| list.len() > 1)
@@ -35,7 +35,7 @@ pub(super) fn dedup(object: &mut Value, seen: Seen) -> Option<String> {
         first
     });
     let uids = (!dropped.is_empty()).then(|| dropped.join(", "))?;
-    let when = if seen == Seen::Patched { " after mutating admission happens" } else { "" };
+    let when = if seen == Stage::Patched { " after mutating admission happens" } else { "" };
     Some(format!(
         ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, and may \
          reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {uids}"
@@ -51,12 +51,12 @@ mod tests {
     fn a_repeated_owner_is_kept_once() {
         let (one, two) = (json!({"uid": "1"}), json!({"uid": "2"}));
         let mut object = json!({"metadata": {"ownerReferences": [one, two, one]}});
-        let patched = dedup(&mut object.clone(), Seen::Patched).unwrap();
+        let patched = dedup(&mut object.clone(), Stage::Patched).unwrap();
         assert!(patched.contains("duplicate entries after mutating admission happens; API"), "{patched}");
-        let warning = dedup(&mut object, Seen::Sent).unwrap();
+        let warning = dedup(&mut object, Stage::Sent).unwrap();
         assert!(warning.contains("duplicate entries; API"), "{warning}");
         assert!(warning.ends_with("duplicate UID(s) observed: 1"), "{warning}");
         assert_eq!(object["metadata"]["ownerReferences"], json!([{"uid": "1"}, {"uid": "2"}]));
-        assert_eq!(dedup(&mut object, Seen::Sent), None);
+        assert_eq!(dedup(&mut object, Stage::Sent), None);
     }
 }
