@@ -17,7 +17,7 @@ pub const REQUEST: Duration = Duration::from_secs(50);
 /// The server did not respond in time. It may have carried out the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timed out after {0:?}")]
-struct Overdue(Duration);
+struct TimedOut(Duration);
 
 /// Wraps a client so that each response must be complete within [`REQUEST`]. Watches need a
 /// [`Guard`](crate::watch::guard::Guard) instead.
@@ -33,7 +33,7 @@ pub fn bounded_by(client: &kube::Client, limit: Duration) -> kube::Client {
     let service = service_fn(move |request: Request<Body>| {
         let inner = inner.clone();
         async move {
-            let response = timeout(limit, exchange(&inner, request)).await.map_err(|_| Overdue(limit))??;
+            let response = timeout(limit, exchange(&inner, request)).await.map_err(|_| TimedOut(limit))??;
             Ok::<_, BoxError>(response.map(Full::new))
         }
     });

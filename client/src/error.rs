@@ -30,7 +30,7 @@ impl Error {
 }
 
 /// The length in bytes at which a message is truncated. The message of an Event is limited to 1024 characters.
-const LONGEST_SAYING: usize = 1024;
+const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Formats an error with its chain of causes, without repeating any. A client error's own message usually omits the actual reason.
 #[must_use]
@@ -51,11 +51,11 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
 /// Converts text from an external source for use in a log line or an Event: it becomes a single line, and is truncated to about the length
 /// limit of an Event. A proxy's error page can be megabytes long.
 #[must_use]
-pub fn in_a_line(said: &str) -> String {
+pub fn in_a_line(message: &str) -> String {
     let blank = |c: char| if c.is_whitespace() || c.is_control() { ' ' } else { c };
     let mut line = String::new();
-    for c in said.chars().map(blank) {
-        if line.len() >= LONGEST_SAYING {
+    for c in message.chars().map(blank) {
+        if line.len() >= MAX_MESSAGE_BYTES {
             line.push('…');
             break;
         }

@@ -125,7 +125,7 @@ impl Leadership {
                 tokio::select! {
                     biased;
                     () = lost => Err(NotLeading.into()),
-                    answer = inner.send(request) => answer.map_err(BoxError::from),
+                    response = inner.send(request) => response.map_err(BoxError::from),
                 }
             }
         });
@@ -198,7 +198,7 @@ mod tests {
         tokio::time::advance(Duration::from_millis(5900)).await;
         assert_eq!(leadership.check(), Ok(()));
         tokio::time::advance(Duration::from_millis(100)).await;
-        assert_eq!(leadership.check(), Err(NotLeading), "nobody had to say so");
+        assert_eq!(leadership.check(), Err(NotLeading), "the term expires without a notification");
         leadership.lost().now_or_never().expect("it is over");
         assert!(leadership.gained().now_or_never().is_none());
     }
@@ -225,15 +225,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fenced_client_reads_and_does_not_write() {
-        let answers = service_fn(|_: Request<Body>| async {
+        let server = service_fn(|_: Request<Body>| async {
             Ok::<_, std::convert::Infallible>(http::Response::new(Body::empty()))
         });
         let leadership = Leadership::follower();
-        let client = leadership.fence(&kube::Client::new(answers, "default"));
+        let client = leadership.fence(&kube::Client::new(server, "default"));
         let send = |method| client.send(Request::builder().method(method).body(Body::empty()).unwrap());
         assert!(send(Method::GET).await.is_ok());
-        let refused = send(Method::PATCH).await.unwrap_err();
-        assert_eq!(crate::status::request_error_of(&refused), NotLeading.into());
+        let rejection = send(Method::PATCH).await.unwrap_err();
+        assert_eq!(crate::status::request_error_of(&rejection), NotLeading.into());
         leadership.begin(Moment::now(), TERM);
         assert!(send(Method::PATCH).await.is_ok());
     }

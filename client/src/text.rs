@@ -297,11 +297,11 @@ impl Address {
     pub fn spelling(&self) -> SmallVec<[u8; 40]> {
         match self {
             Self::V4(ip) => dotted(*ip),
-            _ => self.spelt(|text| SmallVec::from_slice(text.as_bytes())),
+            _ => self.with_str(|text| SmallVec::from_slice(text.as_bytes())),
         }
     }
 
-    fn spelt<T>(&self, then: impl FnOnce(&str) -> T) -> T {
+    fn with_str<T>(&self, then: impl FnOnce(&str) -> T) -> T {
         match self {
             // Digits and dots are always valid UTF-8.
             Self::V4(ip) => then(std::str::from_utf8(&dotted(*ip)).unwrap_or_default()),
@@ -313,13 +313,13 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.spelt(|text| f.write_str(text))
+        self.with_str(|text| f.write_str(text))
     }
 }
 
 impl Serialize for Address {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.spelt(|text| serializer.serialize_str(text))
+        self.with_str(|text| serializer.serialize_str(text))
     }
 }
 

@@ -56,7 +56,7 @@ struct Renewal {
 struct State {
     started: Option<Instant>,
     in_flight: bool,
-    made: Option<Session>,
+    pending_session: Option<Session>,
 }
 
 impl Renewal {
@@ -73,13 +73,13 @@ impl Renewal {
         tokio::spawn(async move {
             sleep(wait).await;
             renewal.state.lock().started = Some(Instant::now());
-            let made = (renewal.make.lock())();
-            let made = made.await;
-            renewal.log(made.as_ref().err());
+            let reloading = (renewal.make.lock())();
+            let result = reloading.await;
+            renewal.log(result.as_ref().err());
             let mut state = renewal.state.lock();
             state.in_flight = false;
-            if let Ok(session) = made {
-                state.made = Some(session);
+            if let Ok(session) = result {
+                state.pending_session = Some(session);
                 drop(state);
                 renewal.renewed.notify_one();
             }
@@ -151,7 +151,7 @@ impl Service<Request<Body>> for Connection {
 
     /// Switches to a new session if one is ready. Until then, the old session stays in use.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        if let Some(session) = self.renewal.state.lock().made.take() {
+        if let Some(session) = self.renewal.state.lock().pending_session.take() {
             self.session = session;
         }
         self.session.transport.poll_ready(context)
@@ -171,7 +171,7 @@ impl Service<Request<Body>> for Connection {
         let renewal = Arc::clone(&self.renewal);
         Box::pin(async move {
             let response = response.await;
-            counted.answered(response.as_ref().ok().map(Response::status));
+            counted.record_response(response.as_ref().ok().map(Response::status));
             // Errors other than TLS failures do not indicate a problem with the credentials.
             let response = response.inspect_err(|error| {
                 if is_tls_failure(error) {
@@ -206,7 +206,7 @@ impl Counted {
         Self { requests, method, begun: Instant::now(), watches }
     }
 
-    fn answered(&self, code: Option<StatusCode>) {
+    fn record_response(&self, code: Option<StatusCode>) {
         self.requests.answered(&self.method, code, self.begun.elapsed());
     }
 
@@ -288,14 +288,14 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap())).finish();
         let _log = tracing::subscriber::set_default(log);
-        let (status, made) = (Arc::new(AtomicU16::new(401)), Arc::new(AtomicU16::new(0)));
-        let (next, counted) = (Arc::clone(&status), Arc::clone(&made));
-        let again: NewSession = Box::new(move || {
+        let (status, sessions_created) = (Arc::new(AtomicU16::new(401)), Arc::new(AtomicU16::new(0)));
+        let (next, counted) = (Arc::clone(&status), Arc::clone(&sessions_created));
+        let new_session: NewSession = Box::new(move || {
             counted.fetch_add(1, Relaxed);
             let session = session(Arc::clone(&next));
             Box::pin(async move { Ok(session) })
         });
-        let mut connection = Connection::new(session(Arc::clone(&status)), again, Watched::default());
+        let mut connection = Connection::new(session(Arc::clone(&status)), new_session, Watched::default());
         for lines in [1, 2] {
             for _ in 0..30 {
                 let ready = connection.ready().await.unwrap();
@@ -308,6 +308,6 @@ mod tests {
             connection.ready().await.unwrap().call(Request::new(Body::empty())).await.unwrap();
             status.store(401, Relaxed);
         }
-        assert!(made.load(Relaxed) > 4, "they are read again all the same");
+        assert!(sessions_created.load(Relaxed) > 4, "the credentials are still reloaded");
     }
 }

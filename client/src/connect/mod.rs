@@ -194,7 +194,10 @@ pub async fn connect_with(
     let in_use = Arc::new(InUse::monitored());
     let source = Source { content_type, in_use: Arc::clone(&in_use), ..place.into().source(false) };
     let (client, url) = build(source, watched).await?;
-    match reach(&client, &url).await.map_err(|error| error.with_faults(&in_use.faults(Timestamp::now()))) {
+    match wait_for_server(&client, &url)
+        .await
+        .map_err(|error| error.with_faults(&in_use.faults(Timestamp::now())))
+    {
         // The server, or the node's Service proxy, may not run yet. A restart would only add the kubelet's backoff to the wait.
         Err(error @ (ClusterError::Unreachable { .. } | ClusterError::Silent { .. })) => {
             tracing::warn!(%error, "waiting for the API server");
@@ -209,7 +212,7 @@ pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Re
     let source = Source { content_type: ContentType::Json, ..place.into().source(true) };
     let in_use = Arc::clone(&source.in_use);
     let (client, url) = build(source, watched).await?;
-    let reached = reach_with(&client, &url, WhenRefused::Fail).await;
+    let reached = check_server(&client, &url, WhenRefused::Fail).await;
     reached.map_err(|error| error.with_faults(&in_use.faults(Timestamp::now())))?;
     Ok(retrying(&client))
 }
@@ -247,16 +250,16 @@ enum WhenRefused {
 fn is_refused(error: &kube::Error) -> bool {
     let first: &(dyn std::error::Error + 'static) = error;
     let causes = std::iter::successors(Some(first), |error| error.source());
-    let mut of_socket = causes.filter_map(|error| error.downcast_ref::<std::io::Error>());
-    of_socket.any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+    let mut io_errors = causes.filter_map(|error| error.downcast_ref::<std::io::Error>());
+    io_errors.any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
 /// Waits until the API server responds.
-async fn reach(client: &Client, url: &str) -> Result<(), ClusterError> {
-    reach_with(client, url, WhenRefused::Wait).await
+async fn wait_for_server(client: &Client, url: &str) -> Result<(), ClusterError> {
+    check_server(client, url, WhenRefused::Wait).await
 }
 
-async fn reach_with(client: &Client, url: &str, when_refused: WhenRefused) -> Result<(), ClusterError> {
+async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> Result<(), ClusterError> {
     let mut deadline = Instant::now() + REACHABLE_WITHIN;
     let mut first_denied = None;
     loop {
@@ -347,7 +350,7 @@ async fn session(
 ) -> Result<Session, ClusterError> {
     let url = config.cluster_url.to_string();
     let mut expiring = Expiring::of(&config, &source.origins);
-    let built = tokio::task::spawn_blocking(move || session_now(config, trusted)).await;
+    let built = tokio::task::spawn_blocking(move || build_session_blocking(config, trusted)).await;
     let (session, plugin_certificate) = built.unwrap_or_else(|_| Err(ClusterError::Unsendable(url)))?;
     expiring.of_plugin = plugin_certificate;
     source.in_use.replace(expiring);
@@ -355,7 +358,7 @@ async fn session(
 }
 
 /// Builds a session, and returns it with the certificate of its plugin, if it has one.
-fn session_now(
+fn build_session_blocking(
     mut config: Config,
     trusted: watch::Sender<u64>,
 ) -> Result<(Session, Option<Credential>), ClusterError> {

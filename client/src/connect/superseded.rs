@@ -11,7 +11,7 @@ use kube::client::DynBody;
 use tokio::sync::watch;
 
 /// How long a watch may be silent once a newer pool works. The consumer then resumes it at its last version.
-const SILENCE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Wraps the body of a watch that was opened on pool `generation`. `trusted` is the oldest pool whose watches may stay silent.
 /// `on_silence` is called if the watch is ended for that reason.
@@ -41,7 +41,7 @@ async fn superseded_for_a_while(generation: u64, trusted: &mut watch::Receiver<u
         // The transport is gone, so no other pool will follow.
         std::future::pending::<()>().await;
     }
-    tokio::time::sleep(SILENCE).await;
+    tokio::time::sleep(IDLE_TIMEOUT).await;
 }
 
 #[cfg(test)]
@@ -59,16 +59,16 @@ mod tests {
         let (report, reported) = std::sync::mpsc::channel();
         let on_silence = move || report.send(()).unwrap();
         let mut body = end_when_silent(Box::new(StreamBody::new(frames)), 1, trusted.subscribe(), on_silence);
-        assert!(timeout(10 * SILENCE, body.frame()).await.is_err(), "the cluster may be quiet");
+        assert!(timeout(10 * IDLE_TIMEOUT, body.frame()).await.is_err(), "an idle watch stays open");
 
         trusted.send_replace(2);
         for _ in 0..4 {
-            assert!(timeout(SILENCE / 2, body.frame()).await.is_err());
+            assert!(timeout(IDLE_TIMEOUT / 2, body.frame()).await.is_err());
             events.unbounded_send(Ok(Frame::data(Bytes::from("event")))).unwrap();
             assert!(body.frame().await.is_some_and(|frame| frame.is_ok()));
         }
         assert!(reported.try_recv().is_err());
-        assert!(timeout(2 * SILENCE, body.frame()).await.unwrap().is_none());
+        assert!(timeout(2 * IDLE_TIMEOUT, body.frame()).await.unwrap().is_none());
         assert!(reported.try_recv().is_ok());
     }
 }

@@ -14,7 +14,7 @@ use tokio::{
 use super::{error::missing_in_pod, *};
 
 /// Starts a server for one request. Its task returns the head of that request.
-async fn serve(answer: &'static str, credentials: AuthInfo) -> (Client, JoinHandle<String>) {
+async fn serve(response: &'static str, credentials: AuthInfo) -> (Client, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let head = tokio::spawn(async move {
@@ -23,7 +23,7 @@ async fn serve(answer: &'static str, credentials: AuthInfo) -> (Client, JoinHand
         while !head.ends_with(b"\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap());
         }
-        stream.write_all(answer.as_bytes()).await.unwrap();
+        stream.write_all(response.as_bytes()).await.unwrap();
         String::from_utf8(head).unwrap()
     });
     let mut config = Config::new(url.parse().unwrap());
@@ -66,7 +66,7 @@ async fn only_a_lasting_401_prevents_the_start(
         let (code, body) = codes.next().map_or((200, version), |code| (code, b"no".to_vec()));
         std::future::ready(http::Response::builder().status(code).body(Body::from(body)))
     });
-    assert_eq!(reach(&Client::new(server, "default"), "url").await.is_ok(), starts);
+    assert_eq!(wait_for_server(&Client::new(server, "default"), "url").await.is_ok(), starts);
 }
 
 #[rstest]
@@ -136,7 +136,7 @@ async fn waiting_for_a_silent_server_times_out() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let client =
         client(Config::new(url.parse().unwrap()), Source::default(), Watched::default()).await.unwrap();
-    let error = reach(&client, &url).await.unwrap_err();
+    let error = wait_for_server(&client, &url).await.unwrap_err();
     assert!(matches!(error, ClusterError::Silent { .. }), "{error}");
 }
 
@@ -172,9 +172,9 @@ async fn server_with_token(wanted: PathBuf) -> String {
                 ("401 Unauthorized", r#"{"message": "Unauthorized", "code": 401}"#)
             };
             let length = body.len();
-            let answer =
+            let response =
                 format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}");
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
     url
@@ -201,8 +201,8 @@ fn user(dir: &Path, command: bool, token: &str) -> String {
         return format!(r#"{{"token": "{token}"}}"#);
     }
     let program = dir.join("login");
-    let says = r#"'{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {"token": "%s"}}'"#;
-    let script = format!("#!/bin/sh\nprintf {says} \"$(cat {}/wanted)\"\n", dir.display());
+    let credential = r#"'{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {"token": "%s"}}'"#;
+    let script = format!("#!/bin/sh\nprintf {credential} \"$(cat {}/wanted)\"\n", dir.display());
     std::fs::write(&program, script).unwrap();
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).unwrap();
     r#"{"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "./login", "interactiveMode": "Never"}}"#
@@ -224,8 +224,8 @@ async fn credentials_are_reloaded_after_a_rejection(#[case] command: bool) {
     // The current context changes too, but the client must keep the one that it was started with.
     write_kubeconfig(&file, &url, &user(dir.path(), command, "two"), "d");
     assert!(!is_accepted(&client).await, "a command is not run for each request");
-    let again = async { while !is_accepted(&client).await {} };
-    tokio::time::timeout(Duration::from_mins(1), again).await.unwrap();
+    let accepted = async { while !is_accepted(&client).await {} };
+    tokio::time::timeout(Duration::from_mins(1), accepted).await.unwrap();
 }
 
 #[test]

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 /// How long a token is cached. The kubelet rotates a projected token long before it expires, but a token that is replaced by hand is
 /// usually needed immediately.
-const READ_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum length of the file. No server accepts a longer header (`DefaultMaxHeaderBytes` of Go's net/http).
 const LONGEST: u64 = 1 << 20;
 
@@ -72,7 +72,7 @@ impl TokenFile {
     /// same, to support files that are deliberately removed after startup.
     pub(super) fn authorization(&self, now: Instant) -> HeaderValue {
         let mut last = self.last.lock();
-        if now.saturating_duration_since(last.read) >= READ_AGAIN_AFTER {
+        if now.saturating_duration_since(last.read) >= RELOAD_INTERVAL {
             last.read = now;
             match read(&self.path) {
                 Ok(header) => last.header = header,

@@ -53,7 +53,7 @@ const CONNECT: Duration = Duration::from_secs(20);
 /// Limit for response headers. kube-apiserver gives up on a request after 60 s.
 const HEADERS: Duration = Duration::from_secs(65);
 /// A request that its caller abandons after this long is taken to have met a dead connection.
-const SUSPECT: Duration = Duration::from_secs(2);
+const SUSPECT_AFTER: Duration = Duration::from_secs(2);
 /// Minimum time between two warnings about lost connections.
 const WARN_EVERY: Duration = Duration::from_mins(1);
 /// HTTP/2 receive window of one response, in bytes.
@@ -350,7 +350,7 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if self.since.is_some_and(|since| since.elapsed() >= SUSPECT) {
+        if self.since.is_some_and(|since| since.elapsed() >= SUSPECT_AFTER) {
             self.connections.distrust_pool(self.generation);
         }
     }

@@ -11,19 +11,19 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Answered {
+struct ResponseLabels {
     code: String,
     method: String,
     host: Arc<str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Asked {
+struct RequestLabels {
     verb: String,
     host: Arc<str>,
 }
 
-type ByVerb = Family<Asked, Histogram, fn() -> Histogram>;
+type ByVerb = Family<RequestLabels, Histogram, fn() -> Histogram>;
 
 /// Creates a histogram of request durations in seconds.
 fn seconds() -> Histogram {
@@ -51,7 +51,7 @@ fn bytes() -> Histogram {
 #[derive(Clone, Debug)]
 pub struct RequestMetrics {
     host: Arc<OnceLock<Arc<str>>>,
-    answers: Family<Answered, Counter>,
+    responses: Family<ResponseLabels, Counter>,
     duration: ByVerb,
     sent: ByVerb,
     received: ByVerb,
@@ -71,13 +71,13 @@ impl RequestMetrics {
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self {
             host: Arc::default(),
-            answers: Family::default(),
+            responses: Family::default(),
             duration: Family::new_with_constructor(seconds),
             sent: Family::new_with_constructor(bytes),
             received: Family::new_with_constructor(bytes),
             limited: Family::new_with_constructor(seconds),
         };
-        registry.register("rest_client_requests", "Requests to the API server", new.answers.clone());
+        registry.register("rest_client_requests", "Requests to the API server", new.responses.clone());
         for (name, help, family) in [
             ("request_duration_seconds", "Time from a request to its response headers", &new.duration),
             ("request_size_bytes", "Request body size", &new.sent),
@@ -102,8 +102,9 @@ impl RequestMetrics {
     pub fn export_failures(&self) {
         for code in ["<error>", "401", "403", "404", "409", "422", "429", "500", "503", "504"] {
             for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
-                let label = Answered { code: code.to_owned(), method: method.to_owned(), host: self.host() };
-                drop(self.answers.get_or_create(&label));
+                let label =
+                    ResponseLabels { code: code.to_owned(), method: method.to_owned(), host: self.host() };
+                drop(self.responses.get_or_create(&label));
             }
         }
     }
@@ -112,32 +113,32 @@ impl RequestMetrics {
         self.host.get().cloned().unwrap_or_else(|| "".into())
     }
 
-    fn asked(&self, method: &Method) -> Asked {
-        Asked { verb: method.as_str().to_owned(), host: self.host() }
+    fn request_labels(&self, method: &Method) -> RequestLabels {
+        RequestLabels { verb: method.as_str().to_owned(), host: self.host() }
     }
 
     /// Records that a request with a body of `size` bytes was sent.
     #[allow(clippy::cast_precision_loss)] // sizes of bodies
     pub fn sent(&self, method: &Method, size: u64) {
-        self.sent.get_or_create(&self.asked(method)).observe(size as f64);
+        self.sent.get_or_create(&self.request_labels(method)).observe(size as f64);
     }
 
     /// Records a response whose headers arrived after `took`. `code` is `None` if there was no response.
     pub fn answered(&self, method: &Method, code: Option<StatusCode>, took: Duration) {
         let code = code.map_or_else(|| "<error>".to_owned(), |code| code.as_str().to_owned());
-        let label = Answered { code, method: method.as_str().to_owned(), host: self.host() };
-        self.answers.get_or_create(&label).inc();
-        self.duration.get_or_create(&self.asked(method)).observe(took.as_secs_f64());
+        let label = ResponseLabels { code, method: method.as_str().to_owned(), host: self.host() };
+        self.responses.get_or_create(&label).inc();
+        self.duration.get_or_create(&self.request_labels(method)).observe(took.as_secs_f64());
     }
 
     /// Records that a response body had `size` bytes.
     #[allow(clippy::cast_precision_loss)] // sizes of bodies
     pub fn received(&self, method: &Method, size: u64) {
-        self.received.get_or_create(&self.asked(method)).observe(size as f64);
+        self.received.get_or_create(&self.request_labels(method)).observe(size as f64);
     }
 
     /// Records how long the rate limiter delayed a request.
     pub fn limited(&self, method: &Method, waited: Duration) {
-        self.limited.get_or_create(&self.asked(method)).observe(waited.as_secs_f64());
+        self.limited.get_or_create(&self.request_labels(method)).observe(waited.as_secs_f64());
     }
 }

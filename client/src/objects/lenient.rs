@@ -151,7 +151,7 @@ impl<K: Watched> Lenient<K> {
         Self { meta, read }
     }
 
-    fn of_whole(mut whole: K) -> Self {
+    fn from_decoded(mut whole: K) -> Self {
         Self::of(match whole.metadata_alone() {
             Some(meta) => Read::Partial(Box::new(meta)),
             None => Read::Whole(Box::new(whole)),
@@ -190,7 +190,7 @@ impl<K: Watched> Lenient<K> {
                 let identity = partial::metadata(text.as_bytes()).unwrap_or_default();
                 Self::of(Read::Unreadable(Box::new((identity, error.to_string()))))
             },
-            Self::of_whole,
+            Self::from_decoded,
         )
     }
 }
@@ -211,7 +211,7 @@ impl<'de, K: Watched> Visitor<'de> for LenientVisitor<K> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-        K::decode_inline(MapAccessDeserializer::new(map)).map(Lenient::of_whole)
+        K::decode_inline(MapAccessDeserializer::new(map)).map(Lenient::from_decoded)
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Self::Value, E> {

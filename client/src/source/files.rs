@@ -14,7 +14,7 @@ use walkdir::WalkDir;
 use super::collect::{Collector, Sink};
 use super::error::{DumpError, printable};
 use super::kustomization::{Kustomization, is_kustomization_file};
-use super::parallel::{Give, in_order};
+use super::parallel::{Submit, in_order};
 use super::piece::{Converter, Entry, Origin, Piece};
 use super::summary::{Summary, Unread};
 use super::{limits, stream};
@@ -99,11 +99,11 @@ fn run(
 ) -> Result<Summary, DumpError> {
     let (converter, mut collector) = (Converter::default(), Collector::default());
     let (walked, collected) = in_order(
-        |give| {
+        |submit| {
             let mut walker =
-                Walker { give, options, batch: Vec::new(), weight: 0, templates: HashSet::new() };
+                Walker { submit, options, batch: Vec::new(), weight: 0, templates: HashSet::new() };
             let outcome = walk(&mut walker);
-            (walker.give)(walker.batch);
+            (walker.submit)(walker.batch);
             outcome
         },
         |pieces| converter.convert(pieces),
@@ -122,7 +122,7 @@ fn run(
 }
 
 struct Walker<'a, 'b> {
-    give: &'a mut Give<'b, Vec<Piece>>,
+    submit: &'a mut Submit<'b, Vec<Piece>>,
     options: Options<'a>,
     batch: Vec<Piece>,
     weight: usize,
@@ -132,7 +132,7 @@ struct Walker<'a, 'b> {
 
 impl Walker<'_, '_> {
     fn path(&mut self, root: &Path, keep_going: bool) -> Result<(), DumpError> {
-        if root != Path::new("-") && self.leaves_out(root) {
+        if root != Path::new("-") && self.skip_if_excluded(root) {
             return Ok(());
         }
         if root == Path::new("-") || !root.is_dir() {
@@ -142,7 +142,7 @@ impl Walker<'_, '_> {
         while let Some(entry) = entries.next() {
             let outcome = match entry {
                 Ok(entry) if entry.file_type().is_dir() => {
-                    if is_hidden(entry.path()) || self.leaves_out(entry.path()) {
+                    if is_hidden(entry.path()) || self.skip_if_excluded(entry.path()) {
                         entries.skip_current_dir();
                     }
                     if is_hidden(entry.path()) { self.skip(root) } else { Ok(()) }
@@ -157,9 +157,9 @@ impl Walker<'_, '_> {
                 Err(error) => {
                     let path = error.path().unwrap_or(root).to_owned();
                     // Link loops and dangling links to logs hide no objects.
-                    let matters =
+                    let is_relevant =
                         (path.is_dir() || has_extension(&path)) && !(self.options.is_excluded)(&path);
-                    match error.into_io_error().filter(|_| matters) {
+                    match error.into_io_error().filter(|_| is_relevant) {
                         Some(source) => Err(DumpError::Read { file: name_of(&path), source }),
                         None => self.skip(root),
                     }
@@ -176,7 +176,7 @@ impl Walker<'_, '_> {
     }
 
     /// Whether a path is excluded, or is a kustomization that changes its files.
-    fn leaves_out(&mut self, path: &Path) -> bool {
+    fn skip_if_excluded(&mut self, path: &Path) -> bool {
         if (self.options.is_excluded)(path) {
             return true;
         }
@@ -287,7 +287,7 @@ impl Walker<'_, '_> {
         if self.weight >= BATCH_BYTES {
             // The queue is bounded in jobs, so empty ones make a large batch take up more of it.
             let jobs = std::mem::take(&mut self.weight).div_ceil(JOB_BYTES);
-            if !(0..jobs).all(|_| (self.give)(std::mem::take(&mut self.batch))) {
+            if !(0..jobs).all(|_| (self.submit)(std::mem::take(&mut self.batch))) {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
         }

@@ -78,9 +78,9 @@ pub(super) fn field_of(json: &[u8], error: &serde_json::Error) -> String {
 pub(super) fn lines_above(text: &str, field: &str) -> usize {
     let (mut longest, mut above) = (0, 0);
     walk(text, &mut |path, (line, _)| {
-        let leads_there =
+        let is_on_path =
             field.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']));
-        if leads_there && path.len() > longest {
+        if is_on_path && path.len() > longest {
             (longest, above) = (path.len(), line - 1);
         }
     });
@@ -112,11 +112,11 @@ pub(super) fn lines_above_elements(text: &str, field: &str) -> Vec<usize> {
 
 /// Whether YAML text defines an anchor. The text is parsed only if it has an `&` in a position where an anchor could be.
 pub(super) fn has_anchor(text: &[u8]) -> bool {
-    let could_be_one = |at: usize| {
+    let could_be_anchor = |at: usize| {
         text[..at].trim_ascii_end().last().is_none_or(|byte| b":-[{,".contains(byte))
             && text.get(at + 1).is_some_and(|byte| !b"& \n".contains(byte))
     };
-    memchr::memchr_iter(b'&', text).any(could_be_one)
+    memchr::memchr_iter(b'&', text).any(could_be_anchor)
         && Parser::new_from_str(&String::from_utf8_lossy(text)).map_while(Result::ok).any(|(event, _)| {
             matches!(
                 event,

@@ -12,14 +12,14 @@ const MAX_WORKERS: usize = 8;
 const STACK_BYTES: usize = 16 << 20;
 
 /// Submits a job; returns false once the consumer has failed.
-pub(super) type Give<'a, T> = dyn FnMut(T) -> bool + 'a;
+pub(super) type Submit<'a, T> = dyn FnMut(T) -> bool + 'a;
 
-/// Runs `give` on one thread, `work` on several, and `take` on this one, in the order of the jobs.
-/// Returns the results of `give` and `take`, or an error if a thread cannot start.
+/// Runs `produce` on one thread, `work` on several, and `consume` on this one, in the order of the jobs.
+/// Returns the results of `produce` and `consume`, or an error if a thread cannot start.
 pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
-    give: impl FnOnce(&mut Give<'_, T>) -> G + Send,
+    produce: impl FnOnce(&mut Submit<'_, T>) -> G + Send,
     work: impl Fn(T) -> R + Sync,
-    take: impl FnMut(R) -> Result<(), E>,
+    consume: impl FnMut(R) -> Result<(), E>,
 ) -> io::Result<(G, Result<(), E>)> {
     let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_WORKERS);
     let (jobs, queue) = sync_channel::<(T, SyncSender<R>)>(workers);
@@ -38,15 +38,15 @@ pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
             })?;
         }
         let producer = thread::Builder::new().spawn_scoped(scope, move || {
-            give(&mut |job| {
+            produce(&mut |job| {
                 let (done, result) = sync_channel(1);
                 order.send(result).is_ok() && jobs.send((job, done)).is_ok()
             })
         })?;
-        let taken = results.iter().map_while(|result| result.recv().ok()).try_for_each(take);
+        let consumed = results.iter().map_while(|result| result.recv().ok()).try_for_each(consume);
         drop(results);
-        let given = producer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Ok((given, taken))
+        let output = producer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok((output, consumed))
     })
 }
 
@@ -54,26 +54,26 @@ pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
 mod tests {
     use super::*;
 
-    fn all(give: &mut Give<'_, u32>) -> usize {
-        (0..1000).take_while(|number| give(*number)).count()
+    fn all(submit: &mut Submit<'_, u32>) -> usize {
+        (0..1000).take_while(|number| submit(*number)).count()
     }
 
     #[test]
     fn results_keep_the_order_of_jobs() {
-        let mut taken = Vec::new();
-        let take = |result| {
-            taken.push(result);
+        let mut consumed = Vec::new();
+        let consume = |result| {
+            consumed.push(result);
             Ok::<(), ()>(())
         };
-        assert_eq!(in_order(all, |number| number * 2, take).unwrap(), (1000, Ok(())));
-        assert_eq!(taken, (0..1000).map(|number| number * 2).collect::<Vec<_>>());
+        assert_eq!(in_order(all, |number| number * 2, consume).unwrap(), (1000, Ok(())));
+        assert_eq!(consumed, (0..1000).map(|number| number * 2).collect::<Vec<_>>());
     }
 
     #[test]
     fn the_producer_stops_when_the_consumer_fails() {
-        let (given, taken) =
+        let (output, consumed) =
             in_order(all, |number| number, |result| if result < 5 { Ok(()) } else { Err(result) }).unwrap();
-        assert_eq!(taken, Err(5));
-        assert!(given < 1000, "{given}");
+        assert_eq!(consumed, Err(5));
+        assert!(output < 1000, "{output}");
     }
 }

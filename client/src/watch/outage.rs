@@ -22,9 +22,9 @@ const PROBE: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub struct Outage {
     last: Mutex<Option<Instant>>,
-    again: Notify,
+    recovered: Notify,
     silent: AtomicBool,
-    falls_silent: Notify,
+    became_unreachable: Notify,
 }
 
 impl Outage {
@@ -34,7 +34,7 @@ impl Outage {
         let now = Instant::now();
         let ends = self.last.lock().replace(now).is_none_or(|last| now.duration_since(last) >= SILENCE);
         if ends {
-            self.again.notify_waiters();
+            self.recovered.notify_waiters();
         }
         ends
     }
@@ -42,23 +42,23 @@ impl Outage {
     /// Records a request without a response.
     pub fn unanswered(&self) {
         self.silent.store(true, Relaxed);
-        self.falls_silent.notify_one();
+        self.became_unreachable.notify_one();
     }
 
     /// Ends every wait, because there are new credentials.
     pub fn renewed(&self) {
-        self.again.notify_waiters();
+        self.recovered.notify_waiters();
     }
 
-    /// Probes an unreachable server with `ask`, and calls `answered` when it responds. Never returns.
+    /// Probes an unreachable server with `send_probe`, and calls `answered` when it responds. Never returns.
     ///
     /// Backoffs grow with an outage and would outlast it.
-    pub async fn probe<F: Future<Output = bool>>(&self, ask: impl Fn() -> F, answered: impl Fn()) {
+    pub async fn probe<F: Future<Output = bool>>(&self, send_probe: impl Fn() -> F, answered: impl Fn()) {
         loop {
-            self.falls_silent.notified().await;
+            self.became_unreachable.notified().await;
             while self.silent.load(Relaxed) {
                 sleep(PROBE).await;
-                if self.silent.load(Relaxed) && timeout(PROBE, ask()).await.unwrap_or_default() {
+                if self.silent.load(Relaxed) && timeout(PROBE, send_probe()).await.unwrap_or_default() {
                     answered();
                 }
             }
@@ -69,7 +69,7 @@ impl Outage {
     pub async fn wait(&self, longest: Duration) {
         tokio::select! {
             () = sleep(longest) => {}
-            () = self.again.notified() => {}
+            () = self.recovered.notified() => {}
         }
     }
 }
@@ -82,14 +82,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unreachable_server_is_probed_every_two_seconds() {
-        let (outage, asked, begun) = (Outage::default(), AtomicUsize::new(0), Instant::now());
-        let ask = || {
-            let after = asked.fetch_add(1, Relaxed);
+        let (outage, probes, begun) = (Outage::default(), AtomicUsize::new(0), Instant::now());
+        let send_probe = || {
+            let after = probes.fetch_add(1, Relaxed);
             async move { after == 29 }
         };
         let waits = async {
             sleep(Duration::from_mins(1)).await;
-            assert_eq!(asked.load(Relaxed), 0, "a server that responds is not probed");
+            assert_eq!(probes.load(Relaxed), 0, "a server that responds is not probed");
             outage.unanswered();
             outage.wait(Duration::from_mins(10)).await;
             assert_eq!(begun.elapsed(), Duration::from_mins(2));
@@ -97,16 +97,16 @@ mod tests {
         };
         tokio::select! {
             () = waits => {}
-            () = outage.probe(ask, || _ = outage.answered()) => {}
+            () = outage.probe(send_probe, || _ = outage.answered()) => {}
         }
-        assert_eq!(asked.load(Relaxed), 30);
+        assert_eq!(probes.load(Relaxed), 30);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_first_response_after_an_outage_ends_all_waits() {
         let (outage, begun) = (Outage::default(), Instant::now());
         assert!(outage.answered());
-        let answers = async {
+        let responses = async {
             for (after, ends) in [(1, false), (4, false), (5, true), (5, true), (1, false)] {
                 sleep(Duration::from_secs(after)).await;
                 assert_eq!(outage.answered(), ends, "after {after} s");
@@ -120,6 +120,6 @@ mod tests {
             outage.wait(Duration::from_mins(1)).await;
             assert_eq!(begun.elapsed(), Duration::from_secs(15));
         };
-        tokio::join!(answers, waits);
+        tokio::join!(responses, waits);
     }
 }

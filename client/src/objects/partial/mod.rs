@@ -55,7 +55,7 @@ impl<'de, M: Deserialize<'de>> Visitor<'de> for Seed<'_, M> {
             if key.metadata {
                 *self.found.borrow_mut() = Some(map.next_value()?);
                 // An error is the only way to stop the parser early.
-                return Err(A::Error::custom("the rest is not wanted"));
+                return Err(A::Error::custom("the remaining fields are not needed"));
             }
             map.next_value::<IgnoredAny>()?;
         }

@@ -50,7 +50,7 @@ impl<'de, W: Fn(&PodMetaWire) -> bool> Visitor<'de> for Fields<'_, W> {
                     if !(self.wanted)(&pod.metadata) {
                         *self.found.borrow_mut() = (pod, false);
                         // An error is the only way to stop the parser early.
-                        return Err(A::Error::custom("the rest is not wanted"));
+                        return Err(A::Error::custom("the remaining fields are not needed"));
                     }
                 }
                 Field::Spec => pod.spec = map.next_value()?,

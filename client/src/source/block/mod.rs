@@ -9,7 +9,7 @@ use std::ops::Range;
 use self::scalar::{plain, quoted, single};
 
 /// Deeper objects are left to the library.
-const DEEPEST: usize = 64;
+const MAX_DEPTH: usize = 64;
 /// YAML limits a key without `?` to 1,024 characters.
 const LONGEST_KEY: usize = 1000;
 
@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
     }
 
     fn mapping(&mut self, indent: usize, depth: usize) -> Option<()> {
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return None;
         }
         self.out.push(b'{');

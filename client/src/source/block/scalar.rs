@@ -61,7 +61,7 @@ fn is_text(text: &str) -> bool {
         return name.as_bytes().first().is_some_and(u8::is_ascii_alphabetic) && !is_word(name);
     }
     if first.is_ascii_digit() {
-        return is_address(text) || is_uid(bytes) || has_letter_of_no_number(bytes);
+        return is_address(text) || is_uid(bytes) || has_non_numeric_letter(bytes);
     }
     !is_word(text)
 }
@@ -71,7 +71,7 @@ fn is_word(text: &str) -> bool {
 }
 
 /// Whether a scalar that starts with a digit has a letter that cannot occur in a timestamp, or in a number of any base or with an exponent.
-fn has_letter_of_no_number(bytes: &[u8]) -> bool {
+fn has_non_numeric_letter(bytes: &[u8]) -> bool {
     let dashed_time = bytes.len() > 4 && bytes[..4].iter().all(u8::is_ascii_digit) && bytes[4] == b'-';
     let other_base = bytes[0] == b'0' && bytes.get(1).is_some_and(u8::is_ascii_alphabetic);
     let letter = |byte: &u8| byte.is_ascii_alphabetic() && !b"eExXoOTtZzINFinf".contains(byte);

@@ -11,7 +11,7 @@ fn by_library(text: &str) -> Option<Value> {
     crate::source::library::parse(text).ok()
 }
 
-fn at_once(text: &str) -> Option<Value> {
+fn by_fast_path(text: &str) -> Option<Value> {
     to_json(text).map(|json| serde_json::from_slice(&json).unwrap_or_else(|error| panic!("{error}: {text}")))
 }
 
@@ -166,7 +166,7 @@ proptest! {
     ) {
         for at in 0..=SAMPLE.len() - removed {
             let text = [&SAMPLE[..at], &inserted, &SAMPLE[at + removed..]].concat();
-            if let Some(read) = at_once(&text) {
+            if let Some(read) = by_fast_path(&text) {
                 prop_assert_eq!(Some(read), by_library(&text), "{:?}", text);
             }
         }
@@ -177,7 +177,7 @@ proptest! {
         let value = json!({"a": value});
         let mut text = String::new();
         printed(&value, indent, &mut text);
-        if let Some(read) = at_once(&text) {
+        if let Some(read) = by_fast_path(&text) {
             prop_assert_eq!(Some(read), by_library(&text), "{}", text);
         }
     }
@@ -195,7 +195,7 @@ proptest! {
             })
             .collect();
         let text = text.concat();
-        if let Some(read) = at_once(&text) {
+        if let Some(read) = by_fast_path(&text) {
             prop_assert_eq!(Some(read), by_library(&text), "{}", text);
         }
     }
@@ -204,7 +204,7 @@ proptest! {
 #[test]
 fn whitespace_around_a_value_is_not_part_of_it() {
     for text in ["a:  x\n", "a:  \u{1f600}\n", "a: x \n", "a:\n-  x\n"] {
-        assert!(at_once(text).is_none_or(|read| Some(read) == by_library(text)), "{text:?}");
+        assert!(by_fast_path(text).is_none_or(|read| Some(read) == by_library(text)), "{text:?}");
     }
 }
 
@@ -281,7 +281,7 @@ fn a_pod_printed_by_kubectl_takes_the_fast_path() {
     - ip: 10.1.0.7
     - ip: fd00::7
 ";
-    let read = at_once(text).expect("this is what kubectl writes");
+    let read = by_fast_path(text).expect("the fast path reads kubectl's output");
     assert_eq!(Some(&read), by_library(text).as_ref());
     assert_eq!(read["metadata"]["annotations"]["example.com/text"], "one\ntwo");
     assert_eq!(read["spec"]["containers"][0]["args"][2], "it's: quoted");
