@@ -10,7 +10,7 @@ use service_controllers_runtime::controller::{Controller, ControllerId};
 const LOGGED_BY_CALLER: &str =
     "kube_client::client=off,rustls_platform_verifier=off,kube_runtime::controller=warn";
 /// The prefixes of our own log targets.
-const OURS: [&str; 8] = [
+const OWN_TARGET_PREFIXES: [&str; 8] = [
     "service_announcer",
     "service_client",
     "service_tls",
@@ -142,8 +142,10 @@ impl AllLevels {
         if !self.of.is_empty() {
             // One target can be a prefix of another, so each is named.
             for controller in ControllerId::all() {
-                let level =
-                    self.of.get(&controller).map_or_else(|| ours(self.all, quiet), |own| ours(*own, false));
+                let level = self
+                    .of
+                    .get(&controller)
+                    .map_or_else(|| own_target_level(self.all, quiet), |own| own_target_level(*own, false));
                 filter.extend([",", controller.names().target, "=", level]);
             }
         }
@@ -152,7 +154,7 @@ impl AllLevels {
 }
 
 /// The level of our own targets.
-const fn ours(verbosity: u8, quiet: bool) -> &'static str {
+const fn own_target_level(verbosity: u8, quiet: bool) -> &'static str {
     match verbosity {
         0 if quiet => "warn",
         0..=3 => "info",
@@ -170,7 +172,10 @@ fn general(verbosity: u8, quiet: bool) -> String {
         6..=7 => "debug,h2=info,hyper=info,hyper_util=info,rustls=info,tower=info",
         _ => return "trace".to_owned(),
     };
-    let own: String = OURS.iter().flat_map(|root| [",", root, "=", ours(verbosity, quiet)]).collect();
+    let own: String = OWN_TARGET_PREFIXES
+        .iter()
+        .flat_map(|root| [",", root, "=", own_target_level(verbosity, quiet)])
+        .collect();
     let silenced = if verbosity < 6 { format!(",{LOGGED_BY_CALLER}") } else { String::new() };
     format!("{below}{silenced}{own}")
 }

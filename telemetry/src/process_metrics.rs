@@ -20,9 +20,9 @@ struct Usage {
     start_time: Option<f64>,
     resident: Option<u64>,
     virtual_size: Option<u64>,
-    virtual_most: Option<u64>,
+    max_virtual_size: Option<u64>,
     open_files: Option<u64>,
-    most_files: Option<u64>,
+    max_open_files: Option<u64>,
 }
 
 #[cfg(target_os = "linux")]
@@ -35,7 +35,7 @@ fn usage() -> Usage {
     let Ok(process) = Process::myself() else { return Usage::default() };
     let (stat, limits) = (process.stat().ok(), process.limits().ok());
     let ticks = procfs::ticks_per_second() as f64;
-    let most = |value: LimitValue| match value {
+    let limit_value = |value: LimitValue| match value {
         LimitValue::Value(value) => value,
         LimitValue::Unlimited => u64::MAX,
     };
@@ -45,9 +45,9 @@ fn usage() -> Usage {
         start_time: stat.as_ref().zip(booted).map(|(stat, booted)| booted + stat.starttime as f64 / ticks),
         resident: stat.as_ref().map(|stat| stat.rss * procfs::page_size()),
         virtual_size: stat.as_ref().map(|stat| stat.vsize),
-        virtual_most: limits.as_ref().map(|limits| most(limits.max_address_space.soft_limit)),
+        max_virtual_size: limits.as_ref().map(|limits| limit_value(limits.max_address_space.soft_limit)),
         open_files: process.fd_count().ok().and_then(|count| u64::try_from(count).ok()),
-        most_files: limits.as_ref().map(|limits| most(limits.max_open_files.soft_limit)),
+        max_open_files: limits.as_ref().map(|limits| limit_value(limits.max_open_files.soft_limit)),
     }
 }
 
@@ -75,9 +75,13 @@ impl Collector for ProcessMetrics {
             ),
             ("process_resident_memory_bytes", "Resident memory in bytes", size(usage.resident)),
             ("process_virtual_memory_bytes", "Virtual memory in bytes", size(usage.virtual_size)),
-            ("process_virtual_memory_max_bytes", "Virtual memory limit in bytes", size(usage.virtual_most)),
+            (
+                "process_virtual_memory_max_bytes",
+                "Virtual memory limit in bytes",
+                size(usage.max_virtual_size),
+            ),
             ("process_open_fds", "Open file descriptors", size(usage.open_files)),
-            ("process_max_fds", "Limit on open file descriptors", size(usage.most_files)),
+            ("process_max_fds", "Limit on open file descriptors", size(usage.max_open_files)),
         ] {
             if let Some(value) = value {
                 let gauge = ConstGauge::new(value);

@@ -21,9 +21,9 @@ use tokio::{
 use crate::args::OpenPath;
 
 /// How long a result is cached. This is the default of upstream's flags for it.
-const KEPT: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of cached results.
-const MOST_KEPT: usize = 256;
+const MAX_CACHED: usize = 256;
 /// The maximum number of concurrent reviews. Further requests wait.
 const REVIEWS: usize = 4;
 /// The timeout of a review.
@@ -66,15 +66,15 @@ impl Denied {
 }
 
 /// The cache key: the token, the verb and the path.
-type Question = (String, String, String);
+type CacheKey = (String, String, String);
 /// A cached result, with the time of its review.
-type Answer = (Instant, Result<(), Denied>);
+type CachedResult = (Instant, Result<(), Denied>);
 
 /// Checks requests with the API server.
 pub struct Access {
     client: Client,
     open: Vec<OpenPath>,
-    answers: Mutex<HashMap<Question, Answer>>,
+    cache: Mutex<HashMap<CacheKey, CachedResult>>,
     reviews: Semaphore,
 }
 
@@ -87,7 +87,7 @@ impl fmt::Debug for Access {
 impl Access {
     /// Creates a checker that sends its reviews with `client`. Requests for the `open` paths are allowed without a review.
     pub fn new(client: Client, open: Vec<OpenPath>) -> Self {
-        Self { client, open, answers: Mutex::default(), reviews: Semaphore::new(REVIEWS) }
+        Self { client, open, cache: Mutex::default(), reviews: Semaphore::new(REVIEWS) }
     }
 
     /// Checks whether a request is allowed.
@@ -97,32 +97,32 @@ impl Access {
         }
         let token = bearer(headers).unwrap_or_default();
         let verb = method.as_str().to_lowercase();
-        let question = (token.to_owned(), verb, path.to_owned());
+        let key = (token.to_owned(), verb, path.to_owned());
         let now = Instant::now();
-        if let Some((_, answer)) =
-            self.answers.lock().get(&question).filter(|(at, _)| now.duration_since(*at) < KEPT)
+        if let Some((_, outcome)) =
+            self.cache.lock().get(&key).filter(|(at, _)| now.duration_since(*at) < CACHE_TTL)
         {
-            return answer.clone();
+            return outcome.clone();
         }
         let reviewed = async {
             // This cannot fail, because the semaphore is never closed.
             let _permit = self.reviews.acquire().await;
-            self.review(&question).await
+            self.review(&key).await
         };
-        let answer = timeout(REVIEW, reviewed)
+        let outcome = timeout(REVIEW, reviewed)
             .await
             .unwrap_or_else(|_| Err(Denied::Unknown(format!("no response within {REVIEW:?}"))));
-        if !matches!(answer, Err(Denied::Unknown(_))) {
-            let mut answers = self.answers.lock();
-            answers.retain(|_, (at, _)| now.duration_since(*at) < KEPT);
-            if answers.len() < MOST_KEPT {
-                answers.insert(question, (now, answer.clone()));
+        if !matches!(outcome, Err(Denied::Unknown(_))) {
+            let mut cache = self.cache.lock();
+            cache.retain(|_, (at, _)| now.duration_since(*at) < CACHE_TTL);
+            if cache.len() < MAX_CACHED {
+                cache.insert(key, (now, outcome.clone()));
             }
         }
-        answer
+        outcome
     }
 
-    async fn review(&self, (token, verb, path): &Question) -> Result<(), Denied> {
+    async fn review(&self, (token, verb, path): &CacheKey) -> Result<(), Denied> {
         let user = if token.is_empty() { anonymous() } else { self.authenticate(token).await? };
         let review = SubjectAccessReview {
             spec: SubjectAccessReviewSpec {
@@ -215,14 +215,14 @@ mod tests {
     use super::*;
 
     /// An API server that knows the token `good` of the user `prometheus`, who may get /metrics.
-    fn server(asked: Arc<AtomicUsize>) -> Client {
+    fn server(review_count: Arc<AtomicUsize>) -> Client {
         let service = service_fn(move |request: Request<Body>| {
-            asked.fetch_add(1, Relaxed);
+            review_count.fetch_add(1, Relaxed);
             async move {
                 let path = request.uri().path().to_owned();
                 let body = request.into_body().collect().await.unwrap().to_bytes();
-                let asked: Value = serde_json::from_slice(&body).unwrap();
-                let spec = &asked["spec"];
+                let review: Value = serde_json::from_slice(&body).unwrap();
+                let spec = &review["spec"];
                 let status = if path == "/apis/authentication.k8s.io/v1/tokenreviews" {
                     match spec["token"].as_str() {
                         Some("good") => json!({"authenticated": true, "user": {"username": "prometheus"}}),
@@ -236,8 +236,10 @@ mod tests {
                         && attributes["verb"] == "get";
                     json!({"allowed": allowed, "reason": if allowed { "by the role" } else { "" }})
                 };
-                let answer = json!({"metadata": {}, "spec": spec, "status": status});
-                Ok::<_, std::convert::Infallible>(Response::new(Body::from(answer.to_string().into_bytes())))
+                let response = json!({"metadata": {}, "spec": spec, "status": status});
+                Ok::<_, std::convert::Infallible>(Response::new(Body::from(
+                    response.to_string().into_bytes(),
+                )))
             }
         });
         Client::new(service, "default")
@@ -253,17 +255,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn authentication_and_authorization_are_delegated_to_the_api_server() {
-        let asked = Arc::new(AtomicUsize::new(0));
+        let review_count = Arc::new(AtomicUsize::new(0));
         let open = vec!["/healthz".parse().unwrap(), "/debug/o*".parse().unwrap()];
-        let access = Access::new(server(Arc::clone(&asked)), open);
+        let access = Access::new(server(Arc::clone(&review_count)), open);
         for path in ["/healthz", "/debug/open"] {
             assert_eq!(check(&access, &Method::GET, path, None).await, Ok(()));
         }
-        assert_eq!(asked.load(Relaxed), 0, "what is open is not asked for");
+        assert_eq!(review_count.load(Relaxed), 0, "an open path needs no review");
         assert_eq!(check(&access, &Method::GET, "/metrics", Some("good")).await, Ok(()));
         assert_eq!(check(&access, &Method::GET, "/metrics", Some("good")).await, Ok(()));
-        assert_eq!(asked.load(Relaxed), 2, "the answer is kept");
-        for (method, path, token, said) in [
+        assert_eq!(review_count.load(Relaxed), 2, "the result is cached");
+        for (method, path, token, message) in [
             (Method::GET, "/metrics", Some("bad"), "401 Unauthorized Unauthorized: token is not known"),
             (
                 Method::GET,
@@ -278,12 +280,12 @@ mod tests {
                 "403 Forbidden forbidden: User \"prometheus\" cannot put path \"/debug/flags/v\"",
             ),
         ] {
-            assert_eq!(check(&access, &method, path, token).await, Err(said.to_owned()));
+            assert_eq!(check(&access, &method, path, token).await, Err(message.to_owned()));
         }
-        let before = asked.load(Relaxed);
-        tokio::time::advance(KEPT).await;
+        let before = review_count.load(Relaxed);
+        tokio::time::advance(CACHE_TTL).await;
         assert_eq!(check(&access, &Method::GET, "/metrics", Some("good")).await, Ok(()));
-        assert_eq!(asked.load(Relaxed), before + 2, "and asked for again after a while");
+        assert_eq!(review_count.load(Relaxed), before + 2, "an expired result is reviewed again");
     }
 
     #[tokio::test]
@@ -295,10 +297,10 @@ mod tests {
             )
         });
         let access = Access::new(Client::new(service, "default"), Vec::new());
-        let said = check(&access, &Method::GET, "/metrics", Some("any")).await.unwrap_err();
-        assert!(said.starts_with("401") && said.contains("has no TokenReview"), "{said}");
-        let said = check(&access, &Method::GET, "/metrics", None).await.unwrap_err();
-        assert!(said.starts_with("403") && said.contains("has no SubjectAccessReview"), "{said}");
+        let message = check(&access, &Method::GET, "/metrics", Some("any")).await.unwrap_err();
+        assert!(message.starts_with("401") && message.contains("has no TokenReview"), "{message}");
+        let message = check(&access, &Method::GET, "/metrics", None).await.unwrap_err();
+        assert!(message.starts_with("403") && message.contains("has no SubjectAccessReview"), "{message}");
     }
 
     #[rstest]

@@ -52,13 +52,13 @@ pub(super) fn router(mut shown: Shown) -> Router {
         .layer(middleware::from_fn_with_state(Arc::clone(&shown.access), guard))
         .with_state(shown);
     let Some(page) = page else { return guarded };
-    let answer = any(move |mut request: Request| {
+    let handler = any(move |mut request: Request| {
         // axum keeps path parameters in an extension, and the inner router would add its own to this one's.
         request.extensions_mut().clear();
         page.oneshot(request)
     });
     let paths = ["/page", "/page/", "/page/{*rest}"];
-    paths.into_iter().fold(guarded, |all, path| all.route(path, answer.clone()))
+    paths.into_iter().fold(guarded, |all, path| all.route(path, handler.clone()))
 }
 
 /// Passes an allowed request on, and responds to any other with the reason for its denial.
@@ -95,10 +95,10 @@ type ErrorResponse = (StatusCode, String);
 
 /// Parses the log level in a request body, or returns the error response.
 fn level(body: &str) -> Result<u8, ErrorResponse> {
-    let wrong = |_| {
+    let invalid_level = |_| {
         (StatusCode::BAD_REQUEST, format!("{:?} is not a valid log level: expected a number\n", body.trim()))
     };
-    body.trim().parse().map_err(wrong)
+    body.trim().parse().map_err(invalid_level)
 }
 
 #[allow(clippy::needless_pass_by_value)] // `map_err` passes the error by value

@@ -17,12 +17,12 @@ async fn send(address: SocketAddr, request: &str) -> String {
     let stream = TcpStream::connect(address).await.unwrap();
     let mut stream = service_tls::unverified::handshake(stream, address.ip(), None).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    let _ = stream.read_to_string(&mut answer).await;
-    answer
+    let mut response = String::new();
+    let _ = stream.read_to_string(&mut response).await;
+    response
 }
 
-async fn ask(address: SocketAddr, path: &str) -> String {
+async fn get(address: SocketAddr, path: &str) -> String {
     send(address, &format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")).await
 }
 
@@ -50,13 +50,13 @@ async fn readiness_and_metrics_are_served_until_shutdown() {
     let (address, shutdown) = (bound.address(), CancellationToken::new());
     let caches = shown.readiness.wait_for("caches");
     let serving = tokio::spawn(bound.serve(shown, shutdown.clone()));
-    let early = ask(address, "/readyz").await;
+    let early = get(address, "/readyz").await;
     assert!(early.starts_with("HTTP/1.1 503") && early.contains("waiting for caches"), "{early}");
-    assert!(ask(address, "/readyz?verbose").await.contains("[-]caches failed"));
+    assert!(get(address, "/readyz?verbose").await.contains("[-]caches failed"));
     drop(caches);
-    assert!(ask(address, "/readyz").await.starts_with("HTTP/1.1 200"));
-    assert!(ask(address, "/readyz?verbose").await.ends_with("[+]caches ok\nreadyz check passed\n"));
-    assert!(ask(address, "/metrics").await.contains("text/plain; version=0.0.4"));
+    assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 200"));
+    assert!(get(address, "/readyz?verbose").await.ends_with("[+]caches ok\nreadyz check passed\n"));
+    assert!(get(address, "/metrics").await.contains("text/plain; version=0.0.4"));
     let tls = Certificate::made(&[]).unwrap().server_config().unwrap();
     let taken = bind(address.ip(), address.port(), tls).await.unwrap_err().to_string();
     assert!(taken.contains("--secure-port"), "{taken}");
@@ -70,16 +70,16 @@ async fn unauthorized_and_plain_http_requests_are_rejected_with_a_reason() {
     let (bound, shown) = bound("127.0.0.1", "/livez").await;
     let address = bound.address();
     let serving = tokio::spawn(bound.serve(shown, CancellationToken::new()));
-    assert!(ask(address, "/livez").await.ends_with("ok"));
-    let refused = ask(address, "/metrics").await;
-    assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("system:anonymous"), "{refused}");
+    assert!(get(address, "/livez").await.ends_with("ok"));
+    let rejection = get(address, "/metrics").await;
+    assert!(rejection.starts_with("HTTP/1.1 403") && rejection.contains("system:anonymous"), "{rejection}");
     let put = "PUT /debug/flags/v HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 1\r\n\r\n4";
     assert!(send(address, put).await.starts_with("HTTP/1.1 403"));
     let mut plain = TcpStream::connect(address).await.unwrap();
     plain.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    let _ = plain.read_to_string(&mut answer).await;
-    assert!(answer.contains("400") && answer.contains("HTTP request to an HTTPS server"), "{answer}");
+    let mut response = String::new();
+    let _ = plain.read_to_string(&mut response).await;
+    assert!(response.contains("400") && response.contains("HTTP request to an HTTPS server"), "{response}");
     serving.abort();
 }
 
@@ -92,22 +92,23 @@ async fn the_verbosity_is_changed_by_a_put() {
         let head = "PUT /debug/flags/v HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length:";
         format!("{head} {}\r\n\r\n{body}", body.len())
     };
-    let refused = send(address, &put("many")).await;
+    let rejection = send(address, &put("many")).await;
     assert!(
-        refused.starts_with("HTTP/1.1 400") && refused.contains("\"many\" is not a valid log level"),
-        "{refused}"
+        rejection.starts_with("HTTP/1.1 400") && rejection.contains("\"many\" is not a valid log level"),
+        "{rejection}"
     );
     // Logging is not initialized in this process, so the level cannot be changed.
-    let refused = send(address, &put("4")).await;
-    assert!(refused.starts_with("HTTP/1.1 500") && verbosity.set(4).is_err(), "{refused}");
+    let rejection = send(address, &put("4")).await;
+    assert!(rejection.starts_with("HTTP/1.1 500") && verbosity.set(4).is_err(), "{rejection}");
     assert!(send(address, "GET /debug/flags/v HTTP/1.0\r\n\r\n").await.contains("405"));
     let own = put("4").replace("/flags/v", "/levels/endpoint-controller");
-    let refused = send(address, &own).await;
+    let rejection = send(address, &own).await;
     assert!(
-        refused.starts_with("HTTP/1.1 404") && refused.contains("expected one of endpointslice-controller"),
-        "{refused}"
+        rejection.starts_with("HTTP/1.1 404")
+            && rejection.contains("expected one of endpointslice-controller"),
+        "{rejection}"
     );
-    assert!(ask(address, "/debug/levels").await.ends_with(r#"{"controllers":{},"v":0}"#));
+    assert!(get(address, "/debug/levels").await.ends_with(r#"{"controllers":{},"v":0}"#));
     serving.abort();
 }
 
@@ -117,10 +118,10 @@ async fn an_unspecified_address_binds_both_ip_families() {
         let (bound, shown) = bound(ip, "/livez").await;
         let (port, both) = (bound.address().port(), bound.address().is_ipv6());
         let serving = tokio::spawn(bound.serve(shown, CancellationToken::new()));
-        assert!(ask((Ipv4Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
+        assert!(get((Ipv4Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
         // A machine without IPv6 has no such address.
         if both && std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
-            assert!(ask((Ipv6Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
+            assert!(get((Ipv6Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
         }
         serving.abort();
     }

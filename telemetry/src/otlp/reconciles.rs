@@ -54,7 +54,8 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
     // The reported times are offsets from the first event.
     let began = now - reconcile.times.total();
     let at = |offset: Duration| began + offset;
-    let mut whole = of.span(0, "reconcile".into(), (began, now), SpanKind::Internal, about(reconcile));
+    let mut whole =
+        of.span(0, "reconcile".into(), (began, now), SpanKind::Internal, reconcile_attributes(reconcile));
     if reconcile.failed > 0 {
         whole.status = Status::error(format!("{} writes failed", reconcile.failed));
     }
@@ -81,7 +82,13 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
         // The span that the request's `traceparent` named.
         let (sent, number) = (planning_began + written.sent, WRITES + written.place);
         let times = (at(sent), at(sent + written.took));
-        spans.push(of.span(number, name.into(), times, SpanKind::Client, about_write(reconcile, written)));
+        spans.push(of.span(
+            number,
+            name.into(),
+            times,
+            SpanKind::Client,
+            write_attributes(reconcile, written),
+        ));
     }
     spans
 }
@@ -124,9 +131,9 @@ impl Trace<'_> {
     }
 }
 
-fn about(reconcile: &Report<'_>) -> Vec<KeyValue> {
+fn reconcile_attributes(reconcile: &Report<'_>) -> Vec<KeyValue> {
     let key = reconcile.object;
-    let mut about = vec![
+    let mut attributes = vec![
         KeyValue::new("controller", reconcile.controller.name()),
         KeyValue::new("name", key.name.to_string()),
         KeyValue::new("trigger", reconcile.trigger.to_string()),
@@ -135,20 +142,20 @@ fn about(reconcile: &Report<'_>) -> Vec<KeyValue> {
         KeyValue::new("reconcile.id", reconcile.id.to_string()),
     ];
     if !key.namespace.is_empty() {
-        about.push(KeyValue::new("k8s.namespace.name", key.namespace.to_string()));
+        attributes.push(KeyValue::new("k8s.namespace.name", key.namespace.to_string()));
     }
-    about
+    attributes
 }
 
-fn about_write(reconcile: &Report<'_>, written: &Written) -> Vec<KeyValue> {
-    let mut about = vec![KeyValue::new("name", written.name.clone())];
+fn write_attributes(reconcile: &Report<'_>, written: &Written) -> Vec<KeyValue> {
+    let mut attributes = vec![KeyValue::new("name", written.name.clone())];
     if !reconcile.object.namespace.is_empty() {
-        about.push(KeyValue::new("k8s.namespace.name", reconcile.object.namespace.to_string()));
+        attributes.push(KeyValue::new("k8s.namespace.name", reconcile.object.namespace.to_string()));
     }
     let versions = [("version.before", written.before), ("version.after", written.after)];
     let versions = versions.into_iter().filter_map(|(name, version)| Some((name, version?)));
-    about.extend(versions.map(|(name, version)| KeyValue::new(name, version.to_string())));
-    about
+    attributes.extend(versions.map(|(name, version)| KeyValue::new(name, version.to_string())));
+    attributes
 }
 
 #[cfg(test)]
@@ -206,14 +213,14 @@ mod tests {
         );
         assert_eq!(spans[0].parent_span_id, SpanId::INVALID);
         let of_write = SpanId::from(id.span(WRITES + 3));
-        assert_eq!(spans[5].span_context.span_id(), of_write, "what the request says of itself");
+        assert_eq!(spans[5].span_context.span_id(), of_write, "the span ID in the request's traceparent");
         assert!(matches!(spans[0].status, Status::Error { .. }));
         for span in &spans[1..] {
             assert_eq!(span.parent_span_id, spans[0].span_context.span_id());
             assert_ne!(span.span_context.span_id(), spans[0].span_context.span_id());
             assert!(
                 span.span_context.trace_id().to_string().ends_with(&id.to_string()),
-                "the number of the log"
+                "the reconcile ID in the log"
             );
         }
     }
