@@ -53,7 +53,7 @@ impl KubeApi {
     #[must_use]
     pub fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
         let mut requests = RequestLayer::new(client, qps, burst, leadership);
-        requests.client = noticing_shadow_mode(requests.client, Arc::clone(&requests.shadow));
+        requests.client = with_shadow_detection(requests.client, Arc::clone(&requests.shadow));
         Self { requests, offers_protobuf: false.into(), rejects_protobuf: false.into() }
     }
 
@@ -180,7 +180,7 @@ impl KubeApi {
 }
 
 /// Wraps a client so that it sets `shadow` when a response comes from shadow mode.
-fn noticing_shadow_mode(client: kube::Client, shadow: Arc<OnceLock<Extensions>>) -> kube::Client {
+fn with_shadow_detection(client: kube::Client, shadow: Arc<OnceLock<Extensions>>) -> kube::Client {
     let namespace = client.default_namespace().to_owned();
     let service = tower::service_fn(move |request: Request<Body>| {
         let (client, shadow) = (client.clone(), Arc::clone(&shadow));
@@ -288,20 +288,22 @@ mod tests {
             tower::service_fn(move |request: Request<Body>| {
                 let parent = request.headers().get("traceparent").map(|v| v.to_str().unwrap().to_owned());
                 seen.lock().push(parent);
-                let answer = br#"{"metadata":{"name":"s","uid":"u","resourceVersion":"7"}}"#;
-                async move { Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(answer.to_vec()))) }
+                let response = br#"{"metadata":{"name":"s","uid":"u","resourceVersion":"7"}}"#;
+                async move {
+                    Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(response.to_vec())))
+                }
             })
         };
         let client = kube::Client::new(service, "default");
         let api = KubeApi::new(client, 0.0, 0, Leadership::without_election());
         let ids = look::ReconcileIds::default();
-        let look = |traced| look::ReconcileClock {
+        let clock = |traced| look::ReconcileClock {
             id: ids.next(),
             traced,
             begun: Instant::now(),
             planning: Duration::ZERO,
         };
-        let (kept, other, write) = (look(true), look(false), update());
+        let (kept, other, write) = (clock(true), clock(false), update());
         kept.trace(look::WRITES, api.write(&write)).await.unwrap();
         other.trace(0, api.write(&write)).await.unwrap();
         let parent = |place| Some(format!("00-{:032x}-{:016x}-01", kept.id.number(), kept.id.span(place)));
@@ -310,7 +312,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_fails_if_the_response_does_not_identify_the_stored_object() {
-        let answer = |body: &'static str| {
+        let response = |body: &'static str| {
             let service = tower::service_fn(move |_: Request<Body>| async move {
                 Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(body.as_bytes().to_vec())))
             });
@@ -319,11 +321,11 @@ mod tests {
         let write = |verb| Write { verb, ..update() };
         let stored = r#"{"metadata":{"name":"s","uid":"u","resourceVersion":"7"}}"#;
         for verb in [Verb::Create, Verb::Update] {
-            let said = answer("{}").write(&write(verb)).await;
-            assert!(matches!(said, Err(RequestError::Unknown(_))), "{said:?}");
-            assert_eq!(answer(stored).write(&write(verb)).await.unwrap().metadata.resource_version, "7");
+            let result = response("{}").write(&write(verb)).await;
+            assert!(matches!(result, Err(RequestError::Unknown(_))), "{result:?}");
+            assert_eq!(response(stored).write(&write(verb)).await.unwrap().metadata.resource_version, "7");
         }
-        assert!(answer(r#"{"kind":"Status","metadata":{}}"#).write(&write(Verb::Delete)).await.is_ok());
+        assert!(response(r#"{"kind":"Status","metadata":{}}"#).write(&write(Verb::Delete)).await.is_ok());
     }
 
     #[tokio::test]
@@ -359,12 +361,12 @@ mod tests {
         assert_eq!(api.content_type(), ContentType::Json);
     }
 
-    fn counting(taken: &Arc<AtomicUsize>, answers: bool) -> kube::Client {
+    fn counting(taken: &Arc<AtomicUsize>, responds: bool) -> kube::Client {
         let taken = Arc::clone(taken);
         let service = tower::service_fn(move |_: Request<Body>| {
             taken.fetch_add(1, Ordering::Relaxed);
             async move {
-                if !answers {
+                if !responds {
                     std::future::pending::<()>().await;
                 }
                 let body = Bytes::from_static(br#"{"metadata":{"uid":"u","resourceVersion":"7"}}"#);
@@ -376,10 +378,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_single_slice_is_read_with_a_field_selector() {
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let noted = Arc::clone(&asked);
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let recorded = Arc::clone(&requests);
         let service = tower::service_fn(move |request: Request<Body>| {
-            noted.lock().push(format!("{} {}", request.method(), request.uri()));
+            recorded.lock().push(format!("{} {}", request.method(), request.uri()));
             let found = if request.uri().to_string().ends_with("%3Dweb-1") {
                 r#"{"metadata":{"name":"web-1"}}"#
             } else {
@@ -393,7 +395,7 @@ mod tests {
         assert_eq!(api.slice("n", "web-1").await.unwrap().unwrap().metadata.name, "web-1");
         assert!(api.slice("n", "web-2").await.unwrap().is_none());
         let path = "GET /apis/discovery.k8s.io/v1/namespaces/n/endpointslices?fieldSelector=metadata.name%3D";
-        assert_eq!(*asked.lock(), [format!("{path}web-1"), format!("{path}web-2")]);
+        assert_eq!(*requests.lock(), [format!("{path}web-1"), format!("{path}web-2")]);
     }
 
     const NOT_LEADING: RequestError = RequestError::NotLeading(NotLeading);
@@ -402,13 +404,13 @@ mod tests {
     async fn a_write_that_waited_past_the_end_of_the_term_is_not_sent() {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
         let api = KubeApi::new(counting(&sent, true), 1.0, 1, leadership.clone());
-        assert_eq!(api.write(&update()).await, Err(NOT_LEADING), "it does not lead yet");
+        assert_eq!(api.write(&update()).await, Err(NOT_LEADING), "the process is not the leader yet");
         tokio::time::advance(Duration::from_secs(1)).await;
         leadership.begin(Moment::now(), Duration::from_millis(9_500));
         let update = update();
-        let answers = futures::future::join_all((0..20).map(|_| api.write(&update))).await;
-        assert_eq!(answers.iter().filter(|answer| answer.is_ok()).count(), 10, "one each second");
-        assert!(answers[10..].iter().all(|answer| *answer == Err(NOT_LEADING)), "{answers:?}");
+        let responses = futures::future::join_all((0..20).map(|_| api.write(&update))).await;
+        assert_eq!(responses.iter().filter(|response| response.is_ok()).count(), 10, "one each second");
+        assert!(responses[10..].iter().all(|response| *response == Err(NOT_LEADING)), "{responses:?}");
         assert_eq!(sent.load(Ordering::Relaxed), 10);
         assert!(api.endpoints("n", "s").await.is_ok(), "a standby may read");
         leadership.begin(Moment::now(), Duration::from_secs(10));
@@ -420,10 +422,10 @@ mod tests {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
         let (api, begun) = (KubeApi::new(counting(&sent, false), 0.0, 0, leadership.clone()), Instant::now());
         leadership.begin(Moment::now(), Duration::from_secs(10));
-        let answer = api.write(&update()).await;
-        assert_eq!((answer.clone(), sent.load(Ordering::Relaxed)), (Err(NOT_LEADING), 1));
+        let response = api.write(&update()).await;
+        assert_eq!((response.clone(), sent.load(Ordering::Relaxed)), (Err(NOT_LEADING), 1));
         assert_eq!(begun.elapsed(), Duration::from_secs(10));
-        assert!(answer.is_err_and(|error| error.is_uncertain()), "it may have been done");
+        assert!(response.is_err_and(|error| error.is_uncertain()), "the write may have been stored");
     }
 
     #[tokio::test(start_paused = true)]
@@ -446,34 +448,37 @@ mod tests {
     #[test]
     fn error_responses_are_classified_and_retry_after_is_capped() {
         let body = br#"{"message":"too many","details":{"retryAfterSeconds":3}}"#;
-        let refused = request_error(StatusCode::TOO_MANY_REQUESTS, None, body);
+        let rejection = request_error(StatusCode::TOO_MANY_REQUESTS, None, body);
         assert_eq!(
-            refused,
+            rejection,
             RequestError::Busy { message: "too many".into(), after: Some(Duration::from_secs(3)) }
         );
-        let refused = request_error(
+        let rejection = request_error(
             StatusCode::TOO_MANY_REQUESTS,
             None,
             b"Too many requests, please try again later.\n",
         );
         assert_eq!(
-            refused.to_string(),
+            rejection.to_string(),
             "server unavailable: Too many requests, please try again later.",
-            "a line of the log is one line"
+            "a log message has no line break"
         );
-        let refused = request_error(StatusCode::BAD_GATEWAY, None, b"<html>\n<p>\nBad gateway\x1b[31m");
-        assert_eq!(refused.to_string(), "unexpected response: 502 Bad Gateway: <html> <p> Bad gateway [31m");
+        let rejection = request_error(StatusCode::BAD_GATEWAY, None, b"<html>\n<p>\nBad gateway\x1b[31m");
+        assert_eq!(
+            rejection.to_string(),
+            "unexpected response: 502 Bad Gateway: <html> <p> Bad gateway [31m"
+        );
         let body = br#"{"reason":"Forbidden","details":{"causes":[{"reason":"NamespaceTerminating"}]}}"#;
         assert_eq!(request_error(StatusCode::FORBIDDEN, None, body), RequestError::NamespaceTerminating);
         let never = Some(Duration::from_secs(u64::MAX));
         let body = br#"{"details":{"retryAfterSeconds":18446744073709551615}}"#;
-        for refused in [
+        for rejection in [
             request_error(StatusCode::TOO_MANY_REQUESTS, never, b""),
             request_error(StatusCode::SERVICE_UNAVAILABLE, None, body),
         ] {
             assert!(
-                service_client::backoff::Backoff::default().after(&refused) < Duration::from_mins(7),
-                "{refused:?}"
+                service_client::backoff::Backoff::default().after(&rejection) < Duration::from_mins(7),
+                "{rejection:?}"
             );
         }
         assert!(matches!(request_error(StatusCode::BAD_GATEWAY, None, b"<html>"), RequestError::Unknown(_)));

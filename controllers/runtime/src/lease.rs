@@ -207,7 +207,7 @@ impl Election {
     async fn renew(&mut self, shutdown: &CancellationToken) -> TermEnd {
         let Candidate { renew_deadline, retry_period, .. } = self.candidate;
         // client-go's deadline begins with the first attempt after a renewal. Writes stop sooner, and resume if an attempt succeeds.
-        let patience = renew_deadline + retry_period;
+        let renew_timeout = renew_deadline + retry_period;
         let mut renewed = Moment::now();
         let mut pause = retry_period;
         loop {
@@ -215,7 +215,7 @@ impl Election {
             if shutdown.run_until_cancelled(sleep(pause)).await.is_none() {
                 return TermEnd::Released;
             }
-            let left = patience.saturating_sub(renewed.elapsed());
+            let left = renew_timeout.saturating_sub(renewed.elapsed());
             if left.is_zero() {
                 return self.overdue(asleep.elapsed().saturating_sub(pause));
             }
@@ -237,8 +237,9 @@ impl Election {
                 }
                 _ => retry_period / 2,
             };
-            pause =
-                interval.saturating_sub(started.elapsed()).min(patience.saturating_sub(renewed.elapsed()));
+            pause = interval
+                .saturating_sub(started.elapsed())
+                .min(renew_timeout.saturating_sub(renewed.elapsed()));
         }
     }
 

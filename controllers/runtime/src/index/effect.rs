@@ -71,9 +71,9 @@ impl Effect {
             return times;
         }
         let was_used = old.can_be_endpoint() && old.ready;
-        let stays = new.can_be_endpoint() && new.ready && new.ips == old.ips;
-        let ends = !stays || (new.terminating && !old.terminating);
-        if was_used && ends { Self::Out } else { Self::In }
+        let stays_ready = new.can_be_endpoint() && new.ready && new.ips == old.ips;
+        let stops_serving = !stays_ready || (new.terminating && !old.terminating);
+        if was_used && stops_serving { Self::Out } else { Self::In }
     }
 }
 

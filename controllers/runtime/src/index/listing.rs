@@ -116,7 +116,7 @@ impl Index {
     }
 
     /// Completes the list of this kind. Returns the cached objects that it did not contain, which have been deleted.
-    #[must_use = "what is missing is gone"]
+    #[must_use = "the missing objects have to be removed from the cache"]
     #[allow(deprecated, reason = "the deprecated write records follow the lists")]
     pub fn list_ends(&mut self, kind: ObjectKind) -> Missing {
         let spaces = &self.namespaces;

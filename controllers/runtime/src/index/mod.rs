@@ -197,8 +197,8 @@ impl Index {
             return NodeChange::default();
         }
         let moved = old.is_some();
-        let elsewhere = old.is_none_or(|old| old.zone != node.zone);
-        let services = if elsewhere { self.services_on(&name) } else { Vec::new() };
+        let has_new_zone = old.is_none_or(|old| old.zone != node.zone);
+        let services = if has_new_zone { self.services_on(&name) } else { Vec::new() };
         NodeChange { name, services, gone: false, moved, shares: self.shares_changed() }
     }
 

@@ -16,7 +16,7 @@ use crate::text::{Labels, Text};
 #[derive(Debug, Default)]
 pub struct PodIndex {
     sets: HashMap<Labels, Set>,
-    home: HashMap<Text, Labels>,
+    labels_by_pod: HashMap<Text, Labels>,
     services: HashMap<Text, Selection>,
     by_pair: HashMap<(Text, Text), Vec<Text>>,
 }
@@ -48,7 +48,7 @@ impl PodIndex {
     /// Adds or updates a pod.
     pub fn apply(&mut self, pod: Pod, labels: &Labels) -> PodChange {
         let name = Arc::clone(&pod.name);
-        let before = self.home.get(&name).filter(|old| *old != labels).cloned();
+        let before = self.labels_by_pod.get(&name).filter(|old| *old != labels).cloned();
         let mut change = match before {
             Some(_) => self.remove(&name),
             None => PodChange { old: None, new: None, services: SmallVec::new() },
@@ -56,7 +56,7 @@ impl PodIndex {
         if !self.sets.contains_key(labels) {
             self.open_set(labels);
         }
-        self.home.entry(Arc::clone(&name)).or_insert_with(|| labels.clone());
+        self.labels_by_pod.entry(Arc::clone(&name)).or_insert_with(|| labels.clone());
         let Some(set) = self.sets.get_mut(labels) else { return change };
         let new = Arc::new(pod);
         if let Some(old) = set.pods.insert(name, Arc::clone(&new)) {
@@ -77,7 +77,7 @@ impl PodIndex {
     /// Removes a pod.
     pub fn remove(&mut self, name: &str) -> PodChange {
         let mut change = PodChange { old: None, new: None, services: SmallVec::new() };
-        let Some(labels) = self.home.remove(name) else { return change };
+        let Some(labels) = self.labels_by_pod.remove(name) else { return change };
         if let Some(set) = self.sets.get_mut(&labels) {
             change.old = set.pods.remove(name);
             change.services = set.services.iter().map(|s| (Arc::clone(s), true)).collect();
@@ -154,20 +154,20 @@ impl PodIndex {
     /// The pod of this name, if the Service selects it.
     #[must_use]
     pub fn pod_of(&self, service: &str, pod: &str) -> Option<&Arc<Pod>> {
-        let set = self.sets.get(self.home.get(pod)?)?;
+        let set = self.sets.get(self.labels_by_pod.get(pod)?)?;
         set.services.iter().any(|s| &**s == service).then(|| set.pods.get(pod)).flatten()
     }
 
     /// The Services that select the pod of this name.
     #[must_use]
     pub fn services_of(&self, pod: &str) -> &[Text] {
-        self.home.get(pod).and_then(|labels| self.sets.get(labels)).map_or(&[], |set| &set.services)
+        self.labels_by_pod.get(pod).and_then(|labels| self.sets.get(labels)).map_or(&[], |set| &set.services)
     }
 
     /// The pod of this name, and its labels.
     #[must_use]
     pub fn get(&self, pod: &str) -> Option<(&Arc<Pod>, &Labels)> {
-        let labels = self.home.get(pod)?;
+        let labels = self.labels_by_pod.get(pod)?;
         Some((self.sets.get(labels)?.pods.get(pod)?, labels))
     }
 
@@ -196,6 +196,6 @@ impl PodIndex {
 
     /// Names of all pods.
     pub fn names(&self) -> impl Iterator<Item = &Text> {
-        self.home.keys()
+        self.labels_by_pod.keys()
     }
 }

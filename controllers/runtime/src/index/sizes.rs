@@ -31,9 +31,9 @@ impl Index {
 }
 
 fn count_by_traffic(service: &Service, by_traffic: &mut [usize; Traffic::ALL.len()]) {
-    let Hinting::Field(asked) = service.hinting() else { return };
+    let Hinting::Field(requested) = service.hinting() else { return };
     for (_, count) in
-        Traffic::ALL.iter().zip(by_traffic).filter(|(t, _)| service.selects_pods() && **t == asked)
+        Traffic::ALL.iter().zip(by_traffic).filter(|(t, _)| service.selects_pods() && **t == requested)
     {
         *count += 1;
     }

@@ -14,7 +14,7 @@ use crate::text::Text;
 pub struct SliceSet {
     pub(crate) slices: Vec<Arc<Slice>>,
     by_pod: [HashMap<Text, u32>; 2],
-    doubled: bool,
+    has_duplicates: bool,
     /// Whether the pods are indexed. The mirroring controller does not need the index.
     indexed: bool,
 }
@@ -46,13 +46,13 @@ impl SliceSet {
     pub fn put(&mut self, slice: Arc<Slice>) -> Option<Arc<Slice>> {
         let position = self.slices.iter().position(|s| s.name == slice.name);
         if let Some(position) = position {
-            self.forget(position);
+            self.unindex_pods(position);
             let old = std::mem::replace(&mut self.slices[position], slice);
-            self.note(position);
+            self.index_pods(position);
             return Some(old);
         }
         self.slices.push(slice);
-        self.note(self.slices.len() - 1);
+        self.index_pods(self.slices.len() - 1);
         None
     }
 
@@ -60,18 +60,18 @@ impl SliceSet {
     pub fn remove(&mut self, name: &str) -> Option<Arc<Slice>> {
         let position = self.slices.iter().position(|s| &*s.name == name)?;
         let last = self.slices.len() - 1;
-        self.forget(position);
+        self.unindex_pods(position);
         if position != last {
-            self.forget(last);
+            self.unindex_pods(last);
         }
         let old = self.slices.swap_remove(position);
         if position != last {
-            self.note(position);
+            self.index_pods(position);
         }
         Some(old)
     }
 
-    fn forget(&mut self, position: usize) {
+    fn unindex_pods(&mut self, position: usize) {
         if !self.indexed {
             return;
         }
@@ -85,7 +85,7 @@ impl SliceSet {
     }
 
     #[allow(clippy::cast_possible_truncation)] // a Service does not have 2^32 slices
-    fn note(&mut self, position: usize) {
+    fn index_pods(&mut self, position: usize) {
         if !self.indexed {
             return;
         }
@@ -96,7 +96,7 @@ impl SliceSet {
         }
         for pod in slice.endpoints.iter().filter_map(|e| e.pod()) {
             let before = index.insert(Arc::clone(pod), position as u32);
-            self.doubled |= before.is_some_and(|b| b as usize != position);
+            self.has_duplicates |= before.is_some_and(|b| b as usize != position);
         }
     }
 
@@ -104,7 +104,7 @@ impl SliceSet {
     /// the caller has to check all slices.
     #[must_use]
     pub fn holding<'a>(&self, pods: impl Iterator<Item = &'a Text>) -> Option<Vec<usize>> {
-        if self.doubled {
+        if self.has_duplicates {
             return None;
         }
         let mut positions: Vec<usize> = Vec::new();
@@ -128,13 +128,13 @@ impl SliceSet {
 
     /// If a pod was in several slices, rebuilds the index to check whether that is still the case.
     pub fn settle(&mut self) {
-        if self.doubled {
-            self.doubled = false;
+        if self.has_duplicates {
+            self.has_duplicates = false;
             for index in &mut self.by_pod {
                 index.clear();
             }
             for position in 0..self.slices.len() {
-                self.note(position);
+                self.index_pods(position);
             }
         }
     }

@@ -31,7 +31,7 @@ pub struct Attempt<K = Key> {
     key: K,
     controller: ControllerId,
     object: ObjectName,
-    look: ReconcileClock,
+    clock: ReconcileClock,
     waited: Times,
     retries: u32,
     delay: Option<Arc<Delay>>,
@@ -102,7 +102,7 @@ impl<K> Attempt<K> {
             key,
             controller,
             object,
-            look: listeners.begin(),
+            clock: listeners.begin(),
             waited: Times::default(),
             retries: 0,
             delay: None,
@@ -129,17 +129,17 @@ impl<K> Attempt<K> {
 
     /// The reconcile ID.
     pub const fn id(&self) -> ReconcileId {
-        self.look.id
+        self.clock.id
     }
 
     /// When the reconcile began.
     pub const fn started(&self) -> Instant {
-        self.look.begun
+        self.clock.begun
     }
 
     /// The time since the first event that led to this reconcile.
     pub fn since_first_event(&self) -> Duration {
-        self.waited.total() + self.look.begun.elapsed()
+        self.waited.total() + self.clock.begun.elapsed()
     }
 
     /// The first event that led to this reconcile.
@@ -159,7 +159,7 @@ impl<K> Attempt<K> {
 
     /// Whether the log or a listener gets the report, so that it is worth describing decisions.
     pub fn is_reported(&self) -> bool {
-        self.listeners.is_reported(self.controller, self.look.id)
+        self.listeners.is_reported(self.controller, self.clock.id)
     }
 
     /// Replaces the trigger in the report.
@@ -168,12 +168,12 @@ impl<K> Attempt<K> {
     }
 
     /// Describes the writes that follow. It replaces an earlier description if none of its writes was stored.
-    pub fn decided(&self, words: impl FnOnce() -> String) {
+    pub fn decided(&self, describe: impl FnOnce() -> String) {
         if self.is_reported() {
-            let (words, record) = (words(), &mut *self.record.lock());
+            let (description, record) = (describe(), &mut *self.record.lock());
             let stored = record.written.len();
             record.decisions.retain(|(before, _)| *before < stored);
-            record.decisions.extend((!words.is_empty()).then_some((stored, words)));
+            record.decisions.extend((!description.is_empty()).then_some((stored, description)));
         }
     }
 
@@ -255,18 +255,18 @@ impl<K> Attempt<K> {
         complete: impl FnOnce(&T, &mut Written),
     ) -> Answer<T> {
         let WriteTarget { verb, resource, name, version: before } = target;
-        let sent = self.look.begun.elapsed();
+        let sent = self.clock.begun.elapsed();
         let place = {
             let record = &mut *self.record.lock();
             record.planning.get_or_insert(sent);
             record.writes_sent += 1;
             record.writes_sent as u64 - 1
         };
-        let response = self.look.trace(WRITES + place, Box::pin(request)).await;
+        let response = self.clock.trace(WRITES + place, Box::pin(request)).await;
         match &response {
             Ok(stored) => {
                 self.metrics.write_stored(self.controller, verb);
-                let (name, took) = (name.to_owned(), self.look.begun.elapsed().saturating_sub(sent));
+                let (name, took) = (name.to_owned(), self.clock.begun.elapsed().saturating_sub(sent));
                 let mut written =
                     Written { verb, resource, name, before, after: None, endpoints: None, place, sent, took };
                 complete(stored, &mut written);
@@ -299,7 +299,7 @@ impl<K> Attempt<K> {
     pub(super) fn pace(&self, pacing: &mut WriteHistory, now: Instant) {
         let record = self.record.lock();
         if let Some(planning) = record.planning {
-            pacing.wrote(&self.object, record.writes_sent, self.look.begun + planning);
+            pacing.wrote(&self.object, record.writes_sent, self.clock.begun + planning);
         }
         if !record.hold_back.is_zero() {
             pacing.rest(&self.object, record.hold_back, now);
@@ -309,24 +309,24 @@ impl<K> Attempt<K> {
     /// Emits the Events, and reports the writes to the log and the listeners.
     pub(super) fn report(&self, events: &Reporter) {
         for event in self.take_events() {
-            events.tell_of(event, Some(self.look.id));
+            events.tell_of(event, Some(self.clock.id));
         }
         let record = &mut *self.record.lock();
         for event in record.object_events.drain(..) {
-            events.emit(self.controller, event, Some(self.look.id), Some(&self.object.name));
+            events.emit(self.controller, event, Some(self.clock.id), Some(&self.object.name));
         }
         let Some(planning) = record.planning else { return };
-        let writing = self.look.begun.elapsed().saturating_sub(planning);
-        let words =
-            record.decisions.iter().map(|(_, words)| words.as_str()).collect::<Vec<_>>().join("; then ");
+        let writing = self.clock.begun.elapsed().saturating_sub(planning);
+        let description =
+            record.decisions.iter().map(|(_, text)| text.as_str()).collect::<Vec<_>>().join("; then ");
         self.listeners.report(&Report {
-            id: self.look.id,
+            id: self.clock.id,
             controller: self.controller,
             object: &self.object,
             endpoints: &record.endpoints,
             delay: self.delay.as_deref(),
             trigger: &record.trigger,
-            decision: record.summary.unwrap_or(Decision::Words(&words)),
+            decision: record.summary.unwrap_or(Decision::Words(&description)),
             written: &record.written,
             failed: record.writes_sent - record.written.len(),
             times: Times { planning, writing, ..self.waited },
@@ -359,7 +359,7 @@ impl<K> Attempt<K> {
             _ => false,
         };
         if let Some(event) = record.failure_event.take().filter(|_| needs_event) {
-            events.send(event, Some(self.look.id));
+            events.send(event, Some(self.clock.id));
         }
     }
 }

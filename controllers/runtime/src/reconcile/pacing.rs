@@ -45,13 +45,13 @@ struct Recent {
     /// The last writes, the latest first.
     writes: [Option<Instant>; STEPS],
     /// The key is not reconciled before this time.
-    rests_until: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
 impl Recent {
     fn is_over(&self, now: Instant) -> bool {
         self.writes[0].is_none_or(|last| now.duration_since(last) >= WINDOW)
-            && self.rests_until.is_none_or(|until| until <= now)
+            && self.paused_until.is_none_or(|until| until <= now)
     }
 }
 
@@ -84,7 +84,7 @@ impl WriteHistory {
     /// The later of `at` and the end of the key's pause.
     #[must_use]
     pub(crate) fn rested(&self, key: &ObjectName, at: Instant) -> Instant {
-        let until = self.recent.get(key).and_then(|recent| recent.rests_until);
+        let until = self.recent.get(key).and_then(|recent| recent.paused_until);
         until.map_or(at, |until| until.max(at))
     }
 
@@ -102,7 +102,7 @@ impl WriteHistory {
     /// Pauses a key.
     pub(crate) fn rest(&mut self, key: &ObjectName, rest: Duration, now: Instant) {
         self.forget(now);
-        self.recent.entry(key.clone()).or_default().rests_until = Some(now + rest);
+        self.recent.entry(key.clone()).or_default().paused_until = Some(now + rest);
         self.order.push_back((now + rest.max(WINDOW), key.clone()));
     }
 

@@ -100,14 +100,14 @@ impl WorkQueue {
     /// Ends the reconcile of a key. Returns the time until it is due again.
     pub(super) fn finish(&self, key: &ObjectName) -> Option<Duration> {
         let (schedule, input) = &mut *self.state.lock();
-        let (again, input) = (schedule.finish(key, Instant::now()), input.as_mut()?);
-        if again.is_none() {
+        let (requeue_after, input) = (schedule.finish(key, Instant::now()), input.as_mut()?);
+        if requeue_after.is_none() {
             input.store.apply_watcher_event(&Event::Delete(stored(key)));
         }
         for key in schedule.wakeups.drain(..) {
             input.wake(&key);
         }
-        again
+        requeue_after
     }
 }
 

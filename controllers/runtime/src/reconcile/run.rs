@@ -136,7 +136,7 @@ async fn wake<R: Reconciler<K>, K>(
     context: Arc<Context<R, K>>,
 ) -> Result<Action, Infallible> {
     let key = name_of(&stored);
-    let again = match context.queue.update(|schedule, now| schedule.start(&key, now)) {
+    let requeue_after = match context.queue.update(|schedule, now| schedule.start(&key, now)) {
         Turn::Wait => None,
         Turn::Later(delay) => Some(delay),
         Turn::Run(work) => {
@@ -145,7 +145,7 @@ async fn wake<R: Reconciler<K>, K>(
             context.queue.finish(&key)
         }
     };
-    Ok(again.map_or_else(Action::await_change, Action::requeue))
+    Ok(requeue_after.map_or_else(Action::await_change, Action::requeue))
 }
 
 impl<R: Reconciler<K>, K> Context<R, K> {
@@ -168,9 +168,10 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         let Waits { backoff, pause } = self.queue.update(|schedule, now| {
             attempt.pace(&mut schedule.pacing, now);
             match &outcome {
-                Ok(again) => {
-                    let again = again.iter().copied().chain(attempt.needs_recheck().then_some(RECHECK)).min();
-                    schedule.succeeded(key, again, now);
+                Ok(requeue_after) => {
+                    let requeue_after =
+                        requeue_after.iter().copied().chain(attempt.needs_recheck().then_some(RECHECK)).min();
+                    schedule.succeeded(key, requeue_after, now);
                     Waits::default()
                 }
                 Err(Error::Request(error)) => schedule.failed(key, work, Some(error), now),

@@ -270,11 +270,11 @@ impl Schedule {
         }
     }
 
-    /// A reconcile succeeded, and wants another one after `again`.
-    pub(super) fn succeeded(&mut self, key: &ObjectName, again: Option<Duration>, now: Instant) {
+    /// A reconcile succeeded, and wants another one after `requeue_after`.
+    pub(super) fn succeeded(&mut self, key: &ObjectName, requeue_after: Option<Duration>, now: Instant) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.backoff.reset();
-            entry.retry_at = again.map(|again| now + again);
+            entry.retry_at = requeue_after.map(|requeue_after| now + requeue_after);
         }
     }
 

@@ -22,7 +22,7 @@ use crate::keys;
 use crate::text::Text;
 
 /// How many Events may be queued. More are dropped and counted.
-const WAITING: usize = 1000;
+const QUEUE_CAPACITY: usize = 1000;
 /// How often a warning that still applies is emitted again. By default an API server keeps an Event for an hour.
 pub const REPEAT_WARNINGS: Duration = Duration::from_mins(30);
 /// Attempts per Event, as in client-go.
@@ -40,7 +40,7 @@ const PERIOD: Duration = Duration::from_mins(1);
 struct Series {
     controller: ControllerId,
     note: ObjectEvent,
-    look: Option<ReconcileId>,
+    reconcile_id: Option<ReconcileId>,
     first: Timestamp,
     last: Timestamp,
     count: u32,
@@ -50,10 +50,10 @@ impl Series {
     const fn new(
         controller: ControllerId,
         note: ObjectEvent,
-        look: Option<ReconcileId>,
+        reconcile_id: Option<ReconcileId>,
         now: Timestamp,
     ) -> Self {
-        Self { controller, note, look, first: now, last: now, count: 1 }
+        Self { controller, note, reconcile_id, first: now, last: now, count: 1 }
     }
 }
 
@@ -103,18 +103,19 @@ impl Reporter {
     /// A reporter, and the task that sends its Events until all reporters are gone. Transient failures are retried;
     /// `failures` logs all of them.
     pub fn new(api: Arc<dyn ApiServer>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
-        let (notes, mut waiting) = mpsc::channel(WAITING);
+        let (notes, mut waiting) = mpsc::channel(QUEUE_CAPACITY);
         let task = async move {
             let mut budgets = Budgets::default();
             let mut period_end = Instant::now() + PERIOD;
             loop {
-                let mut due = match timeout_at(period_end, waiting.recv()).await {
-                    Ok(Some((controller, note, look))) => {
-                        Vec::from_iter(budgets.admit(Series::new(controller, note, look, Timestamp::now())))
-                    }
-                    Ok(None) => return,
-                    Err(_) => Vec::new(),
-                };
+                let mut due =
+                    match timeout_at(period_end, waiting.recv()).await {
+                        Ok(Some((controller, note, reconcile_id))) => Vec::from_iter(
+                            budgets.admit(Series::new(controller, note, reconcile_id, Timestamp::now())),
+                        ),
+                        Ok(None) => return,
+                        Err(_) => Vec::new(),
+                    };
                 if Instant::now() >= period_end {
                     period_end = Instant::now() + PERIOD;
                     due.extend(budgets.end_period());
@@ -133,8 +134,8 @@ impl Reporter {
     }
 
     /// Like [`tell`](Self::tell), with the ID of the reconcile that caused it.
-    pub fn tell_of(&self, note: Note, look: Option<ReconcileId>) {
-        self.emit(note.controller.into(), note.into(), look, None);
+    pub fn tell_of(&self, note: Note, reconcile_id: Option<ReconcileId>) {
+        self.emit(note.controller.into(), note.into(), reconcile_id, None);
     }
 
     /// Sends an Event, and logs it if it is a warning. For an Event of a slice, the `reconciled` object is its Service.
@@ -142,7 +143,7 @@ impl Reporter {
         &self,
         controller: ControllerId,
         note: ObjectEvent,
-        look: Option<ReconcileId>,
+        reconcile_id: Option<ReconcileId>,
         reconciled: Option<&str>,
     ) {
         if note.warning {
@@ -160,21 +161,21 @@ impl Reporter {
                 pool = of("LoadBalancerPool").or(of("IPAddressPool")),
                 slices = of("EndpointSlice"),
                 reason = note.reason,
-                id = look.map(tracing::field::display),
+                id = reconcile_id.map(tracing::field::display),
                 "{}",
                 note.message
             );
         }
-        self.enqueue(controller, note, look);
+        self.enqueue(controller, note, reconcile_id);
     }
 
     /// Queues an Event without logging it.
-    pub fn send(&self, note: Note, look: Option<ReconcileId>) {
-        self.enqueue(note.controller.into(), note.into(), look);
+    pub fn send(&self, note: Note, reconcile_id: Option<ReconcileId>) {
+        self.enqueue(note.controller.into(), note.into(), reconcile_id);
     }
 
-    fn enqueue(&self, controller: ControllerId, note: ObjectEvent, look: Option<ReconcileId>) {
-        if self.notes.try_send((controller, note, look)).is_err() {
+    fn enqueue(&self, controller: ControllerId, note: ObjectEvent, reconcile_id: Option<ReconcileId>) {
+        if self.notes.try_send((controller, note, reconcile_id)).is_err() {
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
             // Logged ever more rarely.
             if dropped.is_power_of_two() {
@@ -194,11 +195,12 @@ async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reas
         };
         let cause = Cause::of(&error);
         let transient = cause.is_silence() || matches!(cause, Cause::Unwell(_) | Cause::Unauthorized);
-        let again = (transient && attempt < ATTEMPTS).then(|| RETRY.mul_f64(rand::random_range(0.5..1.0)));
+        let retry_after =
+            (transient && attempt < ATTEMPTS).then(|| RETRY.mul_f64(rand::random_range(0.5..1.0)));
         let about = About { verb: Some(write.verb.name()), object: Some("events"), trigger: Some(reason) };
-        failures.failed(&Subject::Events, &[Failure { about, cause: &cause, why: &error }], again);
-        let Some(again) = again else { return };
-        tokio::time::sleep(again).await;
+        failures.failed(&Subject::Events, &[Failure { about, cause: &cause, why: &error }], retry_after);
+        let Some(retry_after) = retry_after else { return };
+        tokio::time::sleep(retry_after).await;
     }
 }
 
@@ -213,11 +215,11 @@ fn event_name(object: &str, now: Timestamp) -> String {
 
 /// The request that creates an Event at the time `now`.
 #[must_use]
-pub fn event(note: &Note, look: Option<ReconcileId>, now: Timestamp) -> Write {
-    request(&Series::new(note.controller.into(), note.clone().into(), look, now))
+pub fn event(note: &Note, reconcile_id: Option<ReconcileId>, now: Timestamp) -> Write {
+    request(&Series::new(note.controller.into(), note.clone().into(), reconcile_id, now))
 }
 
-fn request(Series { controller, note, look, first, last, count }: &Series) -> Write {
+fn request(Series { controller, note, reconcile_id, first, last, count }: &Series) -> Write {
     let component = controller.names().component;
     let namespace = if note.namespace.is_empty() { "default".into() } else { Arc::clone(&note.namespace) };
     let time = |at: &Timestamp| Timestamp::from_second(at.as_second()).unwrap_or(*at).to_string();
@@ -231,8 +233,8 @@ fn request(Series { controller, note, look, first, last, count }: &Series) -> Wr
         involved["namespace"] = json!(&*note.namespace);
     }
     let mut metadata = json!({"name": event_name(&note.name, *last), "namespace": &*namespace});
-    if let Some(look) = look {
-        metadata["annotations"] = json!({keys::RECONCILE_ID: look.to_string()});
+    if let Some(reconcile_id) = reconcile_id {
+        metadata["annotations"] = json!({keys::RECONCILE_ID: reconcile_id.to_string()});
     }
     let body = json!({
         "apiVersion": "v1",

@@ -25,7 +25,7 @@ pub const FOUND_CHANGES: &str = "the slices changed during a failed write";
 pub const SERVICE_DELETED: &str = "the Service was deleted";
 
 const SEPARATOR: &str = ", ";
-const LACKING: &str = " without a targetPort)";
+const WITHOUT_TARGET_PORT: &str = " without a targetPort)";
 const MIRRORED: &str = " (mirrored)";
 
 /// An endpoint or a pod in a list: `NAME[ (WHY)][ at ADDRESS][ on NODE]`.
@@ -170,7 +170,7 @@ impl Readiness {
         let (text, family) = split_suffix(text, " in ");
         let (text, is_mirrored) = text.strip_suffix(MIRRORED).map_or((text, false), |text| (text, true));
         let (text, lacking) =
-            text.strip_suffix(LACKING).map_or((text, None), |text| split_suffix(text, " ("));
+            text.strip_suffix(WITHOUT_TARGET_PORT).map_or((text, None), |text| split_suffix(text, " ("));
         let (ready, total) = text.strip_suffix(" ready")?.split_once(" of ")?;
         Some(Self {
             family: family.map(str::to_owned),
@@ -186,7 +186,7 @@ impl fmt::Display for Readiness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} ready", self.ready, self.total)?;
         if self.lacking > 0 {
-            write!(f, " ({}{LACKING}", self.lacking)?;
+            write!(f, " ({}{WITHOUT_TARGET_PORT}", self.lacking)?;
         }
         if self.is_mirrored {
             f.write_str(MIRRORED)?;

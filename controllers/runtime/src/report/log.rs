@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::cause::Cause;
-use super::failures::{Failures, Line, Origin, Over, Span, Subject};
+use super::failures::{EndedIncident, Failures, Line, Origin, Span, Subject};
 use super::lines::{self, Named, line_of};
 
 /// The message for an incident that ends without a successful request.
-const MOOT: &str = "the failed request is no longer needed";
+const NO_LONGER_NEEDED: &str = "the failed request is no longer needed";
 
 /// The details of a failed request. Fields that are `None` are omitted from the log line.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,11 +62,11 @@ impl FailureLog {
     ) -> bool {
         let causes: Vec<Cause> = failures.iter().map(|failure| failure.cause.clone()).collect();
         let report = self.failures.lock().failed(subject, &causes, Instant::now());
-        report.over.iter().for_each(end);
+        report.ended.iter().for_each(log_end);
         for (failure, kind) in failures.iter().zip(report.lines) {
             line(subject, failure, kind, again);
         }
-        report.news
+        report.needs_event
     }
 
     /// A request of a subject succeeded, and nothing is left to retry.
@@ -75,14 +75,14 @@ impl FailureLog {
     }
 
     pub(crate) fn record_success(&self, subject: &Origin) {
-        let over = self.failures.lock().works(subject, Instant::now());
-        over.iter().for_each(end);
+        let ended = self.failures.lock().record_success(subject, Instant::now());
+        ended.iter().for_each(log_end);
     }
 
     /// The server has responded.
     pub fn answered(&self) {
-        let over = self.failures.lock().answered(Instant::now());
-        over.iter().for_each(end);
+        let ended = self.failures.lock().record_response(Instant::now());
+        ended.iter().for_each(log_end);
     }
 
     /// Records that a subject has no more requests to send.
@@ -91,8 +91,8 @@ impl FailureLog {
     }
 
     pub(crate) fn record_idle(&self, subject: &Origin) {
-        let over = self.failures.lock().rests(subject, Instant::now());
-        over.iter().for_each(end);
+        let ended = self.failures.lock().record_idle(subject, Instant::now());
+        ended.iter().for_each(log_end);
     }
 }
 
@@ -130,7 +130,7 @@ macro_rules! log_about {
 fn line<E: Display>(subject: &Origin, failure: &Failure<'_, E>, kind: Line, again: Option<Duration>) {
     let Failure { about, cause, why } = failure;
     let again = again.map(rounded).map(tracing::field::debug);
-    let span = if let Line::Lasts(span) = kind { Some(span) } else { None };
+    let span = if let Line::Reminder(span) = kind { Some(span) } else { None };
     macro_rules! log_at {
         ($level:ident) => {
             log_about!(
@@ -154,17 +154,17 @@ fn line<E: Display>(subject: &Origin, failure: &Failure<'_, E>, kind: Line, agai
     match kind {
         Line::Quiet => log_at!(debug),
         Line::Begins if cause.is_usual() => log_at!(info),
-        Line::Begins | Line::Lasts(_) => log_at!(warn),
+        Line::Begins | Line::Reminder(_) => log_at!(warn),
     }
 }
 
-fn end(over: &Over) {
-    let Over { subject, carried_out, cause, span: Span { lasted, tries, affected } } = over;
+fn log_end(incident: &EndedIncident) {
+    let EndedIncident { subject, succeeded, cause, span: Span { lasted, tries, affected } } = incident;
     log_about!(
         info,
         subject.as_ref(),
         [lacked = cause.lacks(), lasted = ?rounded(*lasted), tries, affected,],
-        if *carried_out { cause.words().over } else { MOOT }
+        if *succeeded { cause.words().over } else { NO_LONGER_NEEDED }
     );
 }
 

@@ -47,9 +47,9 @@ tokio::task_local! {
 /// The `traceparent` header for a request of the current task, if its reconcile is traced.
 #[must_use]
 pub(crate) fn traceparent() -> Option<String> {
-    let (look, place) = SPAN.try_with(|span| *span).ok()?;
+    let (id, place) = SPAN.try_with(|span| *span).ok()?;
     // Version 00; sampled.
-    Some(format!("00-{:032x}-{:016x}-01", look.number(), look.span(place)))
+    Some(format!("00-{:032x}-{:016x}-01", id.number(), id.span(place)))
 }
 
 impl fmt::Display for ReconcileId {
@@ -152,14 +152,14 @@ mod tests {
     #[tokio::test]
     async fn requests_of_a_traced_reconcile_name_their_span() {
         let id = ReconcileId(NonZeroU64::new(0x00c0_ffee).unwrap());
-        let look = |traced| ReconcileClock { id, traced, begun: Instant::now(), planning: Duration::ZERO };
+        let clock = |traced| ReconcileClock { id, traced, begun: Instant::now(), planning: Duration::ZERO };
         let header =
-            |look: ReconcileClock, place| async move { look.trace(place, async { traceparent() }).await };
-        assert_eq!(header(look(false), 0).await, None);
+            |clock: ReconcileClock, place| async move { clock.trace(place, async { traceparent() }).await };
+        assert_eq!(header(clock(false), 0).await, None);
         let whole = "00-00000000000000000000000000c0ffee-0000000000c0ffee-01";
-        assert_eq!(header(look(true), 0).await.as_deref(), Some(whole));
+        assert_eq!(header(clock(true), 0).await.as_deref(), Some(whole));
         let write = "00-00000000000000000000000000c0ffee-0000000000c0fffe-01";
-        assert_eq!(header(look(true), WRITES).await.as_deref(), Some(write));
+        assert_eq!(header(clock(true), WRITES).await.as_deref(), Some(write));
         assert_eq!(traceparent(), None);
     }
 

@@ -126,7 +126,7 @@ impl Event {
     }
 
     /// The kind of the object, if it is about one, and what happened to it.
-    const fn words(self) -> (&'static str, &'static str) {
+    const fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Start => ("", "start of the controller"),
             Self::Restored => ("", "restore of the API server"),
@@ -212,7 +212,7 @@ impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.first {
             None => f.write_str("unknown")?,
-            Some((event, name)) => match (event.words(), name) {
+            Some((event, name)) => match (event.describe(), name) {
                 ((kind, what), Some(name)) if !kind.is_empty() => write!(f, "{kind} {name} {what}")?,
                 ((kind, what), None) if !kind.is_empty() => write!(f, "{kind} {what}")?,
                 ((_, what), _) => f.write_str(what)?,

@@ -35,17 +35,17 @@ pub(super) fn versions(written: &Written) -> String {
 /// Describes the changes of endpoints and slices, as in `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
 #[must_use]
 pub(crate) fn of_slices(planned: &Planned, written: &[Written], max: usize) -> String {
-    let moved = moved(planned);
+    let endpoints = endpoint_changes(planned);
     let slices = slices(written);
     let fills: Vec<&Written> = written.iter().filter(|written| written.endpoints.is_some()).collect();
     let fills = few(fills.iter().map(|written| format!("{}/{max}", written.endpoints.unwrap_or_default())));
-    let parts = [moved, if fills.is_empty() { slices } else { format!("{slices}, {fills} full") }];
+    let parts = [endpoints, if fills.is_empty() { slices } else { format!("{slices}, {fills} full") }];
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     parts.join("; ")
 }
 
 /// Describes the changes of endpoints, as in `+2 endpoints, 1 no longer ready`.
-fn moved(planned: &Planned) -> String {
+fn endpoint_changes(planned: &Planned) -> String {
     let &Planned { added, updated, removed, readied, unready, .. } = planned;
     let changed = updated.saturating_sub(readied + unready);
     let parts = [
@@ -57,10 +57,10 @@ fn moved(planned: &Planned) -> String {
     ];
     let parts = parts.into_iter().filter(|(count, ..)| *count > 0).enumerate();
     let parts: Vec<String> = parts
-        .map(|(position, (count, sign, became))| match (position, count) {
-            (0, 1) => format!("{sign}1 endpoint{became}"),
-            (0, count) => format!("{sign}{count} endpoints{became}"),
-            (_, count) => format!("{sign}{count}{became}"),
+        .map(|(position, (count, sign, suffix))| match (position, count) {
+            (0, 1) => format!("{sign}1 endpoint{suffix}"),
+            (0, count) => format!("{sign}{count} endpoints{suffix}"),
+            (_, count) => format!("{sign}{count}{suffix}"),
         })
         .collect();
     parts.join(", ")
@@ -201,10 +201,10 @@ mod tests {
 
     #[test]
     fn durations_are_rounded() {
-        let said = |micros| format!("{:?}", short(Duration::from_micros(micros)));
-        assert_eq!(said(87), "87µs");
-        assert_eq!(said(1_234), "1.23ms");
-        assert_eq!(said(49_137), "49.1ms");
-        assert_eq!(said(15_427_508), "15.42s");
+        let printed = |micros| format!("{:?}", short(Duration::from_micros(micros)));
+        assert_eq!(printed(87), "87µs");
+        assert_eq!(printed(1_234), "1.23ms");
+        assert_eq!(printed(49_137), "49.1ms");
+        assert_eq!(printed(15_427_508), "15.42s");
     }
 }

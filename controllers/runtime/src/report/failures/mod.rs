@@ -15,14 +15,14 @@ use crate::objects::ObjectKind;
 use crate::text::Text;
 
 /// A lasting incident is logged again after this time.
-const REMIND: Duration = Duration::from_mins(5);
+const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
 /// Its Event is emitted again after this time. An API server keeps an Event for an hour.
-const NEWS: Duration = Duration::from_mins(30);
+const EVENT_INTERVAL: Duration = Duration::from_mins(30);
 /// A failure this soon after the end of an incident continues it. So a server that is intermittently busy, or one of several
 /// that does not respond, is not logged each time.
-const CALM: Duration = Duration::from_mins(1);
+const RECURRENCE_WINDOW: Duration = Duration::from_mins(1);
 /// Such a recurrence is logged if it lasts this long.
-const AGAIN: Duration = Duration::from_secs(10);
+const MIN_RECURRENCE: Duration = Duration::from_secs(10);
 
 /// The operation that fails.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -69,7 +69,7 @@ pub(crate) enum Line {
     /// The incident is already known, so the failure is logged only at the debug level.
     Quiet,
     /// The incident continues, and a reminder is due.
-    Lasts(Span),
+    Reminder(Span),
 }
 
 /// The extent of an incident.
@@ -85,11 +85,11 @@ pub struct Span {
 
 /// An incident that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Over {
+pub(crate) struct EndedIncident {
     /// Its subject, unless several shared it.
     pub subject: Option<Origin>,
     /// Whether the failed request succeeded in the end. Otherwise it is no longer needed.
-    pub carried_out: bool,
+    pub succeeded: bool,
     /// Its cause.
     pub cause: Cause,
     /// Its extent.
@@ -100,11 +100,11 @@ pub(crate) struct Over {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct FailureReport {
     /// The incidents that these failures end. For example, a server that rejects a request is reachable.
-    pub over: Vec<Over>,
+    pub ended: Vec<EndedIncident>,
     /// How to log each failure, in the order of the failures.
     pub lines: Vec<Line>,
     /// Whether the subject needs an Event, because the incident is new to it or its last Event is old.
-    pub news: bool,
+    pub needs_event: bool,
 }
 
 #[derive(Debug)]
@@ -121,12 +121,12 @@ struct Incident {
     /// Whether it was logged since it recurred. Then its end is logged too.
     open: bool,
     /// When the incident ended, or `None` while it lasts.
-    rests: Option<Instant>,
+    ended_at: Option<Instant>,
     /// The affected subjects, and the time of each one's last Event.
     affected: HashMap<Origin, Instant>,
-    most: usize,
+    max_affected: usize,
     /// Whether a request of an affected subject has succeeded.
-    ends_well: bool,
+    has_succeeded: bool,
 }
 
 impl Incident {
@@ -139,17 +139,17 @@ impl Incident {
             rounds: 0,
             logged: None,
             open: false,
-            rests: None,
+            ended_at: None,
             affected: HashMap::default(),
-            most: 0,
-            ends_well: false,
+            max_affected: 0,
+            has_succeeded: false,
         }
     }
 
     /// Reopens the incident if it had ended.
-    fn wake(&mut self, now: Instant) {
-        if let Some(rests) = self.rests.take() {
-            let known = now.duration_since(rests) < CALM;
+    fn reopen(&mut self, now: Instant) {
+        if let Some(ended_at) = self.ended_at.take() {
+            let known = now.duration_since(ended_at) < RECURRENCE_WINDOW;
             let Self { first, total, logged, .. } = *self;
             *self = Self::new(now);
             if known {
@@ -159,15 +159,17 @@ impl Incident {
     }
 
     /// Removes a subject, and returns whether it was the last.
-    fn leaves(&mut self, subject: &Origin) -> bool {
+    fn remove_subject(&mut self, subject: &Origin) -> bool {
         self.affected.remove(subject).is_some() && self.affected.is_empty()
     }
 
-    fn is_news(&mut self, subject: &Origin, now: Instant) -> bool {
-        let known = self.affected.get(subject).is_some_and(|logged| now.duration_since(*logged) < NEWS);
+    /// Returns whether the subject needs an Event, and if so records that it gets one now.
+    fn take_event(&mut self, subject: &Origin, now: Instant) -> bool {
+        let known =
+            self.affected.get(subject).is_some_and(|logged| now.duration_since(*logged) < EVENT_INTERVAL);
         if !known {
             self.affected.insert(subject.clone(), now);
-            self.most = self.most.max(self.affected.len());
+            self.max_affected = self.max_affected.max(self.affected.len());
         }
         !known
     }
@@ -175,17 +177,17 @@ impl Incident {
     fn next_line(&mut self, cause: &Cause, now: Instant) -> Line {
         let begins = match self.logged {
             None => self.rounds >= cause.worth_telling(),
-            Some(_) => !self.open && now.duration_since(self.since) >= AGAIN,
+            Some(_) => !self.open && now.duration_since(self.since) >= MIN_RECURRENCE,
         };
         if begins {
             (self.logged, self.open) = (Some(now), true);
             return Line::Begins;
         }
-        if self.logged.is_none_or(|logged| now.duration_since(logged) < REMIND) {
+        if self.logged.is_none_or(|logged| now.duration_since(logged) < REMINDER_INTERVAL) {
             return Line::Quiet;
         }
         self.logged = Some(now);
-        Line::Lasts(Span {
+        Line::Reminder(Span {
             lasted: now.duration_since(self.first),
             tries: self.total,
             affected: self.affected.len(),
@@ -195,11 +197,12 @@ impl Incident {
     /// Ends the incident. If that has to be logged, it returns the extent and whether a request succeeded. The quick end of a
     /// routine failure is not logged.
     fn end(&mut self, cause: &Cause, now: Instant) -> Option<(Span, bool)> {
-        self.rests = Some(now);
+        self.ended_at = Some(now);
         self.affected.clear();
         let lasted = now.duration_since(self.since);
-        let worth = self.open && !(cause.is_usual() && lasted < REMIND);
-        worth.then_some((Span { lasted, tries: self.tries, affected: self.most }, self.ends_well))
+        let should_log = self.open && !(cause.is_usual() && lasted < REMINDER_INTERVAL);
+        should_log
+            .then_some((Span { lasted, tries: self.tries, affected: self.max_affected }, self.has_succeeded))
     }
 }
 
@@ -222,16 +225,17 @@ impl Failures {
         let mut report = FailureReport::default();
         if causes.iter().any(|cause| !cause.is_silence()) {
             if causes.iter().any(Cause::is_answer) {
-                report.over = self.answered(now);
+                report.ended = self.record_response(now);
             }
             // A response with another cause ends the subject's earlier incidents. A missing response does not.
-            let left =
-                |cause: &Cause, incident: &mut Incident| !causes.contains(cause) && incident.leaves(subject);
+            let left = |cause: &Cause, incident: &mut Incident| {
+                !causes.contains(cause) && incident.remove_subject(subject)
+            };
             report
-                .over
-                .extend(self.end(Some(subject), now, left).into_iter().filter(|over| over.carried_out));
+                .ended
+                .extend(self.end(Some(subject), now, left).into_iter().filter(|ended| ended.succeeded));
         }
-        let outage_ended = self.shared.get(&Cause::Unreachable).and_then(|outage| outage.rests);
+        let outage_ended = self.shared.get(&Cause::Unreachable).and_then(|outage| outage.ended_at);
         let is_starting = outage_ended.is_some_and(|ended| now.duration_since(ended) < SERVER_START);
         for (i, cause) in causes.iter().enumerate() {
             let incidents = if cause.is_shared() {
@@ -240,7 +244,7 @@ impl Failures {
                 self.own.entry(subject.clone()).or_default()
             };
             let incident = incidents.entry(cause.clone()).or_insert_with(|| Incident::new(now));
-            incident.wake(now);
+            incident.reopen(now);
             incident.tries += 1;
             incident.total += 1;
             if causes[..i].contains(cause) {
@@ -248,8 +252,8 @@ impl Failures {
                 continue;
             }
             incident.rounds += 1;
-            report.news |= incident.is_news(subject, now);
-            let is_recent = |logged: &Instant| now.duration_since(*logged) < REMIND;
+            report.needs_event |= incident.take_event(subject, now);
+            let is_recent = |logged: &Instant| now.duration_since(*logged) < REMINDER_INTERVAL;
             let is_repeat = self.rejections.get(cause).is_some_and(is_recent);
             let is_premature = is_starting && matches!(cause, Cause::Denied(_));
             let line = if is_repeat || is_premature { Line::Quiet } else { incident.next_line(cause, now) };
@@ -266,28 +270,30 @@ impl Failures {
 
     /// A request of a subject succeeded, and nothing is left to retry.
     #[must_use = "the end of an incident has to be logged"]
-    pub(crate) fn works(&mut self, subject: &Origin, now: Instant) -> Vec<Over> {
+    pub(crate) fn record_success(&mut self, subject: &Origin, now: Instant) -> Vec<EndedIncident> {
         self.end(Some(subject), now, |cause, incident| {
-            let had = incident.affected.contains_key(subject);
-            incident.ends_well |= had || cause.is_silence();
-            cause.is_silence() || incident.leaves(subject)
+            let was_affected = incident.affected.contains_key(subject);
+            incident.has_succeeded |= was_affected || cause.is_silence();
+            cause.is_silence() || incident.remove_subject(subject)
         })
     }
 
     /// The server has responded, which ends an outage.
     #[must_use = "the end of an incident has to be logged"]
-    pub(crate) fn answered(&mut self, now: Instant) -> Vec<Over> {
+    pub(crate) fn record_response(&mut self, now: Instant) -> Vec<EndedIncident> {
         self.end(None, now, |cause, incident| {
-            incident.ends_well |= cause.is_silence();
+            incident.has_succeeded |= cause.is_silence();
             cause.is_silence()
         })
     }
 
     /// Records that a subject has no more requests to send.
     #[must_use = "the end of an incident has to be logged"]
-    pub(crate) fn rests(&mut self, subject: &Origin, now: Instant) -> Vec<Over> {
+    pub(crate) fn record_idle(&mut self, subject: &Origin, now: Instant) -> Vec<EndedIncident> {
         // An outage continues, even if this subject no longer notices it.
-        self.end(Some(subject), now, |cause, incident| incident.leaves(subject) && !cause.is_silence())
+        self.end(Some(subject), now, |cause, incident| {
+            incident.remove_subject(subject) && !cause.is_silence()
+        })
     }
 
     /// Ends the shared incidents and those of `subject` for which `is_over` holds, and returns the ones to log. A shared
@@ -298,40 +304,40 @@ impl Failures {
         subject: Option<&Origin>,
         now: Instant,
         mut is_over: impl FnMut(&Cause, &mut Incident) -> bool,
-    ) -> Vec<Over> {
-        let mut over = Vec::new();
+    ) -> Vec<EndedIncident> {
+        let mut ended = Vec::new();
         let own = subject.and_then(|subject| self.own.get_mut(subject));
         #[cfg(test)]
         {
             self.visited += self.shared.len() + own.as_ref().map_or(0, |own| own.len());
         }
-        let mut stays = |cause: &Cause, incident: &mut Incident| {
-            if let Some(rests) = incident.rests {
-                return now.duration_since(rests) < CALM;
+        let mut is_retained = |cause: &Cause, incident: &mut Incident| {
+            if let Some(ended_at) = incident.ended_at {
+                return now.duration_since(ended_at) < RECURRENCE_WINDOW;
             }
             if !is_over(cause, incident) {
                 return true;
             }
             let shared = cause.is_shared();
-            if let Some((span, carried_out)) = incident.end(cause, now) {
+            if let Some((span, succeeded)) = incident.end(cause, now) {
                 let subject = subject.filter(|_| !shared).cloned();
-                over.push(Over { subject, carried_out, cause: cause.clone(), span });
+                ended.push(EndedIncident { subject, succeeded, cause: cause.clone(), span });
             }
             shared
         };
-        self.shared.retain(&mut stays);
+        self.shared.retain(&mut is_retained);
         if let Some(own) = own {
-            own.retain(stays);
+            own.retain(is_retained);
             if own.is_empty()
                 && let Some(subject) = subject
             {
                 self.own.remove(subject);
             }
         }
-        for ended in &over {
-            self.rejections.remove(&ended.cause);
+        for incident in &ended {
+            self.rejections.remove(&incident.cause);
         }
-        over
+        ended
     }
 }
 

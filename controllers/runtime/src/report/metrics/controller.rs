@@ -20,7 +20,7 @@ fn seconds() -> Histogram {
 }
 
 /// The default buckets of Prometheus' Go client.
-fn unnamed() -> Histogram {
+fn default_histogram() -> Histogram {
     Histogram::new([0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0])
 }
 
@@ -30,22 +30,22 @@ pub(super) struct ControllerMetrics {
     changes: Family<OperationLabel, Counter>,
     syncs: Family<ResultLabel, Counter>,
     duration: Histogram,
-    moved: Option<Moved>,
-    mirrored: Option<Mirrored>,
+    endpoint_changes: Option<EndpointChanges>,
+    specific: Option<SpecificMetrics>,
 }
 
 /// The metrics of both controllers that write slices.
 #[derive(Clone, Debug)]
-struct Moved {
+struct EndpointChanges {
     added: Histogram,
     removed: Histogram,
 }
 
 /// The metrics that are specific to the EndpointSlice controller or to the mirroring controller.
 #[derive(Clone, Debug)]
-enum Mirrored {
-    No(Family<HintingLabels, Histogram, fn() -> Histogram>),
-    Yes { updated: Histogram, skipped: Histogram },
+enum SpecificMetrics {
+    Slices(Family<HintingLabels, Histogram, fn() -> Histogram>),
+    Mirroring { updated: Histogram, skipped: Histogram },
 }
 
 impl ControllerMetrics {
@@ -60,15 +60,15 @@ impl ControllerMetrics {
     }
 
     fn slices(registry: &mut Registry) -> Self {
-        let changed: Family<_, _, fn() -> Histogram> = Family::new_with_constructor(unnamed);
+        let changed: Family<_, _, fn() -> Histogram> = Family::new_with_constructor(default_histogram);
         registry.register(
             "endpointslices_changed_per_sync",
             "Slices changed by a sync, by source of hints",
             changed.clone(),
         );
-        let moved = Some(Moved::register(registry));
+        let endpoint_changes = Some(EndpointChanges::register(registry));
         let rest = Self::register(registry, "sync_duration_seconds");
-        Self { moved, mirrored: Some(Mirrored::No(changed)), ..rest }
+        Self { endpoint_changes, specific: Some(SpecificMetrics::Slices(changed)), ..rest }
     }
 
     fn mirrors(registry: &mut Registry) -> Self {
@@ -79,9 +79,9 @@ impl ControllerMetrics {
             "Addresses that are invalid or too many for a subset",
             skipped.clone(),
         );
-        let moved = Some(Moved::register(registry));
+        let endpoint_changes = Some(EndpointChanges::register(registry));
         let rest = Self::register(registry, "endpoints_sync_duration");
-        Self { moved, mirrored: Some(Mirrored::Yes { updated, skipped }), ..rest }
+        Self { endpoint_changes, specific: Some(SpecificMetrics::Mirroring { updated, skipped }), ..rest }
     }
 
     fn register(registry: &mut Registry, duration: &str) -> Self {
@@ -89,8 +89,8 @@ impl ControllerMetrics {
             changes: Family::default(),
             syncs: Family::default(),
             duration: seconds(),
-            moved: None,
-            mirrored: None,
+            endpoint_changes: None,
+            specific: None,
         };
         registry.register("changes", "Writes that succeeded", new.changes.clone());
         registry.register("syncs", "Reconciles, by result", new.syncs.clone());
@@ -123,15 +123,15 @@ impl ControllerMetrics {
 
     #[allow(clippy::cast_precision_loss)] // counts of endpoints
     pub(super) fn planned(&self, planned: &Planned, writes: usize) {
-        if let Some(moved) = &self.moved {
-            moved.added.observe(planned.added as f64);
-            moved.removed.observe(planned.removed as f64);
+        if let Some(endpoint_changes) = &self.endpoint_changes {
+            endpoint_changes.added.observe(planned.added as f64);
+            endpoint_changes.removed.observe(planned.removed as f64);
         }
-        match &self.mirrored {
-            Some(Mirrored::No(changed)) => {
+        match &self.specific {
+            Some(SpecificMetrics::Slices(changed)) => {
                 changed.get_or_create(&HintingLabels::of(planned.hinting)).observe(writes as f64);
             }
-            Some(Mirrored::Yes { updated, skipped }) => {
+            Some(SpecificMetrics::Mirroring { updated, skipped }) => {
                 updated.observe(planned.updated as f64);
                 skipped.observe(planned.skipped as f64);
             }
@@ -140,7 +140,7 @@ impl ControllerMetrics {
     }
 }
 
-impl Moved {
+impl EndpointChanges {
     fn register(registry: &mut Registry) -> Self {
         let new = Self { added: counts(), removed: counts() };
         registry.register("endpoints_added_per_sync", "Endpoints added by a sync", new.added.clone());

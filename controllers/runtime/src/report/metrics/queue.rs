@@ -45,7 +45,7 @@ pub(super) struct QueueMetrics {
 
 /// A reconcile, which lasts until this is dropped.
 #[derive(Debug)]
-#[must_use = "it ends when it is dropped"]
+#[must_use = "the reconcile counts as running until this is dropped"]
 pub struct Working {
     running: Arc<Mutex<Running>>,
     number: u64,
