@@ -39,7 +39,7 @@ const HELD_RANGE: &str = "C24: Deleted ServiceCIDR is still in use";
 const HEADLESS_LABEL: &str = "C31: Headless label of a slice or of Endpoints is wrong";
 
 /// The field managers of upstream's Endpoints controller and of ours.
-const KEEPERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];
+const CONTROLLER_MANAGERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];
 
 /// A write that shadow mode withheld.
 #[derive(Debug, Clone, Copy)]
@@ -71,8 +71,8 @@ pub type Around = BTreeMap<String, Option<Value>>;
 /// Finds the row that explains a difference. If the result is [`Named::Read`], the caller adds that path to `around` and calls this
 /// function again.
 pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
-    let words: Vec<&str> = difference.path.trim_matches('/').split('/').collect();
-    let named = match words[..] {
+    let segments: Vec<&str> = difference.path.trim_matches('/').split('/').collect();
+    let named = match segments[..] {
         [.., "namespaces", namespace, "endpointslices"]
         | [.., "namespaces", namespace, "endpointslices", _] => {
             Evidence { difference, around, namespace }.slice()
@@ -83,7 +83,7 @@ pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
         [.., "namespaces", namespace, "endpoints", name] => {
             Evidence { difference, around, namespace }.endpoints(name)
         }
-        [.., "servicecidrs", _, "status"] => Ok(says_more(difference).then_some(HELD_RANGE)),
+        [.., "servicecidrs", _, "status"] => Ok(only_extends_messages(difference).then_some(HELD_RANGE)),
         _ => Ok(None),
     };
     match named {
@@ -131,7 +131,7 @@ impl<'a> Evidence<'a> {
             ("DELETE", _) => self.of_service(service),
             ("POST", _) => {
                 let slices = items(self.read(path.to_owned())?);
-                Ok(slices.filter(|slice| label(slice) == Some(service)).find_map(out_of_reach))
+                Ok(slices.filter(|slice| label(slice) == Some(service)).find_map(explain_ignored_slice))
             }
             (_, Some(live))
                 if only_headless_label_differs(live, body)
@@ -149,7 +149,7 @@ impl<'a> Evidence<'a> {
 
     fn endpoints(&self, name: &str) -> Result<Option<&'static str>, Missing> {
         let Difference { method, body, live, .. } = *self.difference;
-        let Some(live) = live else { return self.never_made() };
+        let Some(live) = live else { return self.explain_missing_endpoints() };
         if method == "DELETE" {
             return Ok(self.of_service(name)?.filter(|row| *row == EXTERNAL_NAME));
         }
@@ -161,14 +161,14 @@ impl<'a> Evidence<'a> {
         }
         let managers = live["metadata"]["managedFields"].as_array();
         let foreign = managers.into_iter().flatten().any(|manager| {
-            let is_keeper = KEEPERS.iter().any(|keeper| manager["manager"] == **keeper);
-            !is_keeper && !manager["fieldsV1"]["f:subsets"].is_null()
+            let is_controller = CONTROLLER_MANAGERS.iter().any(|name| manager["manager"] == **name);
+            !is_controller && !manager["fieldsV1"]["f:subsets"].is_null()
         });
         Ok(foreign.then_some(EDITED))
     }
 
     /// Explains a missing `Endpoints` object: the API server rejects the one that upstream creates if a selected pod has no Node.
-    fn never_made(&self) -> Result<Option<&'static str>, Missing> {
+    fn explain_missing_endpoints(&self) -> Result<Option<&'static str>, Missing> {
         let name = self.difference.body["metadata"]["name"].as_str().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{}/pods?fieldSelector=spec.nodeName%3D", self.namespace);
         let unbound = |pod: &&Value| pod["status"]["podIP"].is_string() && pod["spec"]["nodeName"].is_null();
@@ -196,8 +196,8 @@ impl<'a> Evidence<'a> {
         for (endpoint, old) in before {
             let explained = match after.get(endpoint) {
                 Some(new) if new == old => continue,
-                Some(new) => moved(old, new),
-                None => self.gone(old)?,
+                Some(new) => explain_change(old, new),
+                None => self.explain_removal(old)?,
             };
             if explained.is_none() {
                 return Ok(None);
@@ -208,7 +208,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// The row that explains why an endpoint is removed.
-    fn gone(&self, endpoint: &Value) -> Result<Option<&'static str>, Missing> {
+    fn explain_removal(&self, endpoint: &Value) -> Result<Option<&'static str>, Missing> {
         let Some(name) = endpoint["targetRef"]["name"].as_str() else { return Ok(None) };
         let Some(pod) = self.of_namespace("pods", name)? else { return Ok(None) };
         if matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded")) {
@@ -235,7 +235,7 @@ fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
 }
 
 /// The row that explains why the controller ignores a slice of a Service and creates another one.
-fn out_of_reach(slice: &Value) -> Option<&'static str> {
+fn explain_ignored_slice(slice: &Value) -> Option<&'static str> {
     let meta = &slice["metadata"];
     let by = meta["labels"][keys::MANAGED_BY].as_str().unwrap_or_default();
     let is_owned = meta["ownerReferences"][0]["kind"] == "Service";
@@ -270,7 +270,7 @@ fn addresses_of(endpoints: &Value) -> Endpoints<'_> {
 }
 
 /// The row that explains a change of only the Node, the zone or the hints of an endpoint.
-fn moved(old: &Value, new: &Value) -> Option<&'static str> {
+fn explain_change(old: &Value, new: &Value) -> Option<&'static str> {
     let rest = |endpoint: &Value| {
         let mut rest = endpoint.clone();
         for field in ["nodeName", "zone", "hints"] {
@@ -284,21 +284,21 @@ fn moved(old: &Value, new: &Value) -> Option<&'static str> {
     if old["nodeName"].is_null() && new["nodeName"].is_string() {
         return Some(NODE_LATER);
     }
-    let zone_came = old["zone"] != new["zone"] || old["hints"].is_null();
-    (old["nodeName"] == new["nodeName"] && zone_came).then_some(ZONE_LATER)
+    let zone_arrived = old["zone"] != new["zone"] || old["hints"].is_null();
+    (old["nodeName"] == new["nodeName"] && zone_arrived).then_some(ZONE_LATER)
 }
 
 /// Whether the patch of a ServiceCIDR only appends text to the messages of its conditions.
-fn says_more(difference: &Difference<'_>) -> bool {
+fn only_extends_messages(difference: &Difference<'_>) -> bool {
     let Some(live) = difference.live else { return false };
     let conditions = |object: &Value| object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let (before, after) = (conditions(live), conditions(difference.body));
-    let goes_on = |new: &Value| {
+    let extends_message = |new: &Value| {
         let old = before.iter().find(|old| old["type"] == new["type"] && old["status"] == new["status"]);
         let text = |condition: &Value| condition["message"].as_str().unwrap_or_default().to_owned();
         old.is_some_and(|old| old["reason"] == new["reason"] && text(new).starts_with(&text(old)))
     };
-    !after.is_empty() && after.iter().all(goes_on)
+    !after.is_empty() && after.iter().all(extends_message)
 }
 
 #[cfg(test)]
@@ -319,9 +319,9 @@ mod tests {
     #[test]
     fn other_hints_in_the_same_zone_are_not_intended() {
         let hinted = |zone: &str| json!({"zone": "a", "hints": {"forZones": [{"name": zone}]}});
-        assert_eq!(moved(&json!({"zone": "a"}), &hinted("a")), Some(ZONE_LATER));
-        assert_eq!(moved(&hinted("b"), &hinted("a")), None);
-        assert_eq!(moved(&hinted("a"), &json!({"zone": "a"})), None);
+        assert_eq!(explain_change(&json!({"zone": "a"}), &hinted("a")), Some(ZONE_LATER));
+        assert_eq!(explain_change(&hinted("b"), &hinted("a")), None);
+        assert_eq!(explain_change(&hinted("a"), &json!({"zone": "a"})), None);
     }
 
     #[test]
@@ -360,7 +360,7 @@ mod tests {
             }
         };
         assert_eq!(named(&slice(json!([endpoint("10.0.0.2", "b")]))), Named::Known(PHASE));
-        assert_eq!(named(&slice(json!([]))), Named::New, "nothing explains that b goes");
+        assert_eq!(named(&slice(json!([]))), Named::New, "no row explains the removal of b");
         assert_eq!(named(&slice(json!([endpoint("10.0.0.2", "b"), endpoint("10.0.0.3", "c")]))), Named::New);
     }
 }

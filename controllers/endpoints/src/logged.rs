@@ -8,7 +8,7 @@ use service_controllers_runtime::cache::Slice;
 use tokio::time::Instant;
 
 /// A client can put any word into a pod's status, so the reasons that one outage logs are limited.
-const MOST_REASONS: usize = 16;
+const MAX_REASONS: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Logged {
@@ -27,7 +27,7 @@ pub(crate) struct Outage {
 impl Outage {
     /// Records a pod's reason, and returns whether it should be logged.
     pub(crate) fn add_reason(&mut self, reason: &str) -> bool {
-        self.reasons.len() < MOST_REASONS
+        self.reasons.len() < MAX_REASONS
             && !self.reasons.contains(reason)
             && self.reasons.insert(reason.to_owned())
     }

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 /// How long a removal waits for a list, and how long any work waits for a list that fails.
 const GRACE: Duration = Duration::from_millis(500);
 /// How long other work waits, if the cache is usable without the list.
-const PATIENCE: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// The watches, and which of their caches await a list.
 #[derive(Debug, Default)]
@@ -82,7 +82,7 @@ enum Stage {
 
 impl Awaited {
     pub(crate) fn is_overdue(&self) -> bool {
-        self.since.elapsed() >= PATIENCE
+        self.since.elapsed() >= MAX_WAIT
     }
 }
 
@@ -157,7 +157,7 @@ impl Relists {
     }
 
     /// A list is complete. It does not count if it began before the request.
-    pub(crate) fn list_ends(&mut self, kind: ObjectKind) {
+    pub(crate) fn finish_list(&mut self, kind: ObjectKind) {
         let lists = self.lists.entry(kind).or_default();
         (lists.progress, lists.has_completed) = (Progress::Idle, true);
         self.awaited.retain(|other, awaited| *other != kind || awaited.stage == Stage::Requested);
@@ -185,7 +185,7 @@ impl Relists {
             _ => (Endpoints, &[Services, Slices]),
         };
         let has_waited = |awaited: &Awaited| {
-            let limit = if is_removal || awaited.watch.is_failing() { GRACE } else { PATIENCE };
+            let limit = if is_removal || awaited.watch.is_failing() { GRACE } else { MAX_WAIT };
             awaited.since.elapsed() >= limit
         };
         // Endpoints that come from a cache that is newer than the stored objects cannot go back in time.

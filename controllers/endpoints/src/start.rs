@@ -160,14 +160,14 @@ fn apply_event<K: Watched>(
         // The runtime reports it, and a list follows.
         WatchEvent::Restored => {}
         WatchEvent::ListEnds => {
-            state.list_ends(kind);
+            state.finish_list(kind);
             if kind == Endpoints {
                 state.enqueue_leftover_endpoints();
             }
             if state.relists.take_restore(kind) {
                 state.metrics.restored(kind);
             }
-            state.relists.list_ends(kind);
+            state.relists.finish_list(kind);
             state.release_work();
         }
     }

@@ -45,9 +45,9 @@ pub(crate) fn all_by_number(service: &Service) -> bool {
 pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
     for port in &service.ports {
         let TargetPort::Name(name) = &port.target else { continue };
-        let mut lacking =
+        let mut without_port =
             pods.iter().filter(|pod| pod.can_be_endpoint() && number(port, &pod.named_ports).is_none());
-        let Some(first) = lacking.next() else { continue };
+        let Some(first) = without_port.next() else { continue };
         let names: Vec<String> =
             first.named_ports.iter().map(|port| format!("{}/{}", port.name, port.protocol.name())).collect();
         tracing::warn!(
@@ -56,7 +56,7 @@ pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
             namespace = &*service.namespace,
             service = &*service.name,
             pod = &*first.name,
-            affected = 1 + lacking.count(),
+            affected = 1 + without_port.count(),
             "a pod lacks the targetPort {name}/{} and gets no traffic on it; its named ports are [{}]",
             port.protocol.name(),
             names.join(", ")

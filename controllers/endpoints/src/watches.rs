@@ -279,7 +279,7 @@ impl State {
     }
 
     /// A list is complete, and replaces both the cache and our record of our own writes.
-    pub(crate) fn list_ends(&mut self, kind: ObjectKind) {
+    pub(crate) fn finish_list(&mut self, kind: ObjectKind) {
         for (namespace, name) in self.index.list_ends(kind) {
             let (namespace, name) = (namespace.to_string(), name.to_string());
             self.delete(kind, &IdentityWire { name, namespace, ..IdentityWire::default() });

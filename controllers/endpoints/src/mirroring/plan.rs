@@ -41,7 +41,7 @@ struct MirroredSlice {
     family: AddressType,
     ports: Ports,
     endpoints: Vec<Endpoint>,
-    places: HashMap<Identity, usize>,
+    positions: HashMap<Identity, usize>,
 }
 
 /// The identity of an endpoint: its address, its hostname, and the namespace and name in its `targetRef`.
@@ -49,15 +49,15 @@ type Identity = (Address, Option<Text>, Option<Text>, Option<Text>);
 
 impl MirroredSlice {
     fn new(family: AddressType, ports: Ports, endpoint: Endpoint) -> Self {
-        let mut wanted = Self { family, ports, endpoints: Vec::new(), places: HashMap::default() };
+        let mut wanted = Self { family, ports, endpoints: Vec::new(), positions: HashMap::default() };
         wanted.add(endpoint);
         wanted
     }
 
     /// Adds an endpoint, or replaces the one with the same identity. Duplicates occur because one address can have several text forms.
     fn add(&mut self, endpoint: Endpoint) {
-        let place = *self.places.entry(identity(&endpoint)).or_insert(self.endpoints.len());
-        match self.endpoints.get_mut(place) {
+        let position = *self.positions.entry(identity(&endpoint)).or_insert(self.endpoints.len());
+        match self.endpoints.get_mut(position) {
             Some(known) => *known = endpoint,
             None => self.endpoints.push(endpoint),
         }
@@ -91,34 +91,34 @@ pub fn plan(
     let mut creates = VecDeque::new();
     let annotations = object.annotations.without(|k| k == keys::TRIGGER_TIME || k == keys::LAST_APPLIED);
     for wanted in mirrored {
-        let place = left.iter().position(|s| s.family == wanted.family && s.ports == wanted.ports);
-        let Some(old) = place.map(|place| left.remove(place)) else {
+        let position = left.iter().position(|s| s.family == wanted.family && s.ports == wanted.ports);
+        let Some(old) = position.map(|position| left.remove(position)) else {
             out.added += wanted.endpoints.len();
             creates.push_back(wanted);
             continue;
         };
-        let kept = old.endpoints.iter().filter(|e| wanted.places.contains_key(&identity(e))).count();
+        let kept = old.endpoints.iter().filter(|e| wanted.positions.contains_key(&identity(e))).count();
         out.added += wanted.endpoints.len() - kept.min(wanted.endpoints.len());
         out.removed += old.endpoints.len() - kept;
         let changed = |e: &&Endpoint| {
-            let now = wanted.places.get(&identity(e)).and_then(|place| wanted.endpoints.get(*place));
+            let now = wanted.positions.get(&identity(e)).and_then(|position| wanted.endpoints.get(*position));
             now.is_some_and(|now| !now.equals_ignoring_hints(e))
         };
         out.updated += old.endpoints.iter().filter(changed).count();
         let own = |key: &str| key == keys::MANAGED_BY || key == keys::SERVICE_NAME;
-        let right = !is_of_a_former(name, object, old)
+        let is_up_to_date = !has_deleted_owner(name, object, old)
             && same_endpoints(&old.endpoints, &wanted.endpoints)
             && old.labels.equal_without(&object.labels, own)
             && old.annotations == annotations;
-        if !right {
+        if !is_up_to_date {
             let new = Slice { generate_name: None, ..slice(name, object, &annotations, wanted) };
             out.writes.push(rewrite(old, new));
         }
     }
     for old in left {
         out.removed += old.endpoints.len();
-        let place = creates.iter().position(|wanted| wanted.family == old.family);
-        let Some(wanted) = place.and_then(|place| creates.remove(place)) else {
+        let position = creates.iter().position(|wanted| wanted.family == old.family);
+        let Some(wanted) = position.and_then(|position| creates.remove(position)) else {
             out.writes.push(SliceWrite::Delete(Arc::clone(old)));
             continue;
         };
@@ -133,7 +133,7 @@ pub fn plan(
 }
 
 /// Whether a slice is owned by a deleted `Endpoints` object of the same name, so that the garbage collector would delete it.
-fn is_of_a_former(name: &Text, object: &EndpointsObject, slice: &Slice) -> bool {
+fn has_deleted_owner(name: &Text, object: &EndpointsObject, slice: &Slice) -> bool {
     slice.owners.iter().any(|o| &*o.kind == "Endpoints" && o.name == *name && o.uid != object.uid)
 }
 
@@ -210,7 +210,7 @@ fn same_endpoints(old: &[Endpoint], new: &[Endpoint]) -> bool {
         found.is_some_and(|list| {
             list.iter()
                 .position(|e| e.equals_ignoring_hints(wanted))
-                .map(|place| list.swap_remove(place))
+                .map(|position| list.swap_remove(position))
                 .is_some()
         })
     })

@@ -49,7 +49,7 @@ impl Change {
         })
     }
 
-    pub(super) const fn words(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Added => "added",
             Self::Removed => "removed",
@@ -132,7 +132,7 @@ mod tests {
             (Some("a"), None, Some("lost hints")),
             (Some("a"), Some("a"), None),
         ] {
-            assert_eq!(Change::between(&hinted(old), &hinted(new)).map(Change::words), expected);
+            assert_eq!(Change::between(&hinted(old), &hinted(new)).map(Change::as_str), expected);
         }
     }
 }

@@ -35,13 +35,13 @@ pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>>
             arriving.extend(&members(new) - &members(old));
         }
     }
-    let gives_away =
+    let loses_moved_endpoints =
         |old, new| !arriving.is_empty() && !(&members(old) - &members(new)).is_disjoint(&arriving);
     let mut stages: BTreeMap<Stage, Vec<&SliceWrite>> = BTreeMap::new();
     for write in writes {
         let stage = match write.before_and_after() {
             (_, None) => Stage::Deleting,
-            (old, new) if gives_away(old, new) => Stage::Moving,
+            (old, new) if loses_moved_endpoints(old, new) => Stage::Moving,
             (Some(_), Some(new)) if !new.endpoints.iter().any(Endpoint::is_ready) => Stage::Draining,
             _ => Stage::First,
         };

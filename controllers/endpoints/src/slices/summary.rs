@@ -139,7 +139,7 @@ fn describe(
             why = why.as_deref(),
             id = %attempt.id(),
             "endpoint {}",
-            change.words()
+            change.as_str()
         );
         reasons.extend(why);
     }
@@ -192,7 +192,7 @@ fn describe_count(change: Change, count: usize) -> String {
     match change {
         Change::Added => format!("+{count} {noun}"),
         Change::Removed => format!("-{count} {noun}"),
-        _ => format!("{count} {noun} {}", change.words()),
+        _ => format!("{count} {noun} {}", change.as_str()),
     }
 }
 
@@ -203,7 +203,7 @@ fn why_changed(index: &Index, key: &Key, endpoint: &Endpoint, change: Change) ->
             Some("publishNotReadyAddresses".to_owned())
         }
         Change::Added if !endpoint.is_ready() => index.why_left(key, endpoint).filter(|why| why != NOT_READY),
-        Change::Serving | Change::NotServing => Some(change.words().to_owned()),
+        Change::Serving | Change::NotServing => Some(change.as_str().to_owned()),
         Change::NotReady => index.why_left(key, endpoint).or_else(|| Some(NOT_READY.to_owned())),
         Change::Removed => index.why_left(key, endpoint),
         _ => None,

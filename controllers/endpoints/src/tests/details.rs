@@ -91,7 +91,7 @@ fn hints_of_unready_endpoints_are_not_changed() {
         sim.foreign_slice(slice);
         assert_eq!(sim.settle(), 1, "auto {auto}: a hint is missing");
         let hinted = only_slice(&sim, "web").endpoints.iter().filter(|e| e.hints.is_some());
-        assert_eq!(hinted.count(), 5, "auto {auto}: also the one that was put there");
+        assert_eq!(hinted.count(), 5, "auto {auto}: the added endpoint has a hint too");
     }
 }
 
@@ -117,12 +117,12 @@ fn the_placeholder_of_a_deleted_service_of_the_same_name_is_kept() {
     sim.change_service("web", |s| s.metadata.uid = "uid-of-a-third-service-web".into());
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.settle();
-    assert_ne!(only_slice(&sim, "web").metadata.name, before, "with a pod it is not taken over");
+    assert_ne!(only_slice(&sim, "web").metadata.name, before, "a slice with a pod is not adopted");
 }
 
 #[test]
 fn two_families_get_their_hints_with_one_event() {
-    let told = |sim: &mut Sim| {
+    let take_events = |sim: &mut Sim| {
         sim.settle();
         sim.notes.drain(..).map(|n| (n.reason.to_owned(), n.message)).collect::<Vec<_>>()
     };
@@ -139,55 +139,61 @@ fn two_families_get_their_hints_with_one_event() {
     web.spec.ip_families = vec!["IPv4".into(), "IPv6".into()];
     web.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
     sim.service(web);
-    let first = told(&mut sim);
+    let first = take_events(&mut sim);
     assert_eq!(first.len(), 1, "{first:?}");
     assert_eq!(first[0].0, "TopologyAwareHintsEnabled");
     assert!(sim.slices_of("web").flat_map(|s| &s.endpoints).all(|e| e.hints.is_some()));
 
     // One IP family loses an endpoint and then regains it. Each change emits an Event for that family only.
     sim.change_pod("p2", |p| p.status.pod_ips.truncate(1));
-    let lost = told(&mut sim);
+    let lost = take_events(&mut sim);
     assert_eq!(lost.len(), 1, "{lost:?}");
     assert!(lost[0].0 == "TopologyAwareHintsDisabled" && lost[0].1.contains("IPv6"), "{lost:?}");
     sim.change_pod("p2", |p| p.status.pod_ips.push(IpWire { ip: "fd00::2".into() }));
-    let back = told(&mut sim);
+    let back = take_events(&mut sim);
     assert_eq!(back.len(), 1, "{back:?}");
     assert!(back[0].0 == "TopologyAwareHintsEnabled" && back[0].1.contains("IPv6"), "{back:?}");
 
     // Removing an IP family from the Service emits no Event.
     sim.change_service("web", |s| s.spec.ip_families.truncate(1));
-    assert_eq!(told(&mut sim), []);
+    assert_eq!(take_events(&mut sim), []);
     sim.change_service("web", |s| s.metadata.annotations.0.clear());
     let off = "Topology Aware Hints has been disabled, addressType: IPv4";
-    assert_eq!(told(&mut sim), [("TopologyAwareHintsDisabled".to_owned(), off.to_owned())]);
+    assert_eq!(take_events(&mut sim), [("TopologyAwareHintsDisabled".to_owned(), off.to_owned())]);
 }
 
 #[test]
 fn services_are_counted_by_the_field_that_gives_their_hints() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
-    let asks = |name: &str, traffic: &str| {
+    let with_distribution = |name: &str, traffic: &str| {
         let mut service = service(name, "web");
         service.spec.traffic_distribution = Some(traffic.into());
         service
     };
     for (name, traffic) in [("a", "PreferClose"), ("b", "PreferSameNode"), ("c", "PreferSameNode")] {
-        sim.service(asks(name, traffic));
+        sim.service(with_distribution(name, traffic));
     }
-    let mut annotated = asks("annotated", "PreferClose");
+    let mut annotated = with_distribution("annotated", "PreferClose");
     annotated.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "auto".into())]);
-    let mut elsewhere = asks("elsewhere", "PreferSameZone");
+    let mut elsewhere = with_distribution("elsewhere", "PreferSameZone");
     elsewhere.spec.r#type = "ExternalName".into();
-    let mut by_hand = asks("by-hand", "PreferSameZone");
+    let mut by_hand = with_distribution("by-hand", "PreferSameZone");
     by_hand.spec.selector = None;
-    for other in [annotated, elsewhere, by_hand, asks("new-word", "PreferNowhere"), service("plain", "web")] {
+    for other in [
+        annotated,
+        elsewhere,
+        by_hand,
+        with_distribution("new-word", "PreferNowhere"),
+        service("plain", "web"),
+    ] {
         sim.service(other);
     }
     sim.settle();
     assert_eq!(sim.context.state.lock().index.sizes(100, 1000).by_traffic, [1, 0, 2]);
 
     sim.change_service("a", |s| s.spec.traffic_distribution = Some("PreferSameZone".into()));
-    assert_eq!(sim.settle(), 0, "another word for the same hints");
+    assert_eq!(sim.settle(), 0, "the alias gives the same hints");
     sim.service_deleted("b");
     assert_eq!(sim.context.state.lock().index.sizes(100, 1000).by_traffic, [0, 1, 1]);
 }

@@ -123,7 +123,7 @@ fn an_update_of_hints_changes_no_other_field() {
     assert_eq!(version(only_slice(&sim, "web"), "10.1.0.1").as_deref(), Some("77"));
     sim.set_ready("p2", false);
     sim.settle();
-    assert_eq!(version(only_slice(&sim, "web"), "10.1.0.2"), None, "what changed is made anew");
+    assert_eq!(version(only_slice(&sim, "web"), "10.1.0.2"), None, "a changed endpoint is rebuilt");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn an_empty_slice_is_deleted_with_the_last_pod_that_has_its_ports() {
     assert_eq!(
         sim.context.state.lock().index.sizes(100, 1000).slices.desired,
         1,
-        "an empty one is not needed beside another"
+        "an empty slice is deleted if another exists"
     );
     sim.remove_pod("lost");
     sim.settle();
@@ -163,7 +163,7 @@ fn manually_edited_endpoints_are_repaired() {
     let mut annotated = sim.endpoints["web"].clone();
     annotated.metadata.annotations.0.push(("by".into(), "hand".into()));
     sim.foreign_endpoints(annotated);
-    assert_eq!(sim.settle(), 0, "nothing is wrong");
+    assert_eq!(sim.settle(), 0, "nothing needs a repair");
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn the_resource_version_in_a_target_ref_is_ignored() {
     sim.settle();
     version(&mut custom.subsets[0].addresses[0].target_ref);
     sim.foreign_endpoints(custom);
-    assert_eq!(sim.settle(), 0, "a mirror need not follow");
+    assert_eq!(sim.settle(), 0, "the mirrored slice needs no update");
 }
 
 #[rstest]

@@ -6,15 +6,15 @@ use service_client::keys;
 use service_client::objects::MetaWire;
 
 use super::objects::{annotation, bare, endpoints, only_slice, served};
-use super::server::{Fate, Sim, named_port, pod, service, with_ports};
+use super::server::{Sim, WriteOutcome, named_port, pod, service, with_ports};
 
-fn fate() -> impl Strategy<Value = Fate> {
+fn outcome() -> impl Strategy<Value = WriteOutcome> {
     prop_oneof![
-        3 => Just(Fate::Done),
-        1 => Just(Fate::Lost),
-        1 => Just(Fate::Timeout),
-        1 => Just(Fate::Conflict),
-        1 => Just(Fate::Busy),
+        3 => Just(WriteOutcome::Done),
+        1 => Just(WriteOutcome::Lost),
+        1 => Just(WriteOutcome::Timeout),
+        1 => Just(WriteOutcome::Conflict),
+        1 => Just(WriteOutcome::Busy),
     ]
 }
 
@@ -23,13 +23,13 @@ proptest! {
 
     #[test]
     fn slices_converge_after_failed_writes_and_interrupted_watches(
-        fates in prop::collection::vec(fate(), 0..30),
+        write_outcomes in prop::collection::vec(outcome(), 0..30),
         slow in any::<bool>(),
         cuts in prop::collection::vec(any::<bool>(), 6),
     ) {
         let mut sim = Sim::new(3);
         sim.slow_watch = slow;
-        sim.fates = fates;
+        sim.write_outcomes = write_outcomes;
         sim.service(service("web", "web"));
         for (step, cut) in (0_u8..).zip(&cuts) {
             for i in 0..4 {
@@ -46,7 +46,7 @@ proptest! {
                 sim.catch_up();
             }
         }
-        sim.fates.clear();
+        sim.write_outcomes.clear();
         sim.catch_up();
         sim.settle();
         sim.catch_up();
@@ -72,29 +72,29 @@ fn a_slow_watch_does_not_duplicate_slices() {
     let writes = sim.writes.clone();
     sim.catch_up();
     sim.settle();
-    assert_eq!(sim.writes, writes, "late echoes of our own writes cause none");
+    assert_eq!(sim.writes, writes, "late watch events for our own writes cause no write");
 }
 
 #[test]
 fn a_create_whose_response_was_lost_is_not_repeated() {
     let mut sim = Sim::new(100);
     sim.slow_watch = true;
-    sim.fates = vec![Fate::Done, Fate::Lost];
+    sim.write_outcomes = vec![WriteOutcome::Done, WriteOutcome::Lost];
     sim.pod(pod("p", "web", "10.0.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
-    assert_eq!(sim.slices.len(), 1, "read before it is made again");
+    assert_eq!(sim.slices.len(), 1, "the slices are read before a create is retried");
     assert_eq!(sim.writes[&("endpointslices", "create")], 1);
 }
 
 #[test]
 fn slices_are_repaired_after_an_etcd_restore() {
     for writes_after in [false, true] {
-        put_back(writes_after);
+        check_restore(writes_after);
     }
 }
 
-fn put_back(writes_after: bool) {
+fn check_restore(writes_after: bool) {
     let mut sim = Sim::new(100);
     for i in 0..3 {
         sim.pod(pod(&format!("p{i}"), "web", &format!("10.0.0.{i}")));
@@ -104,14 +104,14 @@ fn put_back(writes_after: bool) {
     let kept = sim.saved();
     sim.set_ready("p1", false);
     sim.settle();
-    sim.put_back(&kept);
+    sim.restore(&kept);
     sim.settle();
     assert_eq!(sim.listed("web"), sim.wanted("web"));
     if writes_after {
         sim.set_ready("p2", false);
         sim.settle();
     }
-    assert_eq!(sim.refused, 0);
+    assert_eq!(sim.rejected, 0);
     sim.restart();
     assert_eq!(sim.settle(), 0);
 }
@@ -124,12 +124,12 @@ fn a_watch_event_during_a_read_overrides_the_response() {
     sim.service(service("web", "web"));
     sim.settle();
     // The writes are stored but their responses are lost, so the reads that follow find the objects up to date.
-    sim.fates = vec![Fate::Lost, Fate::Lost];
+    sim.write_outcomes = vec![WriteOutcome::Lost, WriteOutcome::Lost];
     sim.vanish_during_read = true;
     sim.set_ready("p", false);
     sim.settle();
     assert_eq!(sim.listed("web"), sim.wanted("web"));
-    assert!(sim.endpoints.contains_key("web"), "Endpoints that went during the read are made again");
+    assert!(sim.endpoints.contains_key("web"), "Endpoints deleted during the read are recreated");
     sim.restart();
     assert_eq!(sim.settle(), 0);
 }
@@ -144,11 +144,11 @@ fn a_late_delete_event_does_not_affect_recreated_endpoints() {
     sim.foreign_delete_endpoints("web");
     sim.set_ready("p", false);
     sim.settle();
-    assert_eq!(sim.writes[&("endpoints", "create")], 2, "the object was found missing and made again");
-    while sim.show_next() {
+    assert_eq!(sim.writes[&("endpoints", "create")], 2, "the object was found missing and recreated");
+    while sim.deliver_next() {
         assert_eq!(sim.settle(), 0);
     }
-    assert_eq!(sim.refused, 1, "only the update of what was gone");
+    assert_eq!(sim.rejected, 1, "only the update of the deleted object is rejected");
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn a_list_replaces_the_cache_although_its_objects_are_older() {
     sim.set_ready("p2", false);
     sim.settle();
     // A restore with a revision bump.
-    sim.put_back(&(slices, endpoints, 1000));
+    sim.restore(&(slices, endpoints, 1000));
     assert_eq!(sim.settle(), 2);
     assert_eq!(sim.listed("web"), sim.wanted("web"));
     assert_eq!(sim.endpoints["web"].subsets[0].not_ready_addresses.len(), 1);
@@ -218,14 +218,14 @@ fn what_admission_adds_survives_the_next_update(#[values(false, true)] slow_watc
     sim.service(service("web", "web"));
     sim.settle();
     sim.set_ready("p", false);
-    assert_eq!((sim.settle(), sim.refused), (2, 0));
+    assert_eq!((sim.settle(), sim.rejected), (2, 0));
 }
 
 /// Reconciles every queued key a few times while creates are rejected.
 fn while_creates_are_rejected(sim: &mut Sim) {
     sim.admit = |verb, _| verb != Verb::Create;
     (0..12).for_each(|choice| sim.reconcile_one(choice));
-    assert!(sim.refused > 0);
+    assert!(sim.rejected > 0);
     sim.admit = |_, _| true;
 }
 

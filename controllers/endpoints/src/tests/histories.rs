@@ -9,7 +9,7 @@ use super::server::{Sim, pod, service};
 enum Op {
     Add(u8),
     Remove(u8),
-    Flip(u8),
+    ToggleReady(u8),
     Finish(u8),
     Leave(u8),
     Move(u8),
@@ -27,7 +27,7 @@ fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         8 => (0..40_u8).prop_map(Op::Add),
         4 => (0..40_u8).prop_map(Op::Remove),
-        4 => (0..40_u8).prop_map(Op::Flip),
+        4 => (0..40_u8).prop_map(Op::ToggleReady),
         1 => (0..40_u8).prop_map(Op::Finish),
         1 => (0..40_u8).prop_map(Op::Leave),
         1 => (0..40_u8).prop_map(Op::Move),
@@ -52,7 +52,7 @@ fn apply(sim: &mut Sim, op: &Op) {
     match op {
         Op::Add(i) if !exists(sim, i) => sim.pod(pod(&name(*i), "web", &format!("10.0.0.{i}"))),
         Op::Remove(i) if exists(sim, i) => sim.remove_pod(&name(*i)),
-        Op::Flip(i) if exists(sim, i) => {
+        Op::ToggleReady(i) if exists(sim, i) => {
             let ready = sim.pods[&name(*i)].status.conditions[0].status != "True";
             sim.set_ready(&name(*i), ready);
         }
@@ -99,13 +99,13 @@ fn apply(sim: &mut Sim, op: &Op) {
 
 fn check(sim: &mut Sim, max: usize) {
     sim.settle();
-    assert_eq!(sim.listed("web"), sim.wanted("web"), "each pod once, as it is");
+    assert_eq!(sim.listed("web"), sim.wanted("web"), "each pod appears once, with its current state");
     assert!(sim.slices.values().all(|s| s.endpoints.len() <= max), "no slice above the limit");
     assert!(sim.slices_of("web").count() > 0, "a Service without endpoints has a placeholder");
     let empty = sim.slices.values().filter(|s| s.endpoints.is_empty() && s.ports.is_empty()).count();
-    assert!(empty == 0 || sim.slices.len() == 1, "a placeholder is alone");
+    assert!(empty == 0 || sim.slices.len() == 1, "a placeholder is the only slice");
     sim.restart();
-    assert_eq!(sim.settle(), 0, "what was put right stays: {:?}", sim.writes);
+    assert_eq!(sim.settle(), 0, "a second reconcile writes nothing: {:?}", sim.writes);
 }
 
 proptest! {

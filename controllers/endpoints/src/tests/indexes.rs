@@ -44,7 +44,7 @@ proptest! {
         let mut selectors: Vec<Option<Labels>> = vec![None; 4];
         for op in ops {
             let before = walk(&pods, &selectors);
-            let told: BTreeSet<String> = match op {
+            let notified: BTreeSet<String> = match op {
                 Op::Pod(i, pairs) => {
                     let labels: Labels = pairs.into_iter().collect();
                     let (new, _) = Pod::read(&pod(&format!("p{i}"), "", "10.0.0.1"), &mut shared);
@@ -73,7 +73,7 @@ proptest! {
                     prop_assert_eq!(population.pod_of(&name, &pod).is_some(), found.contains(&pod));
                 }
                 if before[i] != after[i] {
-                    prop_assert!(told.contains(&name), "{} was not told", name);
+                    prop_assert!(notified.contains(&name), "{} was not notified", name);
                 }
             }
         }
@@ -149,7 +149,7 @@ proptest! {
                 let name: Text = format!("p{pod}").into();
                 let found = set.holding(std::iter::once(&name));
                 if any_twice {
-                    prop_assert_eq!(found, None, "only a look at all of them helps");
+                    prop_assert_eq!(found, None, "duplicates require a full scan");
                     continue;
                 }
                 let found: BTreeSet<String> =
@@ -165,13 +165,13 @@ proptest! {
     #[test]
     fn nodes_are_counted_by_zone_and_found_by_their_pods(
         ops in prop::collection::vec((0..4_u8, prop::option::of(prop::option::of("[ab]"))), 1..40),
-        places in prop::collection::vec(0..5_u8, 6),
+        node_numbers in prop::collection::vec(0..5_u8, 6),
     ) {
         let mut index = Index::default();
         index.apply_service(&service("web", "web"));
-        for (i, place) in places.iter().enumerate() {
+        for (i, number) in node_numbers.iter().enumerate() {
             let mut placed = pod(&format!("p{i}"), "web", &format!("10.0.0.{i}"));
-            placed.spec.node_name = format!("n{place}");
+            placed.spec.node_name = format!("n{number}");
             index.apply_pod(&placed);
         }
         let mut model: BTreeMap<u8, Option<String>> = BTreeMap::new();
@@ -183,8 +183,8 @@ proptest! {
                 (index.delete_node(&name), model.remove(&i))
             };
             prop_assert_eq!(index.all_nodes_have_zones(), model.values().all(Option::is_some));
-            let matters = before != model.get(&i).cloned() && places.contains(&i);
-            prop_assert_eq!(!change.services.is_empty(), matters);
+            let is_relevant = before != model.get(&i).cloned() && node_numbers.contains(&i);
+            prop_assert_eq!(!change.services.is_empty(), is_relevant);
         }
     }
 }

@@ -9,7 +9,7 @@ fn on(node: &str, mut pod: PodWire) -> PodWire {
     pod
 }
 
-fn told(sim: &mut Sim) -> Vec<String> {
+fn take_warnings(sim: &mut Sim) -> Vec<String> {
     sim.settle();
     std::mem::take(&mut sim.notes)
         .into_iter()
@@ -28,7 +28,7 @@ fn a_pod_whose_node_does_not_exist_is_reported_once() {
     sim.pod(on("gone", pod("lost", "web", "10.1.0.2")));
     sim.service(service("web", "web"));
     assert_eq!(
-        told(&mut sim),
+        take_warnings(&mut sim),
         [
             "Error updating Endpoint Slices for Service default/web: skipping Pod lost for Service default/web: \
           Node gone Not Found"
@@ -38,28 +38,28 @@ fn a_pod_whose_node_does_not_exist_is_reported_once() {
 
     // Neither a change of another pod nor another reconcile repeats the Event.
     sim.set_ready("here", false);
-    assert_eq!(told(&mut sim), Vec::<String>::new());
+    assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
     sim.change_service("web", |s| s.metadata.generation += 1);
-    assert_eq!(told(&mut sim), Vec::<String>::new());
+    assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
 
     // A second such pod gets a new Event, which names only that pod.
     sim.pod(on("gone", pod("lost-too", "web", "10.1.0.3")));
-    let news = told(&mut sim);
-    assert_eq!(news.len(), 1);
-    assert!(news[0].contains("skipping Pod lost-too for"), "{news:?}");
+    let warnings = take_warnings(&mut sim);
+    assert_eq!(warnings.len(), 1);
+    assert!(warnings[0].contains("skipping Pod lost-too for"), "{warnings:?}");
 
     // The Node is created. When it is deleted again, a new Event is emitted.
     sim.node(node("gone", None));
-    assert_eq!(told(&mut sim), Vec::<String>::new());
+    assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
     assert_eq!(sim.in_slices("web"), ["10.1.0.1", "10.1.0.2", "10.1.0.3"]);
     sim.nodes.remove("gone");
     sim.node_deleted("gone");
     sim.change_pod("lost", |pod| pod.spec.hostname = "h".into());
-    let news = told(&mut sim);
-    assert_eq!(news.len(), 1);
+    let warnings = take_warnings(&mut sim);
+    assert_eq!(warnings.len(), 1);
     assert!(
-        news[0].contains("skipping Pod lost for") && news[0].ends_with("and 1 more such Pods"),
-        "{news:?}"
+        warnings[0].contains("skipping Pod lost for") && warnings[0].ends_with("and 1 more such Pods"),
+        "{warnings:?}"
     );
 }
 
@@ -68,11 +68,11 @@ fn a_pod_without_a_node_is_reported() {
     let mut sim = Sim::new(100);
     sim.pod(on("", pod("unbound", "web", "10.1.0.1")));
     sim.service(service("web", "web"));
-    let news = told(&mut sim);
-    assert_eq!(news.len(), 1);
+    let warnings = take_warnings(&mut sim);
+    assert_eq!(warnings.len(), 1);
     assert!(
-        news[0].ends_with("skipping Pod unbound for Service default/web: it is not bound to a Node"),
-        "{news:?}"
+        warnings[0].ends_with("skipping Pod unbound for Service default/web: it is not bound to a Node"),
+        "{warnings:?}"
     );
 }
 
@@ -83,7 +83,7 @@ fn publish_not_ready_addresses_includes_pods_whose_node_does_not_exist() {
     let mut all = service("web", "web");
     all.spec.publish_not_ready_addresses = true;
     sim.service(all);
-    assert_eq!(told(&mut sim), Vec::<String>::new());
+    assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
     assert_eq!(sim.in_slices("web"), ["10.1.0.2"]);
 }
 
@@ -128,7 +128,7 @@ fn a_pod_of_a_node_that_does_not_exist_is_in_neither_object() {
     sim.nodes.remove("ghost");
     sim.node_deleted("ghost");
     sim.settle();
-    assert_eq!(sim.in_endpoints("web"), ["10.1.0.1"], "its end is noticed at once");
+    assert_eq!(sim.in_endpoints("web"), ["10.1.0.1"], "the change is noticed immediately");
 }
 
 #[test]
@@ -142,20 +142,20 @@ fn hints_that_proxies_ignore_are_reported_once() {
     let mut close = service("web", "web");
     close.spec.traffic_distribution = Some("PreferClose".into());
     sim.service(close);
-    let news = told(&mut sim);
-    assert_eq!(news.len(), 1, "{news:?}");
+    let warnings = take_warnings(&mut sim);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert!(
-        news[0].contains("1 of 12 ready endpoints") && news[0].contains("Pod odd on Node bare"),
-        "{news:?}"
+        warnings[0].contains("1 of 12 ready endpoints") && warnings[0].contains("Pod odd on Node bare"),
+        "{warnings:?}"
     );
     sim.set_ready("p3", false);
-    assert_eq!(told(&mut sim), Vec::<String>::new(), "that is no news");
+    assert_eq!(take_warnings(&mut sim), Vec::<String>::new(), "the warning is not repeated");
     // The problem ends and then recurs, which emits a new Event.
     sim.set_ready("odd", false);
-    assert_eq!(told(&mut sim), Vec::<String>::new());
+    assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
     sim.set_ready("odd", true);
-    assert_eq!(told(&mut sim).len(), 1);
+    assert_eq!(take_warnings(&mut sim).len(), 1);
     // No Event is emitted if none of the endpoints has a zone.
     sim.node(node("n1", None));
-    assert_eq!(told(&mut sim), Vec::<String>::new());
+    assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
 }

@@ -7,7 +7,7 @@ use service_controllers_runtime::report::reconcile::Listeners;
 use service_controllers_runtime::report::trigger::Trigger;
 
 use super::objects::served;
-use super::server::{Fate, pod};
+use super::server::{WriteOutcome, pod};
 use crate::slices::unlogged_changes;
 
 fn key() -> Key {
@@ -16,11 +16,12 @@ fn key() -> Key {
 
 #[test]
 fn unlogged_changes_names_a_failed_write_once_if_it_was_stored() {
-    for (fate, expected) in [(Fate::Lost, Some("p1 (ready -> not ready) at 10.1.0.1")), (Fate::Timeout, None)]
+    for (outcome, expected) in
+        [(WriteOutcome::Lost, Some("p1 (ready -> not ready) at 10.1.0.1")), (WriteOutcome::Timeout, None)]
     {
         let mut sim = served();
         sim.set_ready("p1", false);
-        sim.fates.push(fate);
+        sim.write_outcomes.push(outcome);
         sim.reconcile(&key());
         let attempt = Attempt::new(key(), Trigger::default(), &Metrics::default(), &Listeners::default());
         let state = &mut *sim.context.state.lock();

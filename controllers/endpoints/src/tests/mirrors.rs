@@ -50,12 +50,12 @@ fn a_label_that_the_endpoints_do_not_have_is_removed_from_the_mirror() {
     sim.service(bare("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
-    let right = only_slice(&sim, "custom").metadata.labels.clone();
+    let original = only_slice(&sim, "custom").metadata.labels.clone();
     let mut edited = only_slice(&sim, "custom").clone();
     edited.metadata.labels.0.push((keys::HEADLESS.into(), String::new()));
     sim.foreign_slice(edited);
     assert_eq!(sim.settle(), 1);
-    assert_eq!(only_slice(&sim, "custom").metadata.labels, right);
+    assert_eq!(only_slice(&sim, "custom").metadata.labels, original);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn recreated_endpoints_adopt_the_existing_mirror() {
     sim.foreign_endpoints(again);
     assert_eq!(sim.settle(), 1);
     let slice = only_slice(&sim, "custom");
-    assert_eq!(slice.metadata.name, name, "at no moment the Service is without its endpoints");
+    assert_eq!(slice.metadata.name, name, "the Service never loses its endpoints");
     assert_eq!(slice.metadata.owner_references[0].uid, "uid-of-other-endpoints");
 }
 

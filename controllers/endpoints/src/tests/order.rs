@@ -7,7 +7,7 @@ use service_client::keys;
 use service_client::objects::{EndpointsWire, MetaWire, SliceWire};
 
 use super::objects::{bare, endpoints, only_slice, served};
-use super::server::{Fate, Sim, node, pod, service};
+use super::server::{Sim, WriteOutcome, node, pod, service};
 
 const SERVICES: [&str; 2] = ["web", "db"];
 
@@ -47,7 +47,7 @@ enum Op {
         owners: bool,
     },
     RestoreEndpoints(usize),
-    NextWrite(Fate),
+    NextWrite(WriteOutcome),
     DeliverOne,
     ReconcileOne(usize),
     Pause,
@@ -85,7 +85,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::Backup),
         3 => (few(), any::<bool>()).prop_map(|(choice, owners)| Op::RestoreSlice { choice, owners }),
         2 => few().prop_map(Op::RestoreEndpoints),
-        1 => select(vec![Fate::Lost, Fate::Timeout, Fate::Busy]).prop_map(Op::NextWrite),
+        1 => select(vec![WriteOutcome::Lost, WriteOutcome::Timeout, WriteOutcome::Busy]).prop_map(Op::NextWrite),
         5 => Just(Op::DeliverOne),
         9 => few().prop_map(Op::ReconcileOne),
         4 => Just(Op::Pause),
@@ -214,8 +214,8 @@ impl History {
                 object.metadata.uid = uid;
                 sim.foreign_endpoints(object);
             }
-            Op::NextWrite(fate) => sim.fates.push(fate),
-            Op::DeliverOne => _ = sim.show_next(),
+            Op::NextWrite(outcome) => sim.write_outcomes.push(outcome),
+            Op::DeliverOne => _ = sim.deliver_next(),
             Op::ReconcileOne(choice) => sim.reconcile_one(choice),
             Op::Pause => self.pause(),
             Op::Relist => sim.cut_watch(),
@@ -237,7 +237,7 @@ impl History {
         fresh.services.clone_from(&self.sim.services);
         fresh.pods.clone_from(&self.sim.pods);
         fresh.nodes.clone_from(&self.sim.nodes);
-        fresh.put_back(&self.sim.saved());
+        fresh.restore(&self.sim.saved());
         // As in upstream, Endpoints without a Service are deleted only at start-up, because a restore creates them before the Service.
         fresh.endpoints.retain(|name, _| self.sim.services.contains_key(name));
         fresh.restart();

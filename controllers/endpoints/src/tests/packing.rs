@@ -17,17 +17,17 @@ const NONE: u8 = 3;
 
 /// An existing slice. Each of its `members` is the number of a pod, and whether that pod's endpoint is up to date.
 #[derive(Clone, Debug)]
-struct There {
+struct ExistingSlice {
     group: u8,
     members: Vec<(u8, bool)>,
     labelled: bool,
     owned: bool,
 }
 
-fn slice() -> impl Strategy<Value = There> {
+fn slice() -> impl Strategy<Value = ExistingSlice> {
     let members = prop::collection::vec((0..24_u8, prop::bool::weighted(0.8)), 0..7);
     let (labelled, owned) = (prop::bool::weighted(0.75), prop::bool::weighted(0.8));
-    (0..=NONE, members, labelled, owned).prop_map(|(group, members, labelled, owned)| There {
+    (0..=NONE, members, labelled, owned).prop_map(|(group, members, labelled, owned)| ExistingSlice {
         group,
         members,
         labelled,
@@ -36,7 +36,7 @@ fn slice() -> impl Strategy<Value = There> {
 }
 
 /// Generates slices in which no pod appears twice, because it is arbitrary which of two copies is removed.
-fn there() -> impl Strategy<Value = Vec<There>> {
+fn existing_slices() -> impl Strategy<Value = Vec<ExistingSlice>> {
     prop::collection::vec(slice(), 0..6).prop_map(|mut found| {
         let mut used = BTreeSet::new();
         for slice in &mut found {
@@ -62,16 +62,16 @@ fn fill(size: &mut usize, rest: &mut usize) {
 }
 
 /// The model of Kubernetes' packing. `wanted` has the pods of each port group, and `found` the existing slices.
-fn model(wanted: &BTreeMap<u8, BTreeSet<u8>>, found: &[There]) -> Outcome {
+fn model(wanted: &BTreeMap<u8, BTreeSet<u8>>, found: &[ExistingSlice]) -> Outcome {
     let mut out = Outcome::default();
-    let mut deleted: Vec<&There> = found.iter().filter(|s| !s.owned).collect();
+    let mut deleted: Vec<&ExistingSlice> = found.iter().filter(|s| !s.owned).collect();
     let mut created: Vec<(u8, usize)> = Vec::new();
     for (group, pods) in wanted {
         let (mut written, mut unchanged, mut rest) = (Vec::new(), Vec::new(), pods.len());
         for slice in found.iter().filter(|s| s.owned && s.group == *group) {
             let kept: Vec<_> = slice.members.iter().filter(|(pod, _)| pods.contains(pod)).collect();
             rest -= kept.len();
-            let changed = kept.len() != slice.members.len() || kept.iter().any(|(_, right)| !right);
+            let changed = kept.len() != slice.members.len() || kept.iter().any(|(_, is_current)| !is_current);
             match (changed, kept.len()) {
                 (true, 0) => deleted.push(slice),
                 (false, size) if slice.labelled => unchanged.push(size),
@@ -125,12 +125,12 @@ fn number(group: u8) -> i32 {
     8080 + i32::from(group)
 }
 
-fn wire(index: usize, there: &There) -> SliceWire {
-    let endpoint = |(i, right): &(u8, bool)| EndpointWire {
+fn wire(index: usize, existing: &ExistingSlice) -> SliceWire {
+    let endpoint = |(i, is_current): &(u8, bool)| EndpointWire {
         addresses: vec![format!("10.1.0.{i}")],
         conditions: EndpointConditionsWire {
-            ready: Some(*right),
-            serving: Some(*right),
+            ready: Some(*is_current),
+            serving: Some(*is_current),
             terminating: Some(false),
         },
         target_ref: Some(RefWire {
@@ -148,7 +148,7 @@ fn wire(index: usize, there: &There) -> SliceWire {
         (keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned()),
         (keys::SERVICE_NAME.to_owned(), "web".to_owned()),
     ];
-    if !there.labelled {
+    if !existing.labelled {
         labels.push(("odd".into(), "label".into()));
     }
     labels.sort();
@@ -156,13 +156,13 @@ fn wire(index: usize, there: &There) -> SliceWire {
         api_version: "v1".into(),
         kind: "Service".into(),
         name: "web".into(),
-        uid: if there.owned { "uid-of-service-web" } else { "another" }.into(),
+        uid: if existing.owned { "uid-of-service-web" } else { "another" }.into(),
         ..OwnerWire::default()
     };
     let port = PortWire {
         name: Some(String::new()),
         protocol: Some("TCP".into()),
-        port: Some(number(there.group)),
+        port: Some(number(existing.group)),
         ..PortWire::default()
     };
     SliceWire {
@@ -176,19 +176,19 @@ fn wire(index: usize, there: &There) -> SliceWire {
             ..MetaWire::default()
         },
         address_type: "IPv4".into(),
-        endpoints: there.members.iter().map(endpoint).collect(),
-        ports: if there.group == NONE { Vec::new() } else { vec![port] },
+        endpoints: existing.members.iter().map(endpoint).collect(),
+        ports: if existing.group == NONE { Vec::new() } else { vec![port] },
     }
 }
 
-fn ours(pods: &BTreeSet<u8>, found: &[There]) -> Outcome {
+fn ours(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
     let mut sim = Sim::new(MAX);
     for i in pods {
         let pod = pod(&format!("p{i}"), "web", &format!("10.1.0.{i}"));
         sim.pod(with_ports(pod, &[("http", number(i % 2), "TCP")]));
     }
-    for (index, there) in found.iter().enumerate() {
-        sim.foreign_slice(wire(index, there));
+    for (index, existing) in found.iter().enumerate() {
+        sim.foreign_slice(wire(index, existing));
     }
     let mut web = service("web", "web");
     web.spec.ports = vec![named_port("", 80, "http")];
@@ -212,11 +212,11 @@ fn ours(pods: &BTreeSet<u8>, found: &[There]) -> Outcome {
 }
 
 /// The one intended difference: a slice whose pods all have other ports gets those ports, where upstream redistributes the pods.
-fn with_new_ports(wanted: &BTreeMap<u8, BTreeSet<u8>>, slice: &There) -> There {
+fn with_new_ports(wanted: &BTreeMap<u8, BTreeSet<u8>>, slice: &ExistingSlice) -> ExistingSlice {
     let group_of = |pod: &u8| wanted.iter().find(|(_, pods)| pods.contains(pod)).map(|(group, _)| *group);
     match slice.members.iter().find_map(|(pod, _)| group_of(pod)) {
         Some(group) if slice.members.iter().all(|(pod, _)| group_of(pod) != Some(slice.group)) => {
-            There { group, labelled: false, ..slice.clone() }
+            ExistingSlice { group, labelled: false, ..slice.clone() }
         }
         _ => slice.clone(),
     }
@@ -228,13 +228,13 @@ proptest! {
     #[test]
     fn slices_are_packed_with_the_same_writes_as_upstream(
         pods in prop::collection::btree_set(0..20_u8, 0..14),
-        found in there(),
+        found in existing_slices(),
     ) {
         let mut wanted: BTreeMap<u8, BTreeSet<u8>> = BTreeMap::new();
         for i in &pods {
             wanted.entry(i % 2).or_default().insert(*i);
         }
-        let updated: Vec<There> = found.iter().map(|slice| with_new_ports(&wanted, slice)).collect();
+        let updated: Vec<ExistingSlice> = found.iter().map(|slice| with_new_ports(&wanted, slice)).collect();
         prop_assert_eq!(ours(&pods, &found), model(&wanted, &updated));
     }
 }

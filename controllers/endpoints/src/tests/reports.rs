@@ -37,9 +37,9 @@ fn p02_dropping_the_selector_leaves_one_source_of_truth() {
     assert_eq!(naming.len(), 1, "one slice names the address: the mirror of an object the user can edit");
     assert_eq!(manager(naming[0]), keys::MIRROR_MANAGER);
     assert_eq!(sim.slices_of("sel").count(), 1);
-    let told: Vec<_> = sim.notes.iter().filter(|n| n.reason == "SelectorRemoved").collect();
-    assert_eq!(told.len(), 1);
-    assert!(told[0].message.contains("mirrored"), "{}", told[0].message);
+    let reported: Vec<_> = sim.notes.iter().filter(|n| n.reason == "SelectorRemoved").collect();
+    assert_eq!(reported.len(), 1);
+    assert!(reported[0].message.contains("mirrored"), "{}", reported[0].message);
 
     sim.change_service("sel", |s| s.spec.selector = service("sel", "sel").spec.selector);
     sim.pod(pod("s2", "sel", "10.1.0.22"));
@@ -172,8 +172,8 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
     let reason = |sim: &Sim| {
         sim.notes.iter().filter(|n| &*n.name == "hint").map(|n| n.message.clone()).collect::<Vec<_>>()
     };
-    let told = reason(&sim);
-    assert_eq!(told.len(), 1);
+    let reported = reason(&sim);
+    assert_eq!(reported.len(), 1);
     for word in [
         "MinAllocationExceedsOverloadThreshold",
         "11 ready endpoints",
@@ -182,7 +182,7 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
         "reached 27% (3)",
         "12 endpoints would be enough",
     ] {
-        assert!(told[0].contains(word), "{word} is not in {}", told[0]);
+        assert!(reported[0].contains(word), "{word} is not in {}", reported[0]);
     }
 
     sim.pod(on(pod("z3-3", "hint", "10.67.0.3"), "z3"));
@@ -216,10 +216,10 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
             });
             sim.settle();
         }
-        assert_eq!(reason(&sim).len(), 1, "however often it is computed");
+        assert_eq!(reason(&sim).len(), 1, "another reconcile does not repeat the Event");
         sim.node(whole);
         sim.settle();
-        assert_eq!(hints(&sim, "hint"), (12, 12), "hints come back at once");
+        assert_eq!(hints(&sim, "hint"), (12, 12), "hints are restored immediately");
     }
     assert!(writes.values().all(|n| *n <= 2), "one write for each slice: {writes:?}");
 
@@ -292,13 +292,13 @@ fn p12_named_target_ports_across_containers_and_pods() {
         .into_iter()
         .flat_map(|(ip, ports)| ports.into_iter().map(move |(_, n)| (ip.clone(), n)))
         .collect();
-    assert_eq!(pairs("both"), expected, "the Endpoints object says the same");
+    assert_eq!(pairs("both"), expected, "the Endpoints object has the same ports");
 
-    let told: Vec<Value> =
+    let reported: Vec<Value> =
         explain(&sim.context.state.lock().index, "default", "mc").iter().map(|line| json!(line)).collect();
-    let told = json!(told).to_string();
-    assert!(told.contains("m3 has no port grpc/TCP"), "{told}");
-    assert!(told.contains("m1 has grpc/TCP more than once; using 5001, ignoring 5002"), "{told}");
+    let reported = json!(reported).to_string();
+    assert!(reported.contains("m3 has no port grpc/TCP"), "{reported}");
+    assert!(reported.contains("m1 has grpc/TCP more than once; using 5001, ignoring 5002"), "{reported}");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::context::Context;
 
 /// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum WriteOutcome {
     /// It is stored, and the response arrives.
     Done,
     /// It is stored, but the response is lost.
@@ -38,18 +38,18 @@ pub(crate) struct Sim {
     pub(crate) slices: BTreeMap<String, SliceWire>,
     pub(crate) endpoints: BTreeMap<String, EndpointsWire>,
     /// The events of slices and Endpoints that the watch has not delivered yet.
-    delayed: Vec<Shown>,
+    delayed: Vec<PendingEvent>,
     /// Whether the watch delivers events only when the test requests it.
     pub(crate) slow_watch: bool,
     /// A Service whose slices must contain all of its endpoints after each write.
     pub(crate) always_complete: Option<String>,
     /// Admission: it may change the metadata of a create or an update, or reject it by returning false.
     pub(crate) admit: fn(Verb, &mut MetaWire) -> bool,
-    pub(crate) fates: Vec<Fate>,
+    pub(crate) write_outcomes: Vec<WriteOutcome>,
     /// Whether another client deletes the objects of a read before the response arrives.
     pub(crate) vanish_during_read: bool,
     /// The number of rejected writes.
-    pub(crate) refused: usize,
+    pub(crate) rejected: usize,
     pub(crate) writes: BTreeMap<(&'static str, &'static str), usize>,
     pub(crate) notes: Vec<Note>,
     version: u64,
@@ -58,7 +58,7 @@ pub(crate) struct Sim {
 pub(crate) type Saved = (BTreeMap<String, SliceWire>, BTreeMap<String, EndpointsWire>, u64);
 
 #[derive(Clone, Debug)]
-enum Shown {
+enum PendingEvent {
     Slice(SliceWire),
     SliceGone(MetaWire),
     Endpoints(EndpointsWire),
@@ -169,9 +169,9 @@ impl Sim {
             slow_watch: false,
             always_complete: None,
             admit: |_, _| true,
-            fates: Vec::new(),
+            write_outcomes: Vec::new(),
             vanish_during_read: false,
-            refused: 0,
+            rejected: 0,
             writes: BTreeMap::new(),
             notes: Vec::new(),
             version: 10,
@@ -238,7 +238,7 @@ impl Sim {
         self.version += 1;
         slice.metadata.resource_version = self.version.to_string();
         self.slices.insert(slice.metadata.name.clone(), slice.clone());
-        self.show(Shown::Slice(slice));
+        self.emit(PendingEvent::Slice(slice));
     }
 
     /// Writes an `Endpoints` object as another client.
@@ -246,13 +246,13 @@ impl Sim {
         self.version += 1;
         endpoints.metadata.resource_version = self.version.to_string();
         self.endpoints.insert(endpoints.metadata.name.clone(), endpoints.clone());
-        self.show(Shown::Endpoints(endpoints));
+        self.emit(PendingEvent::Endpoints(endpoints));
     }
 
     /// Deletes a slice as another client.
     pub(crate) fn foreign_delete(&mut self, name: &str) {
         let slice = self.slices.remove(name).unwrap();
-        self.show(Shown::SliceGone(slice.metadata));
+        self.emit(PendingEvent::SliceGone(slice.metadata));
     }
 
     /// Deletes an `Endpoints` object as another client.
@@ -260,7 +260,7 @@ impl Sim {
         let mut endpoints = self.endpoints.remove(name).unwrap();
         self.version += 1;
         endpoints.metadata.resource_version = self.version.to_string();
-        self.show(Shown::EndpointsGone(endpoints.metadata));
+        self.emit(PendingEvent::EndpointsGone(endpoints.metadata));
     }
 
     /// Returns a backup of the slices, the Endpoints and the server's resource version.
@@ -269,13 +269,13 @@ impl Sim {
     }
 
     /// Restores the server from a backup, which makes the watches relist.
-    pub(crate) fn put_back(&mut self, saved: &Saved) {
+    pub(crate) fn restore(&mut self, saved: &Saved) {
         (self.slices, self.endpoints, self.version) = saved.clone();
         self.cut_watch();
     }
 
-    fn show(&mut self, shown: Shown) {
-        self.delayed.push(shown);
+    fn emit(&mut self, event: PendingEvent) {
+        self.delayed.push(event);
         if !self.slow_watch {
             self.catch_up();
         }
@@ -283,19 +283,23 @@ impl Sim {
 
     /// Delivers all pending watch events.
     pub(crate) fn catch_up(&mut self) {
-        while self.show_next() {}
+        while self.deliver_next() {}
     }
 
     /// Delivers the next pending watch event. Returns whether there was one.
-    pub(crate) fn show_next(&mut self) -> bool {
+    pub(crate) fn deliver_next(&mut self) -> bool {
         if self.delayed.is_empty() {
             return false;
         }
         match self.delayed.remove(0) {
-            Shown::Slice(slice) => _ = self.context.update(|state| state.apply_slice(slice)),
-            Shown::SliceGone(meta) => self.deleted(ObjectKind::Slices, &meta.name, &meta.resource_version),
-            Shown::Endpoints(endpoints) => _ = self.context.update(|state| state.apply_endpoints(endpoints)),
-            Shown::EndpointsGone(meta) => {
+            PendingEvent::Slice(slice) => _ = self.context.update(|state| state.apply_slice(slice)),
+            PendingEvent::SliceGone(meta) => {
+                self.deleted(ObjectKind::Slices, &meta.name, &meta.resource_version);
+            }
+            PendingEvent::Endpoints(endpoints) => {
+                _ = self.context.update(|state| state.apply_endpoints(endpoints));
+            }
+            PendingEvent::EndpointsGone(meta) => {
                 self.deleted(ObjectKind::Endpoints, &meta.name, &meta.resource_version);
             }
         }
@@ -308,10 +312,10 @@ impl Sim {
         self.context.update(|state| {
             state.index.list_begins(ObjectKind::Slices);
             self.slices.values().for_each(|slice| _ = state.apply_slice(slice.clone()));
-            state.list_ends(ObjectKind::Slices);
+            state.finish_list(ObjectKind::Slices);
             state.index.list_begins(ObjectKind::Endpoints);
             self.endpoints.values().for_each(|endpoints| _ = state.apply_endpoints(endpoints.clone()));
-            state.list_ends(ObjectKind::Endpoints);
+            state.finish_list(ObjectKind::Endpoints);
         });
     }
 
@@ -333,15 +337,19 @@ impl Sim {
     }
 
     pub(super) fn write(&mut self, write: &Write) -> Answer<MetaWire> {
-        let fate = self.fates.pop().unwrap_or(Fate::Done);
-        match fate {
-            Fate::Done | Fate::Lost => {}
-            Fate::Timeout => return Err(RequestError::Unknown("timed out".into())),
-            Fate::Conflict => return Err(RequestError::Conflict("another client was faster".into())),
-            Fate::Busy => return Err(RequestError::Busy { message: "busy".into(), after: None }),
+        let outcome = self.write_outcomes.pop().unwrap_or(WriteOutcome::Done);
+        match outcome {
+            WriteOutcome::Done | WriteOutcome::Lost => {}
+            WriteOutcome::Timeout => return Err(RequestError::Unknown("timed out".into())),
+            WriteOutcome::Conflict => return Err(RequestError::Conflict("another client was faster".into())),
+            WriteOutcome::Busy => return Err(RequestError::Busy { message: "busy".into(), after: None }),
         }
-        let stored = self.execute(write).inspect_err(|_| self.refused += 1)?;
-        if fate == Fate::Lost { Err(RequestError::Unknown("connection reset".into())) } else { Ok(stored) }
+        let stored = self.execute(write).inspect_err(|_| self.rejected += 1)?;
+        if outcome == WriteOutcome::Lost {
+            Err(RequestError::Unknown("connection reset".into()))
+        } else {
+            Ok(stored)
+        }
     }
 
     fn execute(&mut self, write: &Write) -> Answer<MetaWire> {
@@ -376,7 +384,7 @@ impl Sim {
         let old = self.slices.get(name).cloned();
         if write.verb == Verb::Delete {
             let old = self.slices.remove(name).ok_or_else(|| RequestError::NotFound(name.into()))?;
-            self.show(Shown::SliceGone(old.metadata.clone()));
+            self.emit(PendingEvent::SliceGone(old.metadata.clone()));
             return Ok(old.metadata);
         }
         let mut slice: SliceWire = serde_json::from_slice(&write.body).unwrap();
@@ -393,14 +401,14 @@ impl Sim {
         }
         version.clone_into(&mut slice.metadata.resource_version);
         self.slices.insert(slice.metadata.name.clone(), slice.clone());
-        self.show(Shown::Slice(slice.clone()));
+        self.emit(PendingEvent::Slice(slice.clone()));
         Ok(slice.metadata)
     }
 
     fn execute_endpoints(&mut self, write: &Write, name: &str, version: &str) -> Answer<MetaWire> {
         if write.verb == Verb::Delete {
             let old = self.endpoints.remove(name).ok_or_else(|| RequestError::NotFound(name.into()))?;
-            self.show(Shown::EndpointsGone(old.metadata.clone()));
+            self.emit(PendingEvent::EndpointsGone(old.metadata.clone()));
             return Ok(old.metadata);
         }
         let mut new: EndpointsWire = serde_json::from_slice(&write.body).unwrap();
@@ -417,7 +425,7 @@ impl Sim {
         }
         version.clone_into(&mut new.metadata.resource_version);
         self.endpoints.insert(new.metadata.name.clone(), new.clone());
-        self.show(Shown::Endpoints(new.clone()));
+        self.emit(PendingEvent::Endpoints(new.clone()));
         Ok(new.metadata)
     }
 

@@ -41,7 +41,7 @@ fn a_subset_that_truncation_empties_is_omitted() {
     sim.service(web);
     sim.settle();
     let subsets = &sim.endpoints["web"].subsets;
-    assert_eq!(subsets.len(), 1, "the API refuses a subset without addresses");
+    assert_eq!(subsets.len(), 1, "the API rejects a subset without addresses");
     assert_eq!(subsets[0].addresses.len(), 1000);
 }
 
@@ -104,5 +104,5 @@ fn addresses_are_written_in_canonical_form() {
     );
     assert_eq!(sim.settle(), 0);
     touch(&mut sim, "custom");
-    assert_eq!(sim.settle(), 0, "nothing differs from what is there");
+    assert_eq!(sim.settle(), 0, "the stored objects are up to date");
 }

@@ -19,7 +19,7 @@ enum Op {
     Add(u8),
     Remove(u8),
     /// A pod's readiness changes at this time.
-    Flip(u8, i64),
+    ToggleReady(u8, i64),
     /// Only the transition time of a pod's Ready condition changes.
     Time(u8, i64),
     /// The pod gets or loses its address.
@@ -39,7 +39,7 @@ fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         4 => (0..5_u8).prop_map(Op::Add),
         2 => (0..5_u8).prop_map(Op::Remove),
-        5 => (0..5_u8, time.clone()).prop_map(|(i, t)| Op::Flip(i, t)),
+        5 => (0..5_u8, time.clone()).prop_map(|(i, t)| Op::ToggleReady(i, t)),
         3 => (0..5_u8, time).prop_map(|(i, t)| Op::Time(i, t)),
         4 => (0..5_u8).prop_map(Op::Address),
         2 => (0..5_u8).prop_map(Op::Move),
@@ -68,7 +68,7 @@ struct Written {
 }
 
 impl Written {
-    fn look(&mut self, pods: &BTreeMap<u8, Member>, label: u8) {
+    fn reconcile(&mut self, pods: &BTreeMap<u8, Member>, label: u8) {
         let selected: BTreeMap<u8, i64> =
             pods.iter().filter(|(_, p)| p.selected).filter_map(|(i, p)| Some((*i, p.time?))).collect();
         let fresh = selected.iter().filter(|(i, time)| self.seen.get(i).is_none_or(|seen| time > &seen));
@@ -92,18 +92,18 @@ struct Model {
 }
 
 impl Model {
-    fn look(&mut self) {
-        self.slice.look(&self.pods, self.label);
-        self.endpoints.look(&self.pods, self.label);
+    fn reconcile(&mut self) {
+        self.slice.reconcile(&self.pods, self.label);
+        self.endpoints.reconcile(&self.pods, self.label);
     }
 
-    /// Applies a change of a pod. `looked` is whether such a change triggers a reconcile.
-    fn pod(&mut self, i: u8, looked: bool, change: impl FnOnce(&mut Member)) {
+    /// Applies a change of a pod. `triggers_reconcile` is whether such a change triggers a reconcile.
+    fn pod(&mut self, i: u8, triggers_reconcile: bool, change: impl FnOnce(&mut Member)) {
         let Some(pod) = self.pods.get_mut(&i) else { return };
         let before = pod.selected;
         change(pod);
-        if looked && (before || pod.selected) {
-            self.look();
+        if triggers_reconcile && (before || pod.selected) {
+            self.reconcile();
         }
     }
 }
@@ -124,16 +124,16 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
             fresh.status.conditions[0].last_transition_time = None;
             sim.pod(fresh);
             model.pods.insert(i, Member { selected: true, ..Member::default() });
-            model.look();
+            model.reconcile();
         }
         Op::Remove(i) if model.pods.contains_key(&i) => {
             sim.remove_pod(&format!("p{i}"));
             if model.pods.remove(&i).is_some_and(|p| p.selected) {
-                model.look();
+                model.reconcile();
             }
         }
         Op::Add(_) | Op::Remove(_) => {}
-        Op::Flip(i, time) => {
+        Op::ToggleReady(i, time) => {
             change(sim, i, |p| {
                 let condition = &mut p.status.conditions[0];
                 condition.status = if condition.status == "True" { "False" } else { "True" }.into();
@@ -167,18 +167,18 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
                 s.metadata.labels = Pairs(vec![("value".into(), value.to_string())]);
             });
             model.label = value;
-            model.look();
+            model.reconcile();
         }
         Op::Touch => {
             sim.change_service("web", |s| s.metadata.annotations.0.push(("note".into(), "new".into())));
-            model.look();
+            model.reconcile();
         }
         Op::Edit => {
             let mut edited: EndpointsWire = sim.endpoints["web"].clone();
             edited.metadata.labels.0.push(("edited".into(), "by-hand".into()));
             sim.foreign_endpoints(edited);
             model.endpoints.edited = true;
-            model.endpoints.look(&model.pods, model.label);
+            model.endpoints.reconcile(&model.pods, model.label);
         }
     }
 }
@@ -198,7 +198,7 @@ proptest! {
         web.metadata.labels = Pairs(vec![("value".into(), "0".into())]);
         sim.service(web);
         let mut model = Model::default();
-        model.look();
+        model.reconcile();
         sim.settle();
         for op in &ops {
             apply(op, &mut sim, &mut model);
