@@ -167,7 +167,7 @@ impl Reconciler<ObjectName> for Pools {
         let (name, now) = (attempt.key(), Timestamp::now());
         let kind =
             if name.namespace.is_empty() { PoolKind::LoadBalancerPool } else { PoolKind::IPAddressPool };
-        let (own, metallb, usage, said) = {
+        let (own, metallb, usage, conditions) = {
             let State { caches, metrics, .. } = &mut *self.state.lock();
             let usage = caches.allocator(now.as_second()).usage(kind, &name.name, now.as_second());
             metrics.set_pool(kind, &name.name, usage.as_ref());
@@ -179,19 +179,19 @@ impl Reconciler<ObjectName> for Pools {
                 (caches.own_pools.get(name).cloned(), caches.metallb_pools.get(name).cloned());
             let stored = own.as_ref().map(pool::stored_level).unwrap_or_default();
             let level = self.reported.lock().entry(name.clone()).or_insert((Vec::new(), stored)).1;
-            let said = pool::conditions(
+            let conditions = pool::conditions(
                 &name.name,
                 &usage,
                 level,
                 caches.services.values().map(|(service, _)| &**service),
             );
-            (own, metallb, usage, said)
+            (own, metallb, usage, conditions)
         };
-        let events = self.new_events(name, &usage, &said[1]);
-        attempt.decided(|| format!("{}, {}", said[0].summary(), said[1].message));
+        let events = self.new_events(name, &usage, &conditions[1]);
+        attempt.decided(|| format!("{}, {}", conditions[0].summary(), conditions[1].message));
         attempt.hold_back(POOL_INTERVAL);
         if let Some(object) = own {
-            self.apply(attempt, &object, events, pool::own_status(&object, &usage, said, now)).await?;
+            self.apply(attempt, &object, events, pool::own_status(&object, &usage, conditions, now)).await?;
         } else if let Some(object) = metallb {
             self.apply(attempt, &object, events, pool::metallb_status(&object, &usage)).await?;
         }

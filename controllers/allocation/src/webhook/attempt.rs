@@ -20,7 +20,7 @@ const WATCH_LAG: Duration = Duration::from_millis(250);
 /// How long a request waits for the API server to respond, or for a leftover IPAddress to be deleted.
 pub(super) const API_WAIT: Duration = Duration::from_secs(3);
 /// The time that the API server gets even when a request has reached its deadline.
-pub(super) const LAST_CALL: Duration = Duration::from_millis(500);
+pub(super) const MIN_CALL_TIME: Duration = Duration::from_millis(500);
 /// When a claim expires with its turn, other Services get this long to take its values before a retry claims them again.
 const HEAD_START: Duration = Duration::from_millis(200);
 
@@ -187,7 +187,7 @@ impl Attempt {
             job.namespace.as_ref().unwrap_or_else(|| cache.labels(change.key.namespace())).clone();
         let input = Input { cache, change, namespace: &namespace, hints: &hints, now: time.as_second() };
         let mut decision =
-            if is_rejected && job.stage == Stage::Validate && Instant::now() + LAST_CALL > job.deadline {
+            if is_rejected && job.stage == Stage::Validate && Instant::now() + MIN_CALL_TIME > job.deadline {
                 // The API server may ignore so late a rejection. Its values would then leak, although the Lease calls them free.
                 Decision::default()
             } else if is_rejected {
@@ -244,10 +244,10 @@ impl Attempt {
         if self.waits || self.decision.chosen.is_empty() {
             return false;
         }
-        let is_news = |claim: &Claim| !self.earlier.contains(claim);
+        let is_new_claim = |claim: &Claim| !self.earlier.contains(claim);
         if job.waits_for(Doubt::Claims)
             && chooses_from_a_pool(&self.decision, cache)
-            && (job.earlier_claims(claims, cache, now).iter().any(is_news)
+            && (job.earlier_claims(claims, cache, now).iter().any(is_new_claim)
                 || self.assumed_a_false_leak(cache, claims))
         {
             return true;

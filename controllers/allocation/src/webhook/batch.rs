@@ -17,7 +17,7 @@ use service_client::error::with_causes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::attempt::{API_WAIT, Attempt, Job, LAST_CALL, Labels, attempt};
+use super::attempt::{API_WAIT, Attempt, Job, Labels, MIN_CALL_TIME, attempt};
 use super::claims::Claims;
 use super::decide::Decision;
 use super::metrics::WebhookMetrics;
@@ -41,7 +41,7 @@ pub(super) type Queued = (Job, oneshot::Sender<Option<Decision>>);
 /// The deadline for a call to the API server on behalf of a request with this deadline.
 pub(super) fn call_deadline(request: Instant) -> Instant {
     let now = Instant::now();
-    request.clamp(now + LAST_CALL, now + API_WAIT)
+    request.clamp(now + MIN_CALL_TIME, now + API_WAIT)
 }
 
 pub(super) struct Batcher {

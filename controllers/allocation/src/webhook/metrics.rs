@@ -12,7 +12,7 @@ use super::review::{Stage, Verdict};
 
 /// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-enum AnswerKind {
+enum ResponseKind {
     LeftAlone,
     Steered,
     Refused,
@@ -21,7 +21,7 @@ enum AnswerKind {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
     webhook: Stage,
-    outcome: AnswerKind,
+    outcome: ResponseKind,
 }
 
 /// The series, registered once.
@@ -65,9 +65,9 @@ impl WebhookMetrics {
 
     pub(super) fn count(&self, webhook: Stage, verdict: &Verdict, took: Duration) {
         let outcome = match verdict {
-            Verdict::LeaveAlone | Verdict::Exists(_) | Verdict::Superseded => AnswerKind::LeftAlone,
-            Verdict::Set(_) => AnswerKind::Steered,
-            Verdict::Refuse(_) => AnswerKind::Refused,
+            Verdict::LeaveAlone | Verdict::Exists(_) | Verdict::Superseded => ResponseKind::LeftAlone,
+            Verdict::Set(_) => ResponseKind::Steered,
+            Verdict::Refuse(_) => ResponseKind::Refused,
         };
         self.requests.get_or_create(&Labels { webhook, outcome }).inc();
         self.seconds.observe(took.as_secs_f64());

@@ -12,7 +12,6 @@
 //! The API server still makes every allocation. The module `claim` describes where its records cannot be relied on.
 
 mod annotation;
-mod answers;
 mod attempt;
 mod batch;
 mod claim;
@@ -23,6 +22,7 @@ mod log;
 mod metrics;
 mod patch;
 mod replica;
+mod responses;
 mod review;
 pub mod rotation;
 pub mod server;
@@ -38,10 +38,10 @@ use service_allocators::{NodePortRange, PortSharing, ServiceKey};
 use service_api::names::dns_label;
 use tokio::time::Instant;
 
-use answers::Answers;
 use attempt::Job;
 use claims::Claims;
 use decide::{Decision, Input};
+use responses::RecentResponses;
 use review::{Change, Subject, Verdict};
 
 use crate::ledger::{Changes, Ledger, Mode};
@@ -69,7 +69,7 @@ pub struct Webhook {
     ledger: Ledger,
     /// Locked after the ledger.
     claims: Arc<Mutex<Claims>>,
-    answers: Arc<Mutex<Answers>>,
+    responses: Arc<Mutex<RecentResponses>>,
     share: Share,
     metrics: WebhookMetrics,
 }
@@ -86,7 +86,7 @@ impl Webhook {
         let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).muted();
         ledger.with(|cache| cache.set_mode(Mode::Admit));
         let claims = Arc::new(Mutex::new(Claims::new(rand::random())));
-        Self { ledger, claims, answers: Arc::default(), share: settings.share, metrics }
+        Self { ledger, claims, responses: Arc::default(), share: settings.share, metrics }
     }
 
     /// Its cache.
@@ -147,9 +147,9 @@ impl Webhook {
 
     /// The earlier decision on a repeated request, which must not claim more values.
     fn recall(&self, request: &Request) -> Option<Decision> {
-        let mut answers = self.answers.lock();
-        answers.forget(Timestamp::now().as_second());
-        answers
+        let mut responses = self.responses.lock();
+        responses.forget(Timestamp::now().as_second());
+        responses
             .find(&request.uid, request.fingerprint)
             .map(|verdict| Decision { verdict, ..Decision::default() })
     }
@@ -159,7 +159,7 @@ impl Webhook {
         let Request { stage, uid, fingerprint, subject, arrived } = request;
         if !decision.claim.is_empty() {
             let until = Timestamp::now().as_second() + REMEMBERED;
-            self.answers.lock().remember(uid.clone(), *fingerprint, decision.verdict.clone(), until);
+            self.responses.lock().remember(uid.clone(), *fingerprint, decision.verdict.clone(), until);
         }
         self.metrics.count(*stage, &decision.verdict, arrived.elapsed());
         if let Subject::Change(change) = subject {

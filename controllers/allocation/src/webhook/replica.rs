@@ -131,9 +131,9 @@ impl Replica {
             return Ok(decision);
         }
         // After a restart of the API server, the watches resume within a moment.
-        let patience = call_deadline(deadline);
+        let wait_until = call_deadline(deadline);
         while let Some(kind) = self.stale_kind_behind(&decision) {
-            if timeout_at(patience, sleep(RETRY)).await.is_err() {
+            if timeout_at(wait_until, sleep(RETRY)).await.is_err() {
                 let error = ReviewError::Stale(kind);
                 tracing::warn!(namespace = change.key.namespace(), service = change.key.name(), "{error}");
                 return Err(error);

@@ -31,7 +31,7 @@ const CONNECTIONS: usize = 1024;
 pub const SHUTDOWN_DELAY: Duration = Duration::from_secs(15);
 
 /// How often the warning about clients that distrust the certificate is repeated.
-const REMIND: Duration = Duration::from_mins(5);
+const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Logs that a client distrusts the certificate. An API server reports that only in its own log.
 #[derive(Debug, Default)]
@@ -40,9 +40,9 @@ struct Distrust(Mutex<Option<Instant>>);
 impl Distrust {
     fn note(&self, error: &io::Error, client: SocketAddr) {
         let Some(alert) = distrusts(error) else { return };
-        let mut told = self.0.lock();
-        if told.is_none_or(|told| told.elapsed() >= REMIND) {
-            *told = Some(Instant::now());
+        let mut last_logged = self.0.lock();
+        if last_logged.is_none_or(|last_logged| last_logged.elapsed() >= REMINDER_INTERVAL) {
+            *last_logged = Some(Instant::now());
             tracing::warn!(
                 %client,
                 alert = ?alert,

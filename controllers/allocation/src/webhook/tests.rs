@@ -49,7 +49,7 @@ fn service(namespace: &str, spec: &Value) -> Value {
     service
 }
 
-fn question(uid: &str, new: &Value, old: Option<&Value>) -> Value {
+fn admission_review(uid: &str, new: &Value, old: Option<&Value>) -> Value {
     json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": {
         "uid": uid, "kind": {"group": "", "version": "v1", "kind": "Service"},
         "resource": {"group": "", "version": "v1", "resource": "services"},
@@ -59,10 +59,10 @@ fn question(uid: &str, new: &Value, old: Option<&Value>) -> Value {
     }})
 }
 
-fn ask(webhook: &Webhook, stage: Stage, question: &Value) -> Value {
-    let answer = webhook.answer(stage, question.to_string().as_bytes()).unwrap();
+fn respond(webhook: &Webhook, stage: Stage, admission_review: &Value) -> Value {
+    let answer = webhook.answer(stage, admission_review.to_string().as_bytes()).unwrap();
     let mut answer: Value = serde_json::from_slice(&answer).unwrap();
-    assert_eq!(answer["response"]["uid"], question["request"]["uid"]);
+    assert_eq!(answer["response"]["uid"], admission_review["request"]["uid"]);
     if let Some(patch) = answer["response"]["patch"].as_str() {
         answer["response"]["patch"] = serde_json::from_slice(&STANDARD.decode(patch).unwrap()).unwrap();
     }
@@ -90,7 +90,7 @@ fn mutate_chooses_from_the_pool_that_selects_the_service() {
             "type": "LoadBalancer", "externalTrafficPolicy": "Local", "allocateLoadBalancerNodePorts": true,
         }),
     );
-    let response = ask(&webhook, Stage::Mutate, &question("1", &new, None));
+    let response = respond(&webhook, Stage::Mutate, &admission_review("1", &new, None));
     let after = patched(&new, &response);
     let ip: std::net::Ipv4Addr = after["spec"]["clusterIP"].as_str().unwrap().parse().unwrap();
     assert!((128..144).contains(&ip.octets()[3]) && after["spec"]["clusterIPs"] == json!([ip.to_string()]));
@@ -99,7 +99,7 @@ fn mutate_chooses_from_the_pool_that_selects_the_service() {
         assert!((31000..=31009).contains(&port), "{field}: {port}");
     }
     assert_eq!(
-        ask(&webhook, Stage::Validate, &question("1", &after, None)),
+        respond(&webhook, Stage::Validate, &admission_review("1", &after, None)),
         json!({"uid": "1", "allowed": true})
     );
 }
@@ -112,12 +112,12 @@ fn an_exclusive_pool_applies_to_every_spelling_of_an_address(#[case] address: &s
     let webhook = webhook(Share::WHOLE, json!({"exclusive": true}));
     for spec in [json!({"clusterIP": address}), json!({"clusterIP": address, "clusterIPs": [address]})] {
         assert_eq!(
-            ask(&webhook, Stage::Mutate, &question("1", &service("other", &spec), None))["allowed"],
+            respond(&webhook, Stage::Mutate, &admission_review("1", &service("other", &spec), None))["allowed"],
             false
         );
     }
     let member = service("shop", &json!({"type": "NodePort", "clusterIP": address}));
-    let after = patched(&member, &ask(&webhook, Stage::Mutate, &question("2", &member, None)));
+    let after = patched(&member, &respond(&webhook, Stage::Mutate, &admission_review("2", &member, None)));
     assert!((31000..=31009).contains(&after["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
 }
 
@@ -131,7 +131,7 @@ async fn a_recently_released_port_is_avoided_unless_it_is_the_last() {
         });
         // A leaked port is still allocated.
         tokio::time::advance(Duration::from_mins(9)).await;
-        let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
+        let after = patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)));
         assert_eq!(after["spec"]["ports"][0]["nodePort"] == 31000, last == 31000);
     }
 }
@@ -149,7 +149,10 @@ fn a_second_address_is_chosen_only_if_the_first_is_available(#[case] first: &str
         cache.live.set_address("10.96.0.5", 0);
     });
     let new = service("shop", &json!({"clusterIP": first, "ipFamilyPolicy": "RequireDualStack"}));
-    assert_eq!(ask(&webhook, Stage::Mutate, &question("1", &new, None))["patch"].is_array(), chosen);
+    assert_eq!(
+        respond(&webhook, Stage::Mutate, &admission_review("1", &new, None))["patch"].is_array(),
+        chosen
+    );
 }
 
 #[test]
@@ -159,7 +162,7 @@ fn the_flag_applies_while_the_default_range_is_terminating() {
     let range = json!({"metadata": metadata, "spec": {"firstPort": 20000, "lastPort": 60000}});
     webhook.ledger.with(|cache| cache.set_port_range(&serde_json::from_value(range).unwrap()));
     let new = service("other", &json!({"type": "NodePort"}));
-    let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
+    let after = patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)));
     assert!((30000..=32767).contains(&after["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
 }
 
@@ -168,7 +171,7 @@ fn an_address_in_no_range_gets_a_warning_that_lists_the_ranges() {
     let new = service("other", &json!({"clusterIP": "10.1.1.1"}));
     let warning = "10.1.1.1 is not a usable address of any ServiceCIDR; usable ranges: 10.96.0.0/16";
     assert_eq!(
-        ask(&webhook(Share::WHOLE, json!({})), Stage::Mutate, &question("1", &new, None)),
+        respond(&webhook(Share::WHOLE, json!({})), Stage::Mutate, &admission_review("1", &new, None)),
         json!({"uid": "1", "allowed": true, "warnings": [warning]})
     );
 }
@@ -183,36 +186,39 @@ fn everything_else_is_left_alone(#[case] namespace: &str, #[case] spec: Value) {
     let webhook = webhook(Share::WHOLE, json!({}));
     let new = service(namespace, &spec);
     for stage in [Stage::Mutate, Stage::Validate] {
-        assert_eq!(ask(&webhook, stage, &question("1", &new, None)), json!({"uid": "1", "allowed": true}));
+        assert_eq!(
+            respond(&webhook, stage, &admission_review("1", &new, None)),
+            json!({"uid": "1", "allowed": true})
+        );
     }
 }
 
 #[test]
 fn an_undecodable_service_is_admitted_only_if_there_are_no_rules() {
     let webhook = webhook(Share::WHOLE, json!({}));
-    let review = question("1", &service("shop", &json!({"ports": 7})), None);
+    let review = admission_review("1", &service("shop", &json!({"ports": 7})), None);
     for stage in [Stage::Mutate, Stage::Validate] {
-        let response = ask(&webhook, stage, &review);
+        let response = respond(&webhook, stage, &review);
         assert_eq!(response["allowed"], false);
         assert!(response["status"]["message"].as_str().unwrap().contains("cannot be decoded"), "{response}");
     }
     webhook.ledger.with(|cache| cache.remove_pool("gold"));
-    assert_eq!(ask(&webhook, Stage::Validate, &review), json!({"uid": "1", "allowed": true}));
+    assert_eq!(respond(&webhook, Stage::Validate, &review), json!({"uid": "1", "allowed": true}));
 }
 
 #[test]
 fn mutate_admits_other_resources_and_operations() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
     let new = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
-    let mut status = question("1", &new, Some(&new));
+    let mut status = admission_review("1", &new, Some(&new));
     status["request"]["subResource"] = json!("status");
-    let mut delete = question("1", &new, Some(&new));
+    let mut delete = admission_review("1", &new, Some(&new));
     delete["request"]["operation"] = json!("DELETE");
     delete["request"]["object"] = Value::Null;
-    let mut pod = question("1", &new, None);
+    let mut pod = admission_review("1", &new, None);
     pod["request"]["resource"]["resource"] = json!("pods");
-    for question in [status, delete, pod] {
-        assert_eq!(ask(&webhook, Stage::Mutate, &question)["allowed"], json!(true));
+    for admission_review in [status, delete, pod] {
+        assert_eq!(respond(&webhook, Stage::Mutate, &admission_review)["allowed"], json!(true));
     }
 }
 
@@ -224,15 +230,15 @@ fn a_value_that_a_pool_forbids_is_rejected() {
     for (service, text) in [(outside, "outside of ServicePool gold"), (inside, "exclusive to other Services")]
     {
         for stage in [Stage::Mutate, Stage::Validate] {
-            let response = ask(&webhook, stage, &question("1", &service, None));
+            let response = respond(&webhook, stage, &admission_review("1", &service, None));
             assert_eq!((&response["allowed"], &response["status"]["code"]), (&json!(false), &json!(403)));
             assert!(response["status"]["message"].as_str().unwrap().contains(text), "{response}");
         }
-        let kept = ask(&webhook, Stage::Validate, &question("2", &service, Some(&service)));
+        let kept = respond(&webhook, Stage::Validate, &admission_review("2", &service, Some(&service)));
         assert_eq!(kept["allowed"], json!(true), "it keeps the values that it already has");
     }
     let other = service("other", &json!({}));
-    let response = ask(&webhook, Stage::Mutate, &question("3", &other, None));
+    let response = respond(&webhook, Stage::Mutate, &admission_review("3", &other, None));
     let after = patched(&other, &response);
     assert!(after["spec"]["clusterIP"].is_string(), "the API server might choose a value of the pool");
 }
@@ -247,11 +253,11 @@ fn a_service_created_during_an_outage_keeps_its_values() {
     let mut new = old.clone();
     new["metadata"]["labels"] = json!({"a": "b"});
     for stage in [Stage::Mutate, Stage::Validate] {
-        let response = ask(&webhook, stage, &question("1", &new, Some(&old)));
+        let response = respond(&webhook, stage, &admission_review("1", &new, Some(&old)));
         assert_eq!((&response["allowed"], response["patch"].is_null()), (&json!(true), true), "{response}");
     }
     new["spec"]["ports"] = ports(30081);
-    let response = ask(&webhook, Stage::Validate, &question("2", &new, Some(&old)));
+    let response = respond(&webhook, Stage::Validate, &admission_review("2", &new, Some(&old)));
     assert_eq!(response["allowed"], json!(false), "a newly requested value is checked");
 }
 
@@ -261,11 +267,12 @@ fn a_full_pool_is_reported() {
     for i in 0..16 {
         let new = service("shop", &json!({}));
         assert_eq!(
-            ask(&webhook, Stage::Mutate, &question(&i.to_string(), &new, None))["allowed"],
+            respond(&webhook, Stage::Mutate, &admission_review(&i.to_string(), &new, None))["allowed"],
             json!(true)
         );
     }
-    let response = ask(&webhook, Stage::Mutate, &question("late", &service("shop", &json!({})), None));
+    let response =
+        respond(&webhook, Stage::Mutate, &admission_review("late", &service("shop", &json!({})), None));
     assert!(
         response["status"]["message"].as_str().unwrap().contains("has no free IPv4 addresses"),
         "{response}"
@@ -276,17 +283,20 @@ fn a_full_pool_is_reported() {
 fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let new = service("shop", &json!({}));
-    let first = ask(&webhook, Stage::Mutate, &question("1", &new, None));
-    assert_eq!(ask(&webhook, Stage::Mutate, &question("1", &new, None)), first);
+    let first = respond(&webhook, Stage::Mutate, &admission_review("1", &new, None));
+    assert_eq!(respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)), first);
     let mut seen = std::collections::BTreeSet::new();
     for i in 0..16 {
-        let response = ask(&webhook, Stage::Mutate, &question(&format!("q{i}"), &new, None));
+        let response = respond(&webhook, Stage::Mutate, &admission_review(&format!("q{i}"), &new, None));
         let ip = patched(&new, &response)["spec"]["clusterIP"].as_str().unwrap().to_owned();
         assert!(seen.insert(ip), "a value in flight was chosen again");
     }
     // A reinvocation changes nothing, although the pool is now full.
     let after = patched(&new, &first);
-    assert_eq!(patched(&after, &ask(&webhook, Stage::Mutate, &question("again", &after, None))), after);
+    assert_eq!(
+        patched(&after, &respond(&webhook, Stage::Mutate, &admission_review("again", &after, None))),
+        after
+    );
 }
 
 /// Another webhook changes the Service after this one did, and the API server calls it again with both changes.
@@ -294,19 +304,22 @@ fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
 fn a_reinvocation_fills_in_new_fields_and_keeps_the_chosen_values() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
     let new = service("shop", &json!({}));
-    let mut both = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
+    let mut both = patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)));
     let address = both["spec"]["clusterIP"].clone();
     both["spec"]["type"] = json!("NodePort");
-    let again = patched(&both, &ask(&webhook, Stage::Mutate, &question("1", &both, None)));
+    let again = patched(&both, &respond(&webhook, Stage::Mutate, &admission_review("1", &both, None)));
     assert_eq!(again["spec"]["clusterIP"], address);
     let port = again["spec"]["ports"][0]["nodePort"].as_i64().unwrap();
     assert!((31000..=31009).contains(&port), "{port}");
-    let answer = ask(&webhook, Stage::Validate, &question("1", &again, None));
+    let answer = respond(&webhook, Stage::Validate, &admission_review("1", &again, None));
     assert_eq!(answer, json!({"uid": "1", "allowed": true}));
     // If the other webhook replaces a chosen value, the new value is checked like a user's request.
     both["spec"]["clusterIP"] = json!("10.96.1.1");
     both["spec"]["clusterIPs"] = json!(["10.96.1.1"]);
-    assert_eq!(ask(&webhook, Stage::Validate, &question("1", &both, None))["allowed"], json!(false));
+    assert_eq!(
+        respond(&webhook, Stage::Validate, &admission_review("1", &both, None))["allowed"],
+        json!(false)
+    );
 }
 
 #[test]
@@ -314,10 +327,12 @@ fn another_replica_withdraws_only_the_values_that_the_webhook_chose() {
     let ports = json!([{"name": "a", "port": 80, "nodePort": 31000}, {"name": "b", "port": 81}]);
     let new = service("shop", &json!({"type": "LoadBalancer", "ports": ports}));
     let [first, second] = [(); 2].map(|()| webhook(Share::WHOLE, json!({})));
-    let mut object = patched(&new, &ask(&first, Stage::Mutate, &question("1", &new, None)));
+    let mut object = patched(&new, &respond(&first, Stage::Mutate, &admission_review("1", &new, None)));
     let address = object["spec"]["clusterIP"].clone();
     object["spec"]["allocateLoadBalancerNodePorts"] = json!(false);
-    let spec = patched(&object, &ask(&second, Stage::Mutate, &question("2", &object, None)))["spec"].take();
+    let spec =
+        patched(&object, &respond(&second, Stage::Mutate, &admission_review("2", &object, None)))["spec"]
+            .take();
     assert_eq!(
         json!([spec["clusterIP"], spec["ports"][0]["nodePort"], spec["ports"][1]["nodePort"]]),
         json!([address, 31000, 0])
@@ -328,9 +343,9 @@ fn another_replica_withdraws_only_the_values_that_the_webhook_chose() {
 fn a_dry_run_claims_no_values() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "nodePorts": []}));
     for i in 0..100 {
-        let mut question = question(&format!("d{i}"), &service("shop", &json!({})), None);
-        question["request"]["dryRun"] = json!(true);
-        let response = ask(&webhook, Stage::Mutate, &question);
+        let mut admission_review = admission_review(&format!("d{i}"), &service("shop", &json!({})), None);
+        admission_review["request"]["dryRun"] = json!(true);
+        let response = respond(&webhook, Stage::Mutate, &admission_review);
         assert!(response["patch"].is_array(), "{response}");
     }
 }
@@ -343,7 +358,7 @@ fn two_replicas_never_choose_the_same_value() {
             webhook(Share::new(index, 2).unwrap(), json!({"fallback": "Forbidden", "nodePorts": []}));
         for i in 0..8 {
             let new = service("shop", &json!({}));
-            let response = ask(&webhook, Stage::Mutate, &question(&i.to_string(), &new, None));
+            let response = respond(&webhook, Stage::Mutate, &admission_review(&i.to_string(), &new, None));
             let ip = patched(&new, &response)["spec"]["clusterIP"].as_str().unwrap().to_owned();
             assert!(seen.insert(ip));
         }
@@ -360,7 +375,7 @@ fn an_update_gets_the_values_that_it_newly_needs() {
     // A replace may leave out what the API server carries over.
     new["spec"].as_object_mut().unwrap().remove("clusterIP");
     new["spec"].as_object_mut().unwrap().remove("clusterIPs");
-    let response = ask(&webhook, Stage::Mutate, &question("1", &new, Some(&old)));
+    let response = respond(&webhook, Stage::Mutate, &admission_review("1", &new, Some(&old)));
     let paths: Vec<&str> =
         response["patch"].as_array().unwrap().iter().map(|o| o["path"].as_str().unwrap()).collect();
     assert_eq!(paths, ["/spec/ports/0/nodePort", "/status"]);
@@ -371,7 +386,7 @@ fn a_member_that_was_stored_before_dual_stack_gets_a_port_of_its_pool() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let old = service("shop", &json!({"clusterIP": "10.96.0.130"}));
     let new = service("shop", &json!({"clusterIP": "10.96.0.130", "type": "NodePort"}));
-    let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, Some(&old))));
+    let after = patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, Some(&old))));
     assert!((31000..=31009).contains(&after["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
 }
 
@@ -393,7 +408,7 @@ fn a_value_that_is_stored_meanwhile_is_not_chosen() {
     });
     for i in 0..2 {
         let new = service("shop", &json!({}));
-        let response = ask(&webhook, Stage::Mutate, &question(&i.to_string(), &new, None));
+        let response = respond(&webhook, Stage::Mutate, &admission_review(&i.to_string(), &new, None));
         let ip = patched(&new, &response)["spec"]["clusterIP"].as_str().unwrap().to_owned();
         assert!(ip == "10.96.0.129" || ip == "10.96.0.131", "{ip}");
     }
@@ -410,7 +425,7 @@ fn what_is_no_question_has_no_answer(#[case] body: &str, #[case] text: &str) {
 }
 
 /// A server that has the built-in kinds but not our CRDs. Its watches deliver no events.
-fn server_without_our_kinds() -> kube::Client {
+fn server_without_crds() -> kube::Client {
     use http_body_util::BodyExt as _;
     use kube::client::Body;
     let service = tower::service_fn(|request: http::Request<Body>| async move {
@@ -444,7 +459,7 @@ async fn the_cache_syncs_without_the_crds() {
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let shutdown = tokio_util::sync::CancellationToken::new();
     let wanted = WatchOptions { pools: true };
-    let (client, metrics) = (server_without_our_kinds(), WatchMetrics::default());
+    let (client, metrics) = (server_without_crds(), WatchMetrics::default());
     let (fed, work) =
         watch_cluster(&client, webhook.ledger(), wanted, metrics, Arc::default(), shutdown.clone());
     assert!(!webhook.ledger.with(|cache| cache.is_complete()));
@@ -452,7 +467,7 @@ async fn the_cache_syncs_without_the_crds() {
     fed.complete.cancelled().await;
     let new = service("shop", &json!({}));
     assert_eq!(
-        ask(&webhook, Stage::Mutate, &question("1", &new, None)),
+        respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)),
         json!({"uid": "1", "allowed": true})
     );
     shutdown.cancel();
@@ -464,7 +479,10 @@ fn requests_are_admitted_unchanged_until_the_cache_is_synced() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
     webhook.ledger.with(|cache| cache.expect_list("services"));
     let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
-    assert_eq!(ask(&webhook, Stage::Mutate, &question("1", &outside, None))["allowed"], json!(true));
+    assert_eq!(
+        respond(&webhook, Stage::Mutate, &admission_review("1", &outside, None))["allowed"],
+        json!(true)
+    );
 }
 
 /// Another replica may have seen a Service that was deleted before this one started, and is newer than all that are listed.
@@ -488,7 +506,8 @@ async fn a_new_replica_claims_at_the_version_of_its_lists() {
 
 /// A request to the mutating stage that has time to wait.
 fn patient_job(new: &Value, old: Option<&Value>) -> Job {
-    let request = Request::read(Stage::Mutate, question("1", new, old).to_string().as_bytes()).unwrap();
+    let request =
+        Request::read(Stage::Mutate, admission_review("1", new, old).to_string().as_bytes()).unwrap();
     let Subject::Change(change) = request.subject else { panic!("the review contains a Service") };
     Job::new(Stage::Mutate, change, request.arrived + Duration::from_hours(1))
 }
@@ -564,7 +583,7 @@ fn create_warns_which_of_several_ports_got_a_reserved_node_port() {
     let ports = json!([{"name": "admin", "port": 8443}, {"name": "https", "port": 443}]);
     let webhook = webhook(Share::WHOLE, json!({"reservations": reservations}));
     let new = service("shop", &json!({"type": "NodePort", "ports": ports}));
-    let response = ask(&webhook, Stage::Mutate, &question("1", &new, None));
+    let response = respond(&webhook, Stage::Mutate, &admission_review("1", &new, None));
     assert_eq!(patched(&new, &response)["spec"]["ports"][0]["nodePort"], 31003);
     assert!(
         response["warnings"].to_string().contains("port admin got the reserved node port 31003"),
