@@ -71,8 +71,7 @@ impl ControllerSet {
             groups.add_optional(load_balancer, health);
             return Ok(groups.run(&stop).await?);
         };
-        let can_lead =
-            settings.ready.run_until_cancelled(groups.one_can_run().then(|()| sleep(OTHER_CACHES)));
+        let can_lead = settings.ready.run_until_cancelled(groups.any_ready().then(|()| sleep(OTHER_CACHES)));
         let stand_by = async {
             shutdown.run_until_cancelled(can_lead).await?;
             let joined = Instant::now();
@@ -110,7 +109,7 @@ impl Groups {
     }
 
     /// Waits until some controller has the lists that it needs.
-    fn one_can_run(&self) -> BoxFuture<'static, ()> {
+    fn any_ready(&self) -> BoxFuture<'static, ()> {
         let runtimes = self.runtimes.iter().chain([&self.endpoints]);
         let mut groups: Vec<_> = runtimes.map(|runtime| runtime.can_run().boxed()).collect();
         groups.extend(self.ledger.as_ref().map(|ledger| ledger.cache_filled().boxed()));

@@ -94,13 +94,12 @@ impl Differences {
         self.verify(client, self.grace).await;
     }
 
-    /// Waits until the reconciles of some key have been failing for `patience`, and describes that.
-    pub async fn gives_up(&self, patience: Duration) -> String {
+    /// Waits until the reconciles of some key have been failing for `limit`, and describes that.
+    pub async fn gives_up(&self, limit: Duration) -> String {
         loop {
             sleep(POLL).await;
             let failures = self.coverage.failures.lock();
-            if let Some((key, (_, error))) =
-                failures.iter().find(|(_, (since, _))| since.elapsed() >= patience)
+            if let Some((key, (_, error))) = failures.iter().find(|(_, (since, _))| since.elapsed() >= limit)
             {
                 return format!("cannot plan {} of the objects, such as {key}: {error}", failures.len());
             }

@@ -12,7 +12,7 @@ use super::write::Withheld;
 /// The most fields that are shown for one object.
 const FIELDS: usize = 20;
 /// The metadata that the API server sets.
-const OF_THE_SERVER: [&str; 6] =
+const SERVER_SET_FIELDS: [&str; 6] =
     ["managedFields", "resourceVersion", "uid", "creationTimestamp", "generation", "selfLink"];
 
 /// Describes a withheld write. The first line has the request and the row of `docs/differences.md` that explains it, and each following
@@ -140,14 +140,14 @@ fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec
         compare_endpoints(path, &old, &new, fields);
         return;
     }
-    let set_by_server = |key: &str| path == ".metadata" && OF_THE_SERVER.contains(&key);
+    let set_by_server = |key: &str| path == ".metadata" && SERVER_SET_FIELDS.contains(&key);
     match (old, new) {
         (_, Value::Object(after)) if !after.is_empty() => {
             for (key, value) in after.iter().filter(|(key, _)| !set_by_server(key)) {
                 compare(&format!("{path}.{key}"), &old[key], value, partial, fields);
             }
-            let gone = old.as_object().filter(|_| !partial).into_iter().flatten();
-            for (key, value) in gone.filter(|(key, _)| !after.contains_key(*key)) {
+            let removed = old.as_object().filter(|_| !partial).into_iter().flatten();
+            for (key, value) in removed.filter(|(key, _)| !after.contains_key(*key)) {
                 if let Some(removed) = endpoints(value) {
                     compare_endpoints(&format!("{path}.{key}"), &removed, &Endpoints::new(), fields);
                 } else if !set_by_server(key) {

@@ -13,9 +13,9 @@ use super::describe::describe;
 use super::write::{READ, Withheld};
 
 /// The most reads for one difference.
-const MOST_READS: usize = 16;
+const MAX_READS: usize = 16;
 /// How many responses are kept for the differences that follow, which are mostly in the same namespace.
-const KEPT_READS: usize = 64;
+const MAX_CACHED_READS: usize = 64;
 
 /// Passes each write to `report`, with its [description](describe()) and the row of `docs/differences.md` that explains it.
 pub async fn explain(client: &Client, writes: &[Withheld], mut report: impl FnMut(&Withheld, String)) {
@@ -23,7 +23,7 @@ pub async fn explain(client: &Client, writes: &[Withheld], mut report: impl FnMu
     for batch in writes.chunks(CONCURRENT_READS) {
         let objects = join_all(batch.iter().map(|write| write.live(client))).await;
         for (write, live) in batch.iter().zip(objects) {
-            if around.len() > KEPT_READS {
+            if around.len() > MAX_CACHED_READS {
                 around.clear();
             }
             let row = row(client, write, live.as_ref(), &mut around).await;
@@ -41,7 +41,7 @@ async fn row(
     around: &mut Around,
 ) -> Option<&'static str> {
     let difference = Difference { method: write.method.as_str(), path: &write.path, body: &write.body, live };
-    for _ in 0..=MOST_READS {
+    for _ in 0..=MAX_READS {
         let path = match name(&difference, around) {
             Named::Known(row) => return Some(row),
             Named::New => return None,
