@@ -33,22 +33,22 @@ pub(crate) fn slice_limits(sync: &SyncArgs) -> SliceLimits {
 }
 
 /// Grants access to anyone who has the lab's token.
-pub(crate) struct HoldersOf(pub(crate) Token);
+pub(crate) struct TokenAuthority(pub(crate) Token);
 
-impl Authority for HoldersOf {
+impl Authority for TokenAuthority {
     fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>> {
-        let holds = token.is_some_and(|token| self.0.admits(token));
+        let is_valid = token.is_some_and(|token| self.0.admits(token));
         let message = SIGN_IN_TO_LAB.to_owned();
-        let answer =
-            if holds { Ok(()) } else { Err(Refused { status: http::StatusCode::UNAUTHORIZED, message }) };
-        Box::pin(std::future::ready(answer))
+        let result =
+            if is_valid { Ok(()) } else { Err(Refused { status: http::StatusCode::UNAUTHORIZED, message }) };
+        Box::pin(std::future::ready(result))
     }
 }
 
 /// Grants access to the users whom the API server authorizes to `get` the path `/page/`.
-pub(crate) struct Reviewed(pub(crate) Arc<Access>);
+pub(crate) struct ReviewAuthority(pub(crate) Arc<Access>);
 
-impl Authority for Reviewed {
+impl Authority for ReviewAuthority {
     fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>> {
         Box::pin(async move {
             let mut headers = HeaderMap::new();

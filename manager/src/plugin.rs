@@ -18,7 +18,7 @@ pub(crate) const NAME: &str = "kubectl svcplane";
 /// The completion directive that tells the shell not to add file names to the candidates.
 const NO_FILES: u8 = 4;
 /// The completion directive that tells the shell not to append a space.
-const NO_BLANK: u8 = 2;
+const NO_SPACE: u8 = 2;
 
 /// The name by which the binary was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(crate) fn complete(words: Vec<OsString>) -> String {
     for candidate in found.unwrap_or_default().iter().filter(|candidate| !candidate.is_hide_set()) {
         let value = candidate.get_value().to_string_lossy();
         if value.ends_with('/') {
-            then |= NO_BLANK;
+            then |= NO_SPACE;
         }
         let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
         let help = help.lines().next().unwrap_or_default();

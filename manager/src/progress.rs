@@ -13,15 +13,15 @@ use std::{
 };
 
 /// The delay before progress is first shown.
-const AFTER: Duration = Duration::from_secs(1);
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which the line is redrawn.
-const EVERY: Duration = Duration::from_millis(200);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The progress indicator of a running task. Dropping it erases the line.
 #[derive(Debug)]
 pub(crate) struct Progress {
     state: Arc<State>,
-    shown_by: Option<thread::JoinHandle<()>>,
+    display_thread: Option<thread::JoinHandle<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -35,11 +35,11 @@ impl Progress {
     #[must_use]
     pub(crate) fn new(what: &'static str) -> Self {
         let state = Arc::new(State::default());
-        let shown_by = io::stderr().is_terminal().then(|| {
+        let display_thread = io::stderr().is_terminal().then(|| {
             let state = Arc::clone(&state);
             thread::spawn(move || show(&state, what, &mut io::stderr()))
         });
-        Self { state, shown_by }
+        Self { state, display_thread }
     }
 
     /// Sets the count.
@@ -56,7 +56,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         self.state.ended.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.shown_by.take() {
+        if let Some(thread) = self.display_thread.take() {
             thread.thread().unpark();
             let _ = thread.join();
         }
@@ -69,12 +69,16 @@ fn show(state: &State, what: &str, out: &mut impl io::Write) {
     let mut shown = false;
     while !state.ended.load(Ordering::Relaxed) {
         let elapsed = begun.elapsed();
-        if elapsed >= AFTER {
+        if elapsed >= INITIAL_DELAY {
             let _ = write!(out, "\r\u{1b}[K{}", text(state.done.load(Ordering::Relaxed), what, elapsed));
             let _ = out.flush();
             shown = true;
         }
-        thread::park_timeout(if elapsed < AFTER { AFTER.saturating_sub(elapsed) } else { EVERY });
+        thread::park_timeout(if elapsed < INITIAL_DELAY {
+            INITIAL_DELAY.saturating_sub(elapsed)
+        } else {
+            REFRESH_INTERVAL
+        });
     }
     if shown {
         let _ = write!(out, "\r\u{1b}[K");

@@ -62,7 +62,7 @@ async fn start(binary: &str, lab: &Lab, dir: &Path) -> Outcome<(Process, String)
     let process = start_controllers(command, &dir.join("log")).await?;
     let output = process.output();
     let port =
-        output.split_once("the webhook listens address=127.0.0.1:").ok_or("it does not say its port")?.1;
+        output.split_once("the webhook is listening address=127.0.0.1:").ok_or("it does not say its port")?.1;
     let port: String = port.chars().take_while(char::is_ascii_digit).collect();
     Ok((process, format!("https://127.0.0.1:{port}")))
 }

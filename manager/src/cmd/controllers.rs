@@ -49,7 +49,7 @@ const fn in_set(controller: Controller) -> Option<controller::Controller> {
 }
 
 /// The corresponding controller of the ledger, if there is one.
-const fn of_the_ledger(controller: Controller) -> Option<controller::Controller> {
+const fn ledger_controller(controller: Controller) -> Option<controller::Controller> {
     match controller {
         Controller::ServiceAllocation => Some(controller::Controller::Allocation),
         Controller::IpAddressAudit => Some(controller::Controller::Addresses),
@@ -68,7 +68,7 @@ pub(super) fn ledger_settings(
     shared: &Settings,
 ) -> allocation::Settings {
     allocation::Settings {
-        controllers: selection.enabled().filter_map(of_the_ledger).collect(),
+        controllers: selection.enabled().filter_map(ledger_controller).collect(),
         node_ports,
         sharing,
         leadership: shared.leadership.clone(),
@@ -124,7 +124,8 @@ pub(super) fn set(
 
 /// Logs the controllers of this process, and warns if the list looks like the one for kube-controller-manager.
 pub(super) fn log_enabled(set: &ControllerSet, selection: &ControllerSelection) {
-    let enabled = selection.enabled().filter(|&one| in_set(one).is_some() || of_the_ledger(one).is_some());
+    let enabled =
+        selection.enabled().filter(|&one| in_set(one).is_some() || ledger_controller(one).is_some());
     let mut names: Vec<&str> = enabled.map(Controller::name).collect();
     names.extend(set.load_balancer.as_ref().map(|_| ControllerId::LoadBalancer.name()));
     names.extend(set.health.as_ref().map(|_| ControllerId::EndpointHealth.name()));
@@ -140,7 +141,7 @@ pub(super) fn log_enabled(set: &ControllerSet, selection: &ControllerSelection) 
 }
 
 /// Warns about controllers that only kube-controller-manager has.
-pub(super) fn warn_of_others(selection: &ControllerSelection) {
+pub(super) fn warn_of_foreign_controllers(selection: &ControllerSelection) {
     for name in selection.not_ours() {
         tracing::warn!(
             controller = name,
@@ -151,9 +152,9 @@ pub(super) fn warn_of_others(selection: &ControllerSelection) {
 
 /// Warns about controllers that are named, but are part of the lab's API server.
 pub(super) fn warn_of_lab_only(selection: &ControllerSelection) {
-    let of_the_lab =
+    let lab_only =
         [Controller::GarbageCollector, Controller::Namespace, Controller::ServiceAccount, Controller::RootCa];
-    for controller in of_the_lab {
+    for controller in lab_only {
         if selection.enables(controller) && selection.names(controller) {
             let name = controller.name();
             tracing::warn!(

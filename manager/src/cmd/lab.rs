@@ -61,7 +61,7 @@ pub(super) async fn run(
     reconciles: Reconciles,
 ) -> Result<(), CommandError> {
     let token = args.settings()?.token;
-    controllers::warn_of_others(&args.controllers.selection);
+    controllers::warn_of_foreign_controllers(&args.controllers.selection);
     let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
     let place = KubeconfigPlace::choose(&args)?;
     let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
@@ -77,7 +77,10 @@ pub(super) async fn run(
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
         let load_balancer = has_load_balancers.then(|| optional.load_balancer.clone());
-        Some(lab_network::make(bound.api(), &simulated_nodes, &ranges(&args), &command, load_balancer).await?)
+        Some(
+            lab_network::create(bound.api(), &simulated_nodes, &ranges(&args), &command, load_balancer)
+                .await?,
+        )
     } else {
         None
     };
@@ -101,7 +104,7 @@ pub(super) async fn run(
     let serving = tokio::spawn(bound.run(shutdown.clone()));
     let simulating =
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
-    let working = tokio::spawn(work(&args, optional, client.clone(), shutdown.clone()));
+    let controllers_task = tokio::spawn(run_controllers(&args, optional, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
         let access = Access { kubeconfig: &place.file, nodes: node_count };
         // The demo's Service has no class.
@@ -117,14 +120,15 @@ pub(super) async fn run(
             () = shutdown.cancelled() => {}
         }
     }
-    let worked = working.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+    let controllers_result =
+        controllers_task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     shutdown.cancel();
     // The server stops only on the shutdown signal. A panic in one of these tasks terminates the process.
     for task in [Some(serving), Some(simulating), networked].into_iter().flatten() {
         task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     }
     api.store.close()?;
-    Ok(worked?)
+    Ok(controllers_result?)
 }
 
 /// Whether an optional controller runs. Only the demo adds load-balancer-controller to `*`, because the controller writes a
@@ -203,14 +207,14 @@ fn page(
         linger: page::LINGER,
         shutdown,
     };
-    let holders = Arc::new(page::HoldersOf(bound.token().clone()));
+    let authority = Arc::new(page::TokenAuthority(bound.token().clone()));
     let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
     let limits = page::slice_limits(&args.sync);
-    Page::with_slice_limits(client, holders, Some(Arc::new(explains)), reconciles, settings, limits)
+    Page::with_slice_limits(client, authority, Some(Arc::new(explains)), reconciles, settings, limits)
 }
 
 /// Returns a future that runs the enabled controllers of the Service control plane until the server shuts down.
-fn work(
+fn run_controllers(
     args: &LabArgs,
     optional: &OptionalFlags,
     client: Client,
@@ -220,16 +224,16 @@ fn work(
     // The lab's allocator sees every change to a range immediately.
     settings.service_cidr_grace = LAB_GRACE;
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
-    let mut of_ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
-    of_ledger.controllers.extend(of_the_lab(args));
+    let mut ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
+    ledger.controllers.extend(lab_ledger_controllers(args));
     let set =
-        controllers::set(settings, of_ledger, |id| is_enabled(args, id), optional, &mut Registry::default());
+        controllers::set(settings, ledger, |id| is_enabled(args, id), optional, &mut Registry::default());
     Box::pin(set.run(client, shutdown))
 }
 
 /// The additional ledger controllers that `*` enables in the lab, which has all their CRDs. This includes the allocation controller if the
 /// server does not allocate.
-fn of_the_lab(args: &LabArgs) -> Vec<controller::Controller> {
+fn lab_ledger_controllers(args: &LabArgs) -> Vec<controller::Controller> {
     let selection = &args.controllers.selection;
     let mut all = Vec::new();
     for (name, controller) in [
@@ -308,7 +312,7 @@ fn ranges(args: &LabArgs) -> Vec<IpNet> {
 fn announce(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path, page: &Page) {
     println!("The API server listens on {}.", bound.url());
     if bound.address().ip().is_unspecified() {
-        println!("{}", elsewhere(&bound.addresses_of_machine(), bound.address().port()));
+        println!("{}", remote_access_hint(&bound.addresses_of_machine(), bound.address().port()));
     }
     println!("Point kubectl at it: export KUBECONFIG={}", demo::shell_path(kubeconfig));
     println!("Web UI: {}", page.link(&bound.url(), bound.token().reveal()));
@@ -325,7 +329,7 @@ fn announce(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path,
 }
 
 /// Describes how other machines reach a server that listens on all addresses. `known` lists the addresses that were detected.
-fn elsewhere(known: &[SocketAddr], port: u16) -> String {
+fn remote_access_hint(known: &[SocketAddr], port: u16) -> String {
     let named: Vec<String> = known.iter().map(|address| format!("https://{address}")).collect();
     if named.is_empty() {
         return format!(
@@ -378,8 +382,8 @@ mod tests {
     #[case::without("*,-service-allocation-controller", false)]
     fn the_allocation_controller_follows_the_controllers_flag(#[case] selection: &str, #[case] runs: bool) {
         let line = ["lab", "--allocation=reconcile", "--controllers", selection];
-        let of_ledger = of_the_lab(&Line::parse_from(line).lab);
-        assert_eq!(of_ledger.contains(&controller::Controller::Allocation), runs);
+        let ledger = lab_ledger_controllers(&Line::parse_from(line).lab);
+        assert_eq!(ledger.contains(&controller::Controller::Allocation), runs);
     }
 
     #[rstest::rstest]
@@ -397,11 +401,11 @@ mod tests {
     #[test]
     fn a_server_on_all_addresses_lists_the_known_ones() {
         let known = ["192.0.2.7:6443".parse().unwrap(), "[2001:db8::7]:6443".parse().unwrap()];
-        let said = elsewhere(&known, 6443);
+        let hint = remote_access_hint(&known, 6443);
         assert!(
-            said.contains("to https://192.0.2.7:6443 or https://[2001:db8::7]:6443 with the token"),
-            "{said}"
+            hint.contains("to https://192.0.2.7:6443 or https://[2001:db8::7]:6443 with the token"),
+            "{hint}"
         );
-        assert!(elsewhere(&[], 6443).contains("connect to port 6443"));
+        assert!(remote_access_hint(&[], 6443).contains("connect to port 6443"));
     }
 }

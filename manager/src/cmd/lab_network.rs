@@ -56,7 +56,7 @@ pub enum LabNetworkError {
 
 /// Creates the network for these nodes. Their rules are programmed by the built-in proxy, or by the program in `command` if that is not
 /// empty. With `load_balancer`, each node also runs an announcer.
-pub(super) async fn make(
+pub(super) async fn create(
     api: Arc<Api>,
     nodes: &[SimulatedNode],
     services: &[IpNet],
@@ -73,9 +73,9 @@ pub(super) async fn make(
     let local = Local::new(api, "kubelet");
     let fabric = Fabric::make(settings).await?;
     // There are no rules to remove yet, so this cleanup only tests whether the kernel supports nftables.
-    let takes =
+    let check_nftables =
         |namespace: &Namespace| namespace.within(|| agent::clean_up(&families).map_err(io::Error::other));
-    if let Some(Err(error)) = fabric.nodes().values().next().map(takes) {
+    if let Some(Err(error)) = fabric.nodes().values().next().map(check_nftables) {
         fabric.remove().await;
         return Err(LabNetworkError::Rules(error));
     }

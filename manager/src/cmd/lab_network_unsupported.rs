@@ -18,7 +18,7 @@ pub(super) enum Network {}
 #[error("--network requires Linux; omit the flag, or run the lab in a Linux virtual machine")]
 pub struct LabNetworkError;
 
-pub(super) fn make(
+pub(super) fn create(
     _: Arc<Api>,
     _: &[SimulatedNode],
     _: &[IpNet],

@@ -79,11 +79,11 @@ impl NodeRules {
     /// program is restarted whenever it exits.
     pub(super) fn start_program(
         self,
-        words: &[String],
+        command_line: &[String],
         kubeconfig: &Path,
         shutdown: CancellationToken,
     ) -> io::Result<Running> {
-        let Some((program, arguments)) = words.split_first() else {
+        let Some((program, arguments)) = command_line.split_first() else {
             return Err(io::Error::other("--proxy-command is empty"));
         };
         let directory = PrivateDirectory::new(&std::env::temp_dir())?;
@@ -95,13 +95,13 @@ impl NodeRules {
             while !shutdown.is_cancelled() {
                 let mut command = Command::new(&program);
                 command.args(&arguments).arg("--config").arg(&file).stdin(Stdio::null()).kill_on_drop(true);
-                self.attend(command, &shutdown).await;
+                self.supervise(command, &shutdown).await;
             }
         });
         Ok(Running::Program(task))
     }
 
-    async fn attend(&self, mut command: Command, shutdown: &CancellationToken) {
+    async fn supervise(&self, mut command: Command, shutdown: &CancellationToken) {
         let (namespace, runtime) = (self.namespace.clone(), tokio::runtime::Handle::current());
         let started = tokio::task::spawn_blocking(move || {
             namespace.within(|| {

@@ -38,7 +38,7 @@ pub(super) async fn run(
     reconciles: Option<Reconciles>,
 ) -> Result<(), CommandError> {
     args.lease.check()?;
-    controllers::warn_of_others(&args.controllers.selection);
+    controllers::warn_of_foreign_controllers(&args.controllers.selection);
     controllers::warn_of_lab_only(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let traces = args.tracing_config_file.as_deref().map(otlp::start_by).transpose()?;
@@ -75,13 +75,13 @@ pub(super) async fn run(
         settings.leadership = Leadership::follower();
     }
     let ports = args.ledger.service_node_port_range;
-    let mut of_ledger =
+    let mut ledger =
         controllers::ledger_settings(&args.controllers.selection, ports, PortSharing::default(), &settings);
-    of_ledger.repair = controllers::repair(args.ledger.repair);
-    of_ledger.protect = args.ledger.protect_addresses;
-    of_ledger.gauges = gauges;
+    ledger.repair = controllers::repair(args.ledger.repair);
+    ledger.protect = args.ledger.protect_addresses;
+    ledger.gauges = gauges;
     let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let set = controllers::set(settings.clone(), of_ledger, is_named, optional, &mut registry);
+    let set = controllers::set(settings.clone(), ledger, is_named, optional, &mut registry);
     controllers::log_enabled(&set, &args.controllers.selection);
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
@@ -94,10 +94,10 @@ pub(super) async fn run(
             linger: page::LINGER,
             shutdown: shutdown.child_token(),
         };
-        let reviewed = Arc::new(page::Reviewed(Arc::clone(&access)));
+        let authority = Arc::new(page::ReviewAuthority(Arc::clone(&access)));
         let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
         let limits = page::slice_limits(&args.sync);
-        Page::with_slice_limits(client.clone(), reviewed, Some(Arc::new(explains)), reconciles, settings, limits)
+        Page::with_slice_limits(client.clone(), authority, Some(Arc::new(explains)), reconciles, settings, limits)
     });
     let shown = Shown {
         readiness: settings.readiness.clone(),

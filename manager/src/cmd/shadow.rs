@@ -35,7 +35,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often `diff` checks its lists.
 const POLL: Duration = Duration::from_millis(100);
 /// How long a watch or a reconcile may keep failing before `diff` gives up.
-const PATIENCE: Duration = Duration::from_secs(30);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Logs each lasting difference once. Never returns.
 pub(super) async fn log_differences(differences: Arc<Differences>, client: Client, grace: Duration) {
@@ -53,7 +53,7 @@ pub(super) async fn diff(
     optional: &OptionalFlags,
     format: ExplainFormat,
 ) -> Result<(), CommandError> {
-    controllers::warn_of_others(&args.controllers.selection);
+    controllers::warn_of_foreign_controllers(&args.controllers.selection);
     controllers::warn_of_lab_only(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let result = shutdown.run_until_cancelled(Box::pin(compare_and_print(&args, optional, format))).await;
@@ -151,8 +151,8 @@ async fn compare(
     };
     tokio::select! {
         () = comparison => Ok(()),
-        failure = watches.gives_up(PATIENCE) => Err(incomplete(&failure.to_string())),
-        failure = differences.gives_up(PATIENCE) => Err(incomplete(&failure)),
+        failure = watches.gives_up(FAILURE_TIMEOUT) => Err(incomplete(&failure.to_string())),
+        failure = differences.gives_up(FAILURE_TIMEOUT) => Err(incomplete(&failure)),
         stopped = Box::pin(set.run(differences.withhold(client), CancellationToken::new())) => {
             stopped?;
             Err(incomplete("the controllers stopped"))

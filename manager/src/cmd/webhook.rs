@@ -58,14 +58,14 @@ pub(super) async fn run(
     }
     let signal = shutdown::on_signal().map_err(CommandError::Signals)?;
     let shutdown = server::after_delay(signal.clone(), flags.shutdown_delay_duration.0);
-    let shown_there = super::run::certificate(&args.serving)?;
+    let admin_certificate = super::run::certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
-    let admin = admin::bind(bind_address, secure_port, shown_there.server_config()?).await?;
+    let admin = admin::bind(bind_address, secure_port, admin_certificate.server_config()?).await?;
     let (listener, address) =
         admin::listen_with_address(bind_address, args.webhook_port, "--webhook-port").await?;
     let keeper = Keeper::start(certificate_source(&args))?;
     tracing::info!(address = %admin.address(), "metrics and readiness");
-    tracing::info!(%address, "the webhook listens");
+    tracing::info!(%address, "the webhook is listening");
     let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server: None };
     let client = tokio::select! {
         client = cluster::connect_with(place, Watched::default(), connection.kube_api_content_type) => client?,
@@ -83,17 +83,17 @@ pub(super) async fn run(
         access: Arc::new(access),
         page: None,
     };
-    let knows = shown.readiness.wait_for("caches");
+    let caches_pending = shown.readiness.wait_for("caches");
     let trusted = shown.readiness.wait_for("certificate");
     let admin = tokio::spawn(admin.serve(shown, shutdown.child_token()));
-    tokio::spawn(shown_there.keep_fresh());
+    tokio::spawn(admin_certificate.keep_fresh());
     let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range, share }, metrics);
     let wanted = Wanted { pools: true };
     let failures = Arc::default();
     let (fed, feeding) = ledger::feed(&client, webhook.ledger(), wanted, watches, failures, shutdown.clone());
     tokio::spawn(async move {
         fed.complete.cancelled().await;
-        drop(knows);
+        drop(caches_pending);
     });
     let certificate = keeper.current();
     let service = &args.webhook_service;

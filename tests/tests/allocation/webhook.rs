@@ -37,7 +37,7 @@ async fn webhook(lab: &Lab, more: &[&str]) -> Webhook {
         .args(more);
     let process = start_controllers(command, &dir.path().join("log")).await.unwrap_or_else(|e| panic!("{e}"));
     let output = process.output();
-    let port = output.split_once("the webhook listens address=127.0.0.1:").unwrap().1;
+    let port = output.split_once("the webhook is listening address=127.0.0.1:").unwrap().1;
     let port: String = port.chars().take_while(char::is_ascii_digit).collect();
     let url = format!("https://127.0.0.1:{port}");
     let target = Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap();

@@ -60,7 +60,7 @@ impl Webhook {
         command.arg(&kubeconfig).args(more);
         let process = start_controllers(command, &dir.path().join("log")).await.unwrap();
         let output = process.output();
-        let (_, rest) = output.split_once("the webhook listens address=127.0.0.1:").unwrap();
+        let (_, rest) = output.split_once("the webhook is listening address=127.0.0.1:").unwrap();
         let port: String = rest.chars().take_while(char::is_ascii_digit).collect();
         Self { process, port: port.parse().unwrap(), proxy, _dir: dir }
     }

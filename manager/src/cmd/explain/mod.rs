@@ -97,13 +97,13 @@ pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), Co
     let snapshot = input.finish(jiff::Timestamp::now().as_second());
     let mut text = render(&args, &snapshot);
     if let (Err(ExplainError::NotFound { near, .. }), Some(client)) = (&mut text, &server) {
-        near.extend(namesakes(client, snapshot.subject()).await);
+        near.extend(in_other_namespaces(client, snapshot.subject()).await);
     }
     to_stdout(&text?).map_err(CommandError::Output)
 }
 
 /// Objects with the subject's name in any namespace, as `namespace/name`.
-async fn namesakes(client: &kube::Client, subject: &Subject) -> Vec<String> {
+async fn in_other_namespaces(client: &kube::Client, subject: &Subject) -> Vec<String> {
     const MAX_SUGGESTIONS: usize = 5;
     let (kind, name) = match subject {
         Subject::Service { name, .. } => (Kind::Service, name),

@@ -16,9 +16,9 @@ pub(super) fn target(arguments: &[String]) -> Option<(Kind, &str)> {
         [both] => both.split_once('/')?,
         _ => return None,
     };
-    let is_meant =
+    let matches_kind =
         |kind: &Kind| [kind.name(), kind.resource()].iter().any(|name| name.eq_ignore_ascii_case(word));
-    Some(([Kind::NodePortRange, Kind::ServicePool].into_iter().find(is_meant)?, name))
+    Some(([Kind::NodePortRange, Kind::ServicePool].into_iter().find(matches_kind)?, name))
 }
 
 /// Reads the objects and prints the explanation.

@@ -140,7 +140,7 @@ impl Cluster {
     /// Adds a running replica to the load balancer.
     fn balance_to(&self, process: Process) {
         let output = process.output();
-        let (_, rest) = output.split_once("the webhook listens address=127.0.0.1:").unwrap();
+        let (_, rest) = output.split_once("the webhook is listening address=127.0.0.1:").unwrap();
         self.endpoints.lock().push_back(rest.split_whitespace().next().unwrap().parse().unwrap());
         self.replicas.lock().push_back(process);
     }

@@ -87,9 +87,13 @@ pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
     let mut held = address.clone();
     if survey.uses_node_ports() {
         held = values(&run.services.patch(name, json!({"type": "NodePort"})).await?);
-        let is_right =
+        let is_expected =
             matches!(held.strip_prefix(&address[..]), Some([port]) if survey.bands.may_be_chosen(*port));
-        ensure(is_right, format!("{} and a node port in the upper band", listed(&address)), listed(&held))?;
+        ensure(
+            is_expected,
+            format!("{} and a node port in the upper band", listed(&address)),
+            listed(&held),
+        )?;
         ensure_values(&run.services.patch(name, json!({"type": "ClusterIP"})).await?, &address)?;
     }
     let external = json!({"type": "ExternalName", "externalName": "verify.invalid"});
