@@ -21,12 +21,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-type Answer = UnsyncBoxBody<Bytes, Infallible>;
+type ResponseBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// The API server's response to a JSON patch whose `test` operation fails.
 const TEST_FAILED: &str = r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"the server rejected our request due to an error in our request","reason":"Invalid","details":{},"code":422}"#;
 
-fn text(code: u16, body: &str) -> Response<Answer> {
+fn text(code: u16, body: &str) -> Response<ResponseBody> {
     let body = Full::from(Bytes::from(body.to_owned())).boxed_unsync();
     Response::builder().status(code).body(body).unwrap()
 }
@@ -58,7 +58,7 @@ impl Server {
         let service = service_fn(move |request: Request<Body>| {
             let server = Arc::clone(&server);
             let (method, uri) = (request.method().clone(), request.uri().clone());
-            async move { Ok::<_, Infallible>(server.answer(&method, &uri).await) }
+            async move { Ok::<_, Infallible>(server.respond(&method, &uri).await) }
         });
         kube::Client::new(service, "default")
     }
@@ -69,7 +69,7 @@ impl Server {
         )
     }
 
-    async fn answer(&self, method: &Method, uri: &Uri) -> Response<Answer> {
+    async fn respond(&self, method: &Method, uri: &Uri) -> Response<ResponseBody> {
         let (path, query) = (uri.path(), uri.query().unwrap_or_default());
         if *method == Method::PATCH {
             let before = self.patched.fetch_add(1, Ordering::Relaxed);
@@ -120,7 +120,7 @@ async fn queue_metrics_count_the_waiting_ranges() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     let text = exposition(&registry).unwrap();
     let unreadable = "service_controller_unreadable_objects_total{kind=\"servicecidrs\"} 1";
-    assert!(text.contains(unreadable), "a range that cannot be read is counted, and not looked at: {text}");
+    assert!(text.contains(unreadable), "an undecodable range is counted, but not reconciled: {text}");
     // Five reconciles wait for the response to a write, and two keys wait for a permit.
     assert_eq!(server.patched.load(Ordering::Relaxed), 5);
     assert_eq!((value("workqueue_depth"), value("workqueue_adds_total")), (2, 7));
@@ -131,12 +131,12 @@ async fn queue_metrics_count_the_waiting_ranges() {
     assert_eq!(
         server.patched.load(Ordering::Relaxed),
         7,
-        "each has got its finalizer, and nothing else is written before the watch tells of that"
+        "each range gets its finalizer, and nothing else is written until the watch delivers that change"
     );
     let adds = value("workqueue_adds_total");
     assert!(adds >= 7, "{adds}");
     assert_eq!(value("workqueue_depth"), 0);
-    assert_eq!(value("workqueue_queue_duration_seconds_count"), adds, "what was added was looked at");
+    assert_eq!(value("workqueue_queue_duration_seconds_count"), adds, "every added range was reconciled");
     assert_eq!(value("workqueue_work_duration_seconds_count"), adds);
     shutdown.cancel();
     running.await.unwrap().unwrap();
@@ -180,8 +180,8 @@ async fn a_conflict_over_the_finalizer_logs_no_warning() {
     running.await.unwrap().unwrap();
     let lines: Vec<String> = lines.0.lock().iter().map(|(_, line)| line.clone()).collect();
     let of_writes = |line: &&String| line.contains("verb=\"patch\"");
-    assert_eq!(lines.iter().filter(of_writes).count(), 3, "it is tried again: {lines:#?}");
-    assert_eq!(server.patched.load(Ordering::Relaxed), 4, "and no more when it is written");
+    assert_eq!(lines.iter().filter(of_writes).count(), 3, "the write is retried: {lines:#?}");
+    assert_eq!(server.patched.load(Ordering::Relaxed), 4, "the retries stop after a successful write");
     assert!(!lines.iter().filter(of_writes).any(|line| line.contains("WARN")), "{lines:#?}");
 }
 
@@ -192,25 +192,30 @@ async fn a_failed_watch_is_retried_at_the_logged_time() {
     tokio::time::sleep(Duration::from_mins(2)).await;
     shutdown.cancel();
     running.await.unwrap().unwrap();
-    let said: Vec<(Instant, Duration)> =
-        lines.0.lock().iter().filter_map(|(at, line)| again(*at, line)).collect();
+    let logged_delays: Vec<(Instant, Duration)> =
+        lines.0.lock().iter().filter_map(|(at, line)| parse_retry_delay(*at, line)).collect();
     let tried = server.listed.lock().clone();
-    assert!(tried.len() > 8 && said.len() == tried.len(), "{} tries, {} lines", tried.len(), said.len());
-    for ((at, wait), next) in said.iter().zip(&tried[1..]) {
+    assert!(
+        tried.len() > 8 && logged_delays.len() == tried.len(),
+        "{} tries, {} lines",
+        tried.len(),
+        logged_delays.len()
+    );
+    for ((at, wait), next) in logged_delays.iter().zip(&tried[1..]) {
         let off = (*at + *wait).duration_since(*next).max(next.duration_since(*at + *wait));
         // Durations of a second or more are logged to a tenth of a second.
         assert!(
             off <= Duration::from_millis(101),
-            "{wait:?} was said, {:?} it was",
+            "the logged delay was {wait:?}, but the actual delay was {:?}",
             next.duration_since(*at)
         );
     }
-    let waits: Vec<Duration> = said.into_iter().map(|(_, wait)| wait).collect();
+    let waits: Vec<Duration> = logged_delays.into_iter().map(|(_, wait)| wait).collect();
     assert!(waits[0] < Duration::from_millis(100) && waits[8] > Duration::from_secs(5), "{waits:?}");
 }
 
 /// Parses the log line of a failed ServiceCIDR watch. Returns the time of the line and the retry delay that it announces.
-fn again(at: Instant, line: &str) -> Option<(Instant, Duration)> {
+fn parse_retry_delay(at: Instant, line: &str) -> Option<(Instant, Duration)> {
     let rest = line.split("watch=\"servicecidrs\"").nth(1)?.split("again=").nth(1)?;
     let text = rest.split_whitespace().next()?;
     let wait = match text.strip_suffix("ms") {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
 /// Lists one Service without slices. Writes and watches get no response.
-fn answer(request: &Request<Body>) -> Option<String> {
+fn respond(request: &Request<Body>) -> Option<String> {
     if request.method() != Method::GET || request.uri().query().is_some_and(|q| q.contains("watch=true")) {
         return None;
     }
@@ -36,7 +36,7 @@ async fn an_unresponsive_server_does_not_delay_shutdown() {
             if request.method() == Method::POST {
                 wrote.send(()).unwrap();
             }
-            match answer(&request) {
+            match respond(&request) {
                 Some(body) => Ok::<_, Infallible>(Response::new(Body::from(body.into_bytes()))),
                 None => std::future::pending().await,
             }
@@ -46,10 +46,14 @@ async fn an_unresponsive_server_does_not_delay_shutdown() {
     let settings = Settings { controllers: [Controller::Slices].into(), ..Settings::default() };
     let set = tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
     written.recv().await.unwrap();
-    let asked = tokio::time::Instant::now();
+    let shutdown_start = tokio::time::Instant::now();
     shutdown.cancel();
     set.await.unwrap().unwrap();
-    assert!(asked.elapsed() < Duration::from_secs(5), "ended after {:?}", asked.elapsed());
+    assert!(
+        shutdown_start.elapsed() < Duration::from_secs(5),
+        "the shutdown took {:?}",
+        shutdown_start.elapsed()
+    );
 }
 
 fn elected() -> Settings {
@@ -79,12 +83,16 @@ async fn an_election_without_responses_is_retried_until_shutdown() {
     let shutdown = CancellationToken::new();
     let set = tokio::spawn(start(kube::Client::new(service, "default"), elected(), shutdown.clone()));
     tokio::time::sleep(Duration::from_secs(40)).await;
-    assert!(tries.load(Ordering::Relaxed) >= 3, "a try without an answer is not the last");
-    let asked = tokio::time::Instant::now();
+    assert!(tries.load(Ordering::Relaxed) >= 3, "an attempt that gets no response is retried");
+    let shutdown_start = tokio::time::Instant::now();
     shutdown.cancel();
     let ended = tokio::time::timeout(Duration::from_mins(5), set).await;
-    ended.expect("it never ends").unwrap().unwrap();
-    assert!(asked.elapsed() < Duration::from_secs(5), "ended after {:?}", asked.elapsed());
+    ended.expect("the shutdown timed out").unwrap().unwrap();
+    assert!(
+        shutdown_start.elapsed() < Duration::from_secs(5),
+        "the shutdown took {:?}",
+        shutdown_start.elapsed()
+    );
 }
 
 /// A Lease that this replica holds, as the API server returns it.
@@ -107,7 +115,7 @@ async fn a_lease_that_another_client_edited_is_kept() {
                 if before == 0 { (200, HELD.to_owned()) } else { (409, CONFLICT.to_owned()) }
             } else if about_the_lease {
                 (200, HELD.to_owned())
-            } else if let Some(body) = answer(&request) {
+            } else if let Some(body) = respond(&request) {
                 (200, body)
             } else {
                 std::future::pending().await
@@ -118,9 +126,9 @@ async fn a_lease_that_another_client_edited_is_kept() {
     let shutdown = CancellationToken::new();
     let set = tokio::spawn(start(kube::Client::new(service, "default"), elected(), shutdown.clone()));
     for _ in 0..3 {
-        writes.recv().await.expect("it gives up after a conflict");
+        writes.recv().await.expect("the controller gave up after a conflict");
     }
-    assert!(!set.is_finished(), "it gives up after a conflict");
+    assert!(!set.is_finished(), "the controller gave up after a conflict");
     shutdown.cancel();
     set.await.unwrap().unwrap();
 }

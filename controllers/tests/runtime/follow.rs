@@ -20,22 +20,22 @@ use tower::service_fn;
 /// consume a response.
 #[derive(Clone, Default)]
 struct Script {
-    answers: Arc<Mutex<VecDeque<(u16, String)>>>,
-    asked: Arc<Mutex<Vec<String>>>,
+    responses: Arc<Mutex<VecDeque<(u16, String)>>>,
+    queries: Arc<Mutex<Vec<String>>>,
     ended: Arc<Notify>,
     /// The server's current resource version, one for each request for it. Once these are used up, the version is `u32::MAX`.
     at: Arc<Mutex<VecDeque<u32>>>,
 }
 
 impl Script {
-    fn new(answers: &[(u16, &str)]) -> Self {
-        let answers = answers.iter().map(|(code, body)| (*code, (*body).to_owned())).collect();
-        Self { answers: Arc::new(Mutex::new(answers)), ..Self::default() }
+    fn new(responses: &[(u16, &str)]) -> Self {
+        let responses = responses.iter().map(|(code, body)| (*code, (*body).to_owned())).collect();
+        Self { responses: Arc::new(Mutex::new(responses)), ..Self::default() }
     }
 
     fn client(&self) -> kube::Client {
         let script = self.clone();
-        let answer = move |request: Request<Body>| {
+        let handler = move |request: Request<Body>| {
             let script = script.clone();
             async move {
                 let query = request.uri().query().unwrap_or_default();
@@ -45,8 +45,8 @@ impl Script {
                     return Ok(Response::new(Body::from(body.into_bytes())));
                 }
                 let kept = query.split('&').filter(|part| !part.starts_with("timeoutSeconds"));
-                script.asked.lock().push(kept.collect::<Vec<_>>().join("&"));
-                let Some((code, body)) = script.answers.lock().pop_front() else {
+                script.queries.lock().push(kept.collect::<Vec<_>>().join("&"));
+                let Some((code, body)) = script.responses.lock().pop_front() else {
                     script.ended.notify_one();
                     return std::future::pending().await;
                 };
@@ -55,12 +55,12 @@ impl Script {
                 )
             }
         };
-        kube::Client::new(service_fn(answer), "default")
+        kube::Client::new(service_fn(handler), "default")
     }
 }
 
 /// Runs a watch until the script is exhausted, and returns a description of each event and failure.
-async fn taken(script: &Script, kind: ObjectKind) -> Vec<String> {
+async fn collect_events(script: &Script, kind: ObjectKind) -> Vec<String> {
     match kind {
         ObjectKind::Slices => follow_script::<SliceWire>(script).await,
         _ => follow_script::<PodWire>(script).await,
@@ -69,9 +69,9 @@ async fn taken(script: &Script, kind: ObjectKind) -> Vec<String> {
 
 /// Records the failures that a watch reports.
 #[derive(Clone, Default)]
-struct Heard(Arc<Mutex<Vec<String>>>);
+struct FailureRecorder(Arc<Mutex<Vec<String>>>);
 
-impl Observer for Heard {
+impl Observer for FailureRecorder {
     fn answered(&self, _: ObjectKind) {}
     fn listed(&self, _: ObjectKind) {}
     fn works(&self, _: ObjectKind) {}
@@ -81,8 +81,8 @@ impl Observer for Heard {
 }
 
 async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
-    let heard = Heard::default();
-    let log = Arc::clone(&heard.0);
+    let observed = FailureRecorder::default();
+    let log = Arc::clone(&observed.0);
     let take = move |event: WatchEvent<Lenient<K>>| {
         let named = |object: &Lenient<K>, word: &str| match &object.read {
             Read::Unreadable(unreadable) => {
@@ -98,14 +98,14 @@ async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
             WatchEvent::Gone(object) => named(object, "gone"),
         });
     };
-    let guard = Guard::new(K::KIND, Arc::new(heard.clone()), None);
+    let guard = Guard::new(K::KIND, Arc::new(observed.clone()), None);
     let (outage, client) = (Outage::default(), script.client());
     tokio::select! {
         () = follow(&client, &guard, &outage, take) => {}
         () = script.ended.notified() => {}
     }
-    let heard = heard.0.lock();
-    heard.clone()
+    let observed = observed.0.lock();
+    observed.clone()
 }
 
 const LATER: &str = r#"{"metadata":{"resourceVersion":"20"},"items":null}"#;
@@ -131,11 +131,11 @@ async fn a_watch_resumes_from_a_paged_list() {
         (200, &(pod("ADDED", "c", 8) + &pod("DELETED", "a", 9))),
     ]);
     assert_eq!(
-        taken(&script, ObjectKind::Pods).await,
+        collect_events(&script, ObjectKind::Pods).await,
         ["list", "seen 3", "seen 4", "end", "seen 8", "gone 9"]
     );
     assert_eq!(
-        *script.asked.lock(),
+        *script.queries.lock(),
         [
             "limit=200",
             "limit=200&continue=a%2Bb%3D%3D",
@@ -149,8 +149,11 @@ async fn a_watch_resumes_from_a_paged_list() {
 async fn a_bookmark_only_advances_the_version() {
     let bookmark = r#"{"type":"BOOKMARK","object":{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"90"},"spec":{"containers":null}}}"#;
     let script = Script::new(&[(200, EMPTY), (200, &format!("{bookmark}\n"))]);
-    assert_eq!(taken(&script, ObjectKind::Pods).await, ["list", "end"]);
-    assert_eq!(script.asked.lock().last().unwrap(), "watch=true&allowWatchBookmarks=true&resourceVersion=90");
+    assert_eq!(collect_events(&script, ObjectKind::Pods).await, ["list", "end"]);
+    assert_eq!(
+        script.queries.lock().last().unwrap(),
+        "watch=true&allowWatchBookmarks=true&resourceVersion=90"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +168,7 @@ async fn an_expired_version_triggers_a_relist() {
         (200, EMPTY),
     ]);
     assert_eq!(
-        taken(&script, ObjectKind::Pods).await,
+        collect_events(&script, ObjectKind::Pods).await,
         [
             "list",
             "end",
@@ -181,13 +184,13 @@ async fn an_expired_version_triggers_a_relist() {
 
 #[tokio::test(start_paused = true)]
 async fn a_list_after_an_outage_is_not_delayed() {
-    let mut answers = vec![(500, ""); 10];
-    answers[0] = (200, EMPTY);
-    answers[9] = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
-    answers.push((200, EMPTY));
-    let script = Script::new(&answers);
+    let mut responses = vec![(500, ""); 10];
+    responses[0] = (200, EMPTY);
+    responses[9] = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
+    responses.push((200, EMPTY));
+    let script = Script::new(&responses);
     let begun = tokio::time::Instant::now();
-    assert_eq!(taken(&script, ObjectKind::Pods).await.last().unwrap(), "end");
+    assert_eq!(collect_events(&script, ObjectKind::Pods).await.last().unwrap(), "end");
     // The backoffs grow from 50 ms to 6.4 s, with up to 25% of jitter. One more backoff would add at least 75% of 12.8 s.
     assert!(begun.elapsed().as_secs() < 17, "{:?}", begun.elapsed());
 }
@@ -195,11 +198,11 @@ async fn a_list_after_an_outage_is_not_delayed() {
 #[rstest::rstest]
 #[tokio::test(start_paused = true)]
 async fn lists_replace_a_watch_that_keeps_being_rejected(#[values(403, 500)] code: u16) {
-    let mut answers = vec![(200, EMPTY)];
-    answers.extend([(code, ""); 5]);
-    answers.extend([(200, LATER), (code, ""), (200, LATER)]);
-    let heard = taken(&Script::new(&answers), ObjectKind::Pods).await;
-    assert_eq!(heard.iter().filter(|word| *word == "end").count(), 3, "{heard:?}");
+    let mut responses = vec![(200, EMPTY)];
+    responses.extend([(code, ""); 5]);
+    responses.extend([(200, LATER), (code, ""), (200, LATER)]);
+    let observed = collect_events(&Script::new(&responses), ObjectKind::Pods).await;
+    assert_eq!(observed.iter().filter(|word| *word == "end").count(), 3, "{observed:?}");
 }
 
 const FIRST_PAGE: (u16, &str) = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
@@ -209,10 +212,10 @@ const LIST_EXPIRED: &str = "failed: rejected with code 410: the list expired bef
 #[tokio::test(start_paused = true)]
 async fn a_list_that_expires_between_pages_is_repeated_once_without_pages() {
     let script = Script::new(&[FIRST_PAGE, EXPIRED, (200, LATER), EXPIRED]);
-    let heard = taken(&script, ObjectKind::Pods).await;
-    assert_eq!(heard[..4], ["list", LIST_EXPIRED, "list", "end"]);
+    let observed = collect_events(&script, ObjectKind::Pods).await;
+    assert_eq!(observed[..4], ["list", LIST_EXPIRED, "list", "end"]);
     let watch = "watch=true&allowWatchBookmarks=true&resourceVersion=20";
-    assert_eq!(*script.asked.lock(), ["limit=200", "limit=200&continue=x", "", watch, "limit=200"]);
+    assert_eq!(*script.queries.lock(), ["limit=200", "limit=200&continue=x", "", watch, "limit=200"]);
 }
 
 #[rstest::rstest]
@@ -224,16 +227,16 @@ async fn a_failed_list_without_pages_is_repeated_only_if_it_was_throttled(
     #[case] next: &str,
 ) {
     let script = Script::new(&[FIRST_PAGE, EXPIRED, (code, "")]);
-    taken(&script, ObjectKind::Pods).await;
-    assert_eq!(script.asked.lock()[2..], ["", next]);
+    collect_events(&script, ObjectKind::Pods).await;
+    assert_eq!(script.queries.lock()[2..], ["", next]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_list_restarts_if_it_expires_before_its_first_page() {
     let script = Script::new(&[EXPIRED, EXPIRED, (200, EMPTY)]);
-    let heard = taken(&script, ObjectKind::Pods).await;
-    assert_eq!(heard, ["list", LIST_EXPIRED, "list", LIST_EXPIRED, "list", "end"]);
-    assert_eq!(script.asked.lock()[..3], ["limit=200"; 3]);
+    let observed = collect_events(&script, ObjectKind::Pods).await;
+    assert_eq!(observed, ["list", LIST_EXPIRED, "list", LIST_EXPIRED, "list", "end"]);
+    assert_eq!(script.queries.lock()[..3], ["limit=200"; 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,11 +247,11 @@ async fn a_retry_after_of_years_is_capped_at_minutes() {
     let script = Script::new(&[(429, years), first, (429, years), (200, EMPTY), (503, years)]);
     let begun = tokio::time::Instant::now();
     assert_eq!(
-        taken(&script, ObjectKind::Pods).await.last().unwrap(),
+        collect_events(&script, ObjectKind::Pods).await.last().unwrap(),
         "failed: server unavailable: too many"
     );
     assert!(begun.elapsed() < Duration::from_mins(20), "{:?}", begun.elapsed());
-    assert!(begun.elapsed() > Duration::from_mins(15), "what it asks for counts, up to a bound");
+    assert!(begun.elapsed() > Duration::from_mins(15), "the server's retry delay applies, up to a limit");
 }
 
 #[tokio::test(start_paused = true)]
@@ -259,11 +262,11 @@ async fn a_list_retries_only_the_page_that_was_throttled() {
         (429, "Too many requests, please try again later.\n"),
         (200, EMPTY),
     ]);
-    let heard = taken(&script, ObjectKind::Pods).await;
+    let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = |message: &str| format!("failed: server unavailable: {message}");
     let text = "Too many requests, please try again later.";
-    assert_eq!(heard, ["list".to_owned(), failed("too many"), failed(text), "end".to_owned()]);
-    assert_eq!(script.asked.lock()[1..4], ["limit=200&continue=x"; 3]);
+    assert_eq!(observed, ["list".to_owned(), failed("too many"), failed(text), "end".to_owned()]);
+    assert_eq!(script.queries.lock()[1..4], ["limit=200&continue=x"; 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -278,12 +281,12 @@ async fn a_failed_watch_is_reported_and_resumes_after_a_backoff() {
         (200, &pod("ADDED", "a", 6)),
     ]);
     let begun = tokio::time::Instant::now();
-    let heard = taken(&script, ObjectKind::Pods).await;
-    assert_eq!(heard.iter().filter(|word| word.starts_with("failed")).count(), 5, "{heard:?}");
-    assert_eq!(heard.last().unwrap(), "seen 6");
+    let observed = collect_events(&script, ObjectKind::Pods).await;
+    assert_eq!(observed.iter().filter(|word| word.starts_with("failed")).count(), 5, "{observed:?}");
+    assert_eq!(observed.last().unwrap(), "seen 6");
     assert!(begun.elapsed().as_secs() >= 30, "the server asked for 30 s");
-    let asked = script.asked.lock();
-    assert!(asked[3..7].iter().all(|query| query.ends_with("resourceVersion=5")), "{asked:?}");
+    let queries = script.queries.lock();
+    assert!(queries[3..7].iter().all(|query| query.ends_with("resourceVersion=5")), "{queries:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -293,10 +296,10 @@ async fn an_undecodable_object_is_named_and_skipped() {
     let events = format!("{odd}\n") + &pod("ADDED", "b", 9);
     // The list is requested a second time, to decode each object separately.
     let script = Script::new(&[(200, list), (200, list), (200, &events)]);
-    let mut heard = taken(&script, ObjectKind::Pods).await;
-    let told = heard.remove(1);
-    assert!(told.starts_with("failed: invalid response: invalid type: integer `7`"), "{told}");
-    assert_eq!(heard, ["list", "list", "unreadable n/bad", "seen 3", "end", "unreadable n/odd", "seen 9"]);
+    let mut observed = collect_events(&script, ObjectKind::Pods).await;
+    let failure = observed.remove(1);
+    assert!(failure.starts_with("failed: invalid response: invalid type: integer `7`"), "{failure}");
+    assert_eq!(observed, ["list", "list", "unreadable n/bad", "seen 3", "end", "unreadable n/odd", "seen 9"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -309,12 +312,15 @@ async fn an_undecodable_event_is_requested_again_and_named() {
         (200, &events),
         (200, &odd.replace('8', "10")),
     ]);
-    let mut heard = taken(&script, ObjectKind::Pods).await;
-    let told = heard.remove(3);
-    assert!(told.starts_with("failed: invalid response"), "{told}");
-    assert_eq!(heard, ["list", "end", "seen 6", "unreadable n/odd", "seen 9", "unreadable n/odd"]);
-    let asked = script.asked.lock();
-    assert!(asked[2].ends_with("resourceVersion=6"), "from the last that could be read: {asked:?}");
+    let mut observed = collect_events(&script, ObjectKind::Pods).await;
+    let failure = observed.remove(3);
+    assert!(failure.starts_with("failed: invalid response"), "{failure}");
+    assert_eq!(observed, ["list", "end", "seen 6", "unreadable n/odd", "seen 9", "unreadable n/odd"]);
+    let queries = script.queries.lock();
+    assert!(
+        queries[2].ends_with("resourceVersion=6"),
+        "the watch resumes from the last decodable event: {queries:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,10 +339,10 @@ async fn an_event_may_begin_with_its_object() {
         (200, &format!("{gone}\n")),
         (200, LATER),
     ]);
-    let heard = taken(&script, ObjectKind::Pods).await;
+    let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = "failed: resource version expired: too old";
-    assert_eq!(heard, ["list", "end", "seen 6", "seen 7", "gone 8", failed, "list", "end"]);
-    assert!(script.asked.lock()[2].ends_with("resourceVersion=9"), "the bookmark counts");
+    assert_eq!(observed, ["list", "end", "seen 6", "seen 7", "gone 8", failed, "list", "end"]);
+    assert!(script.queries.lock()[2].ends_with("resourceVersion=9"), "the watch resumes from the bookmark");
 }
 
 #[tokio::test(start_paused = true)]
@@ -354,16 +360,16 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
         let lost = pod("ADDED", "b", 7);
         let script =
             Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + line + "\n" + &lost)), (200, &lost)]);
-        let heard = taken(&script, ObjectKind::Pods).await;
-        assert!(heard[3].starts_with("failed: invalid response: "), "{line}: {heard:?}");
+        let observed = collect_events(&script, ObjectKind::Pods).await;
+        assert!(observed[3].starts_with("failed: invalid response: "), "{line}: {observed:?}");
         // The resumed watch delivers the later events again. It would also repeat the invalid line, if that were an event.
         assert_eq!(
-            heard.iter().filter(|word| !word.starts_with("failed")).collect::<Vec<_>>(),
+            observed.iter().filter(|word| !word.starts_with("failed")).collect::<Vec<_>>(),
             ["list", "end", "seen 6", "seen 7"],
             "{line}"
         );
-        let asked = script.asked.lock();
-        assert!(asked[2].ends_with("resourceVersion=6"), "{line}: {asked:?}");
+        let queries = script.queries.lock();
+        assert!(queries[2].ends_with("resourceVersion=6"), "{line}: {queries:?}");
     }
 }
 
@@ -372,8 +378,8 @@ async fn a_watch_ignores_a_truncated_last_line() {
     for half in [r#"{"type":"ADDED","obj"#, r#"{"object":{"metadata":{"name":"b""#, r#"{"ty"#] {
         let lost = pod("ADDED", "b", 7);
         let script = Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + half)), (200, &lost)]);
-        let heard = taken(&script, ObjectKind::Pods).await;
-        assert_eq!(heard, ["list", "end", "seen 6", "seen 7"], "{half}");
+        let observed = collect_events(&script, ObjectKind::Pods).await;
+        assert_eq!(observed, ["list", "end", "seen 6", "seen 7"], "{half}");
     }
 }
 
@@ -381,9 +387,9 @@ async fn a_watch_ignores_a_truncated_last_line() {
 async fn a_watch_limits_the_length_of_a_line() {
     let endless = "x".repeat((64 << 20) + 1);
     let script = Script::new(&[(200, EMPTY), (200, &endless), (200, &pod("ADDED", "a", 6))]);
-    let heard = taken(&script, ObjectKind::Pods).await;
-    assert!(heard[2].ends_with("a watch event exceeds 64 MiB"), "{heard:?}");
-    assert_eq!(heard.last().unwrap(), "seen 6");
+    let observed = collect_events(&script, ObjectKind::Pods).await;
+    assert!(observed[2].ends_with("a watch event exceeds 64 MiB"), "{observed:?}");
+    assert_eq!(observed.last().unwrap(), "seen 6");
 }
 
 #[tokio::test(start_paused = true)]
@@ -400,23 +406,23 @@ async fn an_error_without_a_code_is_reported_by_its_message() {
         (200, &gone),
         (200, LATER),
     ]);
-    let heard = taken(&script, ObjectKind::Pods).await;
+    let observed = collect_events(&script, ObjectKind::Pods).await;
     assert!(
-        heard.iter().any(|word| word.starts_with("failed") && word.ends_with("etcd is away")),
-        "{heard:?}"
+        observed.iter().any(|word| word.starts_with("failed") && word.ends_with("etcd is away")),
+        "{observed:?}"
     );
-    assert!(heard.iter().any(|word| word == "seen 6"), "{heard:?}");
+    assert!(observed.iter().any(|word| word == "seen 6"), "{observed:?}");
     let expired = "failed: resource version expired: too old";
-    assert_eq!(heard[heard.len() - 3..], [expired, "list", "end"], "{heard:?}");
-    assert_eq!(heard.iter().filter(|word| **word == expired).count(), 1, "{heard:?}");
+    assert_eq!(observed[observed.len() - 3..], [expired, "list", "end"], "{observed:?}");
+    assert_eq!(observed.iter().filter(|word| **word == expired).count(), 1, "{observed:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_response_without_a_version_is_not_an_empty_list() {
     let script = Script::new(&[(200, "{}"), (200, r#"{"kind":"Status","metadata":{}}"#), (200, EMPTY)]);
-    let heard = taken(&script, ObjectKind::Pods).await;
+    let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = "failed: invalid response: the list has no resourceVersion";
-    assert_eq!(heard, ["list", failed, "list", failed, "list", "end"]);
+    assert_eq!(observed, ["list", failed, "list", failed, "list", "end"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -424,7 +430,7 @@ async fn relists_back_off_if_every_version_has_expired() {
     let gone = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
     let script = Script::new(&[(200, EMPTY), gone].repeat(10));
     let begun = tokio::time::Instant::now();
-    taken(&script, ObjectKind::Pods).await;
+    collect_events(&script, ObjectKind::Pods).await;
     assert!(begun.elapsed().as_secs() >= 15, "only {:?} for ten lists", begun.elapsed());
 }
 
@@ -442,9 +448,9 @@ async fn a_restored_server_is_relisted() {
     let script =
         Script::new(&[(200, &slices(90, 80, "10.0.0.1")), (200, ""), (200, &slices(50, 40, "10.0.0.2"))]);
     *script.at.lock() = [50].into();
-    let heard = taken(&script, ObjectKind::Slices).await;
+    let observed = collect_events(&script, ObjectKind::Slices).await;
     assert_eq!(
-        heard,
+        observed,
         [
             "list",
             "seen 80",
@@ -459,9 +465,9 @@ async fn a_restored_server_is_relisted() {
     );
     // An event with an older resource version may be the only sign of a restore.
     let script = Script::new(&[(200, EMPTY), (200, &pod("ADDED", "a", 4)), (200, EMPTY)]);
-    let heard = taken(&script, ObjectKind::Pods).await;
+    let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = "failed: resource version went back from 5 to 4";
-    assert_eq!(heard, ["list", "end", "seen 4", failed, "list", "end"]);
+    assert_eq!(observed, ["list", "end", "seen 4", failed, "list", "end"]);
 }
 
 #[tokio::test(start_paused = true)]

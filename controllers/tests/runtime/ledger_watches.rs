@@ -17,27 +17,27 @@ use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
 /// Status codes and bodies, in order.
-type Answers = VecDeque<(u16, String)>;
+type Responses = VecDeque<(u16, String)>;
 
 /// The responses for each kind, in order. After the last one, lists are empty and watches deliver nothing.
 #[derive(Clone, Default)]
 struct Script {
-    answers: Arc<Mutex<BTreeMap<&'static str, Answers>>>,
+    responses: Arc<Mutex<BTreeMap<&'static str, Responses>>>,
     /// The server's current resource version, one for each request for it. Once these are used up, the version is `u32::MAX`.
     at: Arc<Mutex<VecDeque<u32>>>,
 }
 
 impl Script {
-    fn of(kind: &'static str, answers: impl IntoIterator<Item = (u16, String)>) -> Self {
-        Self::default().and(kind, answers)
+    fn of(kind: &'static str, responses: impl IntoIterator<Item = (u16, String)>) -> Self {
+        Self::default().and(kind, responses)
     }
 
-    fn and(self, kind: &'static str, answers: impl IntoIterator<Item = (u16, String)>) -> Self {
-        self.answers.lock().insert(kind, answers.into_iter().collect());
+    fn and(self, kind: &'static str, responses: impl IntoIterator<Item = (u16, String)>) -> Self {
+        self.responses.lock().insert(kind, responses.into_iter().collect());
         self
     }
 
-    async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+    async fn respond(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
         let kind = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         let query = request.uri().query().unwrap_or_default();
         let respond = |code: u16, body: String| {
@@ -47,7 +47,7 @@ impl Script {
             let at = self.at.lock().pop_front().unwrap_or(u32::MAX);
             return respond(200, list(at, &[]).1);
         }
-        let next = self.answers.lock().get_mut(kind.as_str()).and_then(Answers::pop_front);
+        let next = self.responses.lock().get_mut(kind.as_str()).and_then(Responses::pop_front);
         match next {
             Some((code, body)) => respond(code, body),
             None if query.contains("watch=true") => std::future::pending().await,
@@ -57,7 +57,7 @@ impl Script {
 
     fn client(&self) -> kube::Client {
         let script = self.clone();
-        kube::Client::new(service_fn(move |request| script.clone().answer(request)), "default")
+        kube::Client::new(service_fn(move |request| script.clone().respond(request)), "default")
     }
 }
 
@@ -92,20 +92,20 @@ fn node_port(port: u16, version: u32, of: &str) -> Value {
 }
 
 /// A ledger that watches a scripted API server.
-struct Followed {
+struct WatchedLedger {
     ledger: Ledger,
     registry: Registry,
     complete: CancellationToken,
     end: CancellationToken,
 }
 
-impl Drop for Followed {
+impl Drop for WatchedLedger {
     fn drop(&mut self) {
         self.end.cancel();
     }
 }
 
-impl Followed {
+impl WatchedLedger {
     fn new(script: &Script) -> Self {
         let (mut registry, end) = (Registry::default(), CancellationToken::new());
         let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
@@ -125,7 +125,7 @@ impl Followed {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        panic!("after two minutes: {what} does not hold");
+        panic!("timed out after two minutes waiting for: {what}");
     }
 
     fn series(&self, name: &str, kind: &str) -> Option<u64> {
@@ -152,13 +152,13 @@ async fn a_relist_removes_the_objects_that_it_omits() {
     let script = Script::of("services", [list(9, &[a, b.clone()]), expired(), list(12, &[b])])
         .and("ipaddresses", [list(9, &[address("10.96.0.5", 8, "b")]), expired()])
         .and("nodeports", [list(9, &[node_port(30005, 8, "b")])]);
-    let followed = Followed::new(&script);
-    followed.complete.cancelled().await;
-    followed
+    let watched = WatchedLedger::new(&script);
+    watched.complete.cancelled().await;
+    watched
         .until("only b is left", |cache| cached(cache, "a").is_none() && cached(cache, "b").is_some())
         .await;
-    followed.until("no address", |cache| cache.record(RecordKind::Address, "10.96.0.5").is_none()).await;
-    assert!(followed.ledger.with(|cache| cache.record(RecordKind::Port, "30005").is_some()));
+    watched.until("no address", |cache| cache.record(RecordKind::Address, "10.96.0.5").is_none()).await;
+    assert!(watched.ledger.with(|cache| cache.record(RecordKind::Port, "30005").is_some()));
 }
 
 /// If the resource version has expired when the watch opens, kube's own watcher would request the same version forever.
@@ -172,19 +172,19 @@ async fn a_rejected_watch_version_triggers_a_relist() {
             list(20, &[service("a", 15, "10.96.0.8"), service("b", 16, "None")]),
         ],
     );
-    let followed = Followed::new(&script);
-    followed.until("b is cached", |cache| cached(cache, "b").is_some()).await;
-    assert_eq!(followed.ledger.with(|cache| cached(cache, "a")), Some((15, "10.96.0.8".to_owned())));
+    let watched = WatchedLedger::new(&script);
+    watched.until("b is cached", |cache| cached(cache, "b").is_some()).await;
+    assert_eq!(watched.ledger.with(|cache| cached(cache, "a")), Some((15, "10.96.0.8".to_owned())));
 }
 
 /// After etcd is restored from a backup, resource versions continue from the backup, and all later changes are lost.
 #[tokio::test(start_paused = true)]
 async fn a_restored_server_replaces_the_cache() {
-    let (young, made_since) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
+    let (young, created_later) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
     let script = Script::of(
         "services",
         [
-            list(100, &[service("a", 90, "10.96.0.7"), made_since]),
+            list(100, &[service("a", 90, "10.96.0.7"), created_later]),
             events(&[("MODIFIED", &young)]),
             list(50, &[service("a", 40, "10.96.0.6")]),
             events(&[("MODIFIED", &service("a", 51, "10.96.0.5"))]),
@@ -208,21 +208,21 @@ async fn a_restored_server_replaces_the_cache() {
     );
     // Each of the three watches requests the current version after it closes. After that, the server's version is ahead again.
     *script.at.lock() = [50, 50, 50].into();
-    let followed = Followed::new(&script);
-    followed
+    let watched = WatchedLedger::new(&script);
+    watched
         .until("the watch has resumed", |cache| cached(cache, "a") == Some((51, "10.96.0.5".to_owned())))
         .await;
     for (kind, name) in [(RecordKind::Address, "10.96.0.8"), (RecordKind::Port, "30005")] {
-        followed
-            .until("the entry is that of then", |cache| {
+        watched
+            .until("the record matches the restored state", |cache| {
                 let entry = cache.record(kind, name);
                 entry.is_some_and(|entry| entry.version == 30 && entry.parent == Some(of("c")))
             })
             .await;
     }
-    followed.until("b is removed", |cache| cached(cache, "b").is_none()).await;
-    followed
-        .until("its address neither", |cache| cache.record(RecordKind::Address, "10.96.0.9").is_none())
+    watched.until("b is removed", |cache| cached(cache, "b").is_none()).await;
+    watched
+        .until("its address is removed too", |cache| cache.record(RecordKind::Address, "10.96.0.9").is_none())
         .await;
 }
 
@@ -234,11 +234,11 @@ async fn a_newer_list_of_older_objects_replaces_the_cache() {
         Script::of("services", relisted(service("a", 90, "10.96.0.7"), service("a", 40, "10.96.0.6")))
             .and("ipaddresses", relisted(address("10.96.0.8", 99, "a"), address("10.96.0.8", 30, "c")))
             .and("nodeports", relisted(node_port(30005, 99, "a"), node_port(30005, 30, "c")));
-    let followed = Followed::new(&script);
-    followed
+    let watched = WatchedLedger::new(&script);
+    watched
         .until("the restored Service", |cache| cached(cache, "a") == Some((40, "10.96.0.6".to_owned())))
         .await;
-    followed.until("the restored entries", |cache| cache.records_of(&of("c")).count() == 2).await;
+    watched.until("the restored entries", |cache| cache.records_of(&of("c")).count() == 2).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,14 +256,14 @@ async fn an_undecodable_object_does_not_affect_others() {
             events(&[("MODIFIED", &spoilt), ("ADDED", &service("b", 22, "10.96.0.8"))]),
         ],
     );
-    let followed = Followed::new(&script);
-    followed.complete.cancelled().await;
-    followed.until("b is cached", |cache| cached(cache, "b").is_some()).await;
-    followed.ledger.with(|cache| {
+    let watched = WatchedLedger::new(&script);
+    watched.complete.cancelled().await;
+    watched.until("b is cached", |cache| cached(cache, "b").is_some()).await;
+    watched.ledger.with(|cache| {
         assert_eq!(cached(cache, "a"), Some((7, "10.96.0.7".to_owned())), "its cached version stays");
         assert_eq!(cached(cache, "broken"), None);
     });
-    assert_eq!(followed.series("unreadable_objects", "services"), Some(2));
+    assert_eq!(watched.series("unreadable_objects", "services"), Some(2));
 }
 
 /// If the list decoded without errors, the watch first fails on the event. It then reopens, and skips and counts the object.
@@ -276,10 +276,10 @@ async fn an_undecodable_event_does_not_affect_later_ones() {
         "services",
         [list(20, &[service("a", 7, "10.96.0.7")]), events(&of_watch), events(&of_watch)],
     );
-    let followed = Followed::new(&script);
-    followed.until("b is cached", |cache| cached(cache, "b").is_some()).await;
-    assert_eq!(followed.ledger.with(|cache| cached(cache, "a")), Some((7, "10.96.0.7".to_owned())));
-    assert_eq!(followed.series("unreadable_objects", "services"), Some(1));
+    let watched = WatchedLedger::new(&script);
+    watched.until("b is cached", |cache| cached(cache, "b").is_some()).await;
+    assert_eq!(watched.ledger.with(|cache| cached(cache, "a")), Some((7, "10.96.0.7".to_owned())));
+    assert_eq!(watched.series("unreadable_objects", "services"), Some(1));
 }
 
 /// An intermediate proxy may return an empty response, which must not be mistaken for an empty list.
@@ -294,26 +294,26 @@ async fn a_list_without_a_version_is_ignored() {
             list(20, &[service("a", 7, "10.96.0.7"), service("b", 16, "None")]),
         ],
     );
-    let followed = Followed::new(&script);
-    followed.until("a is cached", |cache| cached(cache, "a").is_some()).await;
-    let lost = || followed.ledger.with(|cache| cached(cache, "a").is_none());
-    while followed.ledger.with(|cache| cached(cache, "b").is_none()) {
-        assert!(!lost(), "a did not go");
+    let watched = WatchedLedger::new(&script);
+    watched.until("a is cached", |cache| cached(cache, "a").is_some()).await;
+    let lost = || watched.ledger.with(|cache| cached(cache, "a").is_none());
+    while watched.ledger.with(|cache| cached(cache, "b").is_none()) {
+        assert!(!lost(), "a must stay cached");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(!lost());
-    assert!(followed.series("watch_errors", "services").is_some_and(|errors| errors >= 2));
+    assert!(watched.series("watch_errors", "services").is_some_and(|errors| errors >= 2));
 }
 
 /// A watch that closes as soon as it opens must not be reopened immediately.
 #[tokio::test(start_paused = true)]
 async fn watches_back_off_if_the_server_closes_each_one() {
     let nothing = || (200, String::new());
-    let answers = [list(9, &[])].into_iter().chain(std::iter::repeat_with(nothing).take(10_000));
-    let script = Script::of("services", answers);
-    let followed = Followed::new(&script);
-    followed.complete.cancelled().await;
+    let responses = [list(9, &[])].into_iter().chain(std::iter::repeat_with(nothing).take(10_000));
+    let script = Script::of("services", responses);
+    let watched = WatchedLedger::new(&script);
+    watched.complete.cancelled().await;
     tokio::time::sleep(Duration::from_mins(1)).await;
-    let left = script.answers.lock()["services"].len();
+    let left = script.responses.lock()["services"].len();
     assert!(left > 9_950, "{} watches in a minute", 10_000 - left);
 }

@@ -40,20 +40,20 @@ impl Write for Lines {
     }
 }
 
-type Answer = UnsyncBoxBody<Bytes, io::Error>;
+type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
 
 /// An API server with one Service that has no slices. It can be made unreachable, or made to reject creates.
 #[derive(Default)]
 struct Server {
-    away: AtomicBool,
-    refuses: AtomicBool,
+    is_unreachable: AtomicBool,
+    denies_writes: AtomicBool,
     /// Whether it rejects all credentials.
     unauthorized: AtomicBool,
-    refuses_events: AtomicBool,
+    denies_events: AtomicBool,
     /// Whether our CRDs are not installed.
-    lacks_ours: AtomicBool,
+    lacks_crds: AtomicBool,
     /// Whether it rejects every request for Leases.
-    refuses_leases: AtomicBool,
+    denies_leases: AtomicBool,
     /// Whether the Lease exists and names this replica.
     has_lease: AtomicBool,
     /// The items of a list of pods.
@@ -70,42 +70,40 @@ const KINDS: usize = 4;
 const SERVICE: &str = r#"{"metadata":{"name":"web","namespace":"n","uid":"u","resourceVersion":"3"},"spec":{"type":"ClusterIP","clusterIP":"10.96.0.9","clusterIPs":["10.96.0.9"],"ipFamilies":["IPv4"],"selector":{"app":"web"},"ports":[{"port":80}]}}"#;
 const CIDR: &str =
     r#"{"metadata":{"name":"range","uid":"c","resourceVersion":"4"},"spec":{"cidrs":["10.96.0.0/24"]}}"#;
-const MADE: &str = r#"{"metadata":{"name":"web-1","uid":"s","resourceVersion":"7"}}"#;
+const CREATED_SLICE: &str = r#"{"metadata":{"name":"web-1","uid":"s","resourceVersion":"7"}}"#;
 const FORBIDDEN: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"endpointslices.discovery.k8s.io is forbidden: User \"u\" cannot create resource \"endpointslices\" in API group \"discovery.k8s.io\" in the namespace \"n\""}"#;
 
 const UNAUTHORIZED: &str =
     r#"{"kind":"Status","status":"Failure","reason":"Unauthorized","code":401,"message":"Unauthorized"}"#;
 const NO_EVENTS: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"events is forbidden: User \"u\" cannot create resource \"events\" in API group \"\" in the namespace \"n\""}"#;
-const OURS: &str = "/apis/service-control-plane.io/";
+const CRD_GROUP_PATH: &str = "/apis/service-control-plane.io/";
 const ABSENT: &str = r#"{"kind":"Status","status":"Failure","reason":"NotFound","code":404,"message":"the server could not find the requested resource"}"#;
 const NO_LEASES: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"leases.coordination.k8s.io \"lock\" is forbidden: User \"u\" cannot get resource \"leases\" in API group \"coordination.k8s.io\" in the namespace \"kube-system\""}"#;
 
 impl Server {
-    fn answer(self: &Arc<Self>, method: &Method, uri: &Uri) -> io::Result<Response<Answer>> {
-        if self.away.load(Ordering::Relaxed) {
+    fn respond(self: &Arc<Self>, method: &Method, uri: &Uri) -> io::Result<Response<ResponseBody>> {
+        if self.is_unreachable.load(Ordering::Relaxed) {
             return Err(io::Error::other("Connection refused"));
         }
         if let Some((_, code)) = self.failing.lock().iter().find(|(part, _)| uri.to_string().contains(part)) {
-            return Ok(Response::builder().status(*code).body(Answer::default()).unwrap());
+            return Ok(Response::builder().status(*code).body(ResponseBody::default()).unwrap());
         }
         let query = uri.query().unwrap_or_default();
         let (code, body) = match *method {
-            _ if self.lacks_ours.load(Ordering::Relaxed) && uri.path().contains(OURS) => {
+            _ if self.lacks_crds.load(Ordering::Relaxed) && uri.path().contains(CRD_GROUP_PATH) => {
                 (404, ABSENT.to_owned())
             }
             _ if self.unauthorized.load(Ordering::Relaxed) => (401, UNAUTHORIZED.to_owned()),
-            Method::POST
-                if uri.path().ends_with("/events") && self.refuses_events.load(Ordering::Relaxed) =>
-            {
+            Method::POST if uri.path().ends_with("/events") && self.denies_events.load(Ordering::Relaxed) => {
                 (403, NO_EVENTS.to_owned())
             }
             Method::POST if uri.path().ends_with("/events") => {
                 self.events.fetch_add(1, Ordering::Relaxed);
-                (201, MADE.to_owned())
+                (201, CREATED_SLICE.to_owned())
             }
-            Method::POST if self.refuses.load(Ordering::Relaxed) => (403, FORBIDDEN.to_owned()),
-            Method::POST | Method::PUT => (201, MADE.to_owned()),
-            _ if uri.path().contains("/leases") && self.refuses_leases.load(Ordering::Relaxed) => {
+            Method::POST if self.denies_writes.load(Ordering::Relaxed) => (403, FORBIDDEN.to_owned()),
+            Method::POST | Method::PUT => (201, CREATED_SLICE.to_owned()),
+            _ if uri.path().contains("/leases") && self.denies_leases.load(Ordering::Relaxed) => {
                 (403, NO_LEASES.to_owned())
             }
             _ if uri.path().contains("/leases/") && self.has_lease.load(Ordering::Relaxed) => {
@@ -121,7 +119,7 @@ impl Server {
                     server.cut.notified().await;
                     Err::<Frame<Bytes>, _>(io::Error::other("reset"))
                 });
-                return Ok(Response::new(Answer::new(StreamBody::new(cut))));
+                return Ok(Response::new(ResponseBody::new(StreamBody::new(cut))));
             }
             _ => {
                 let items = match uri.path().rsplit('/').next() {
@@ -135,7 +133,7 @@ impl Server {
         };
         Ok(Response::builder()
             .status(code)
-            .body(Answer::new(Full::from(body).map_err(|never| match never {})))
+            .body(ResponseBody::new(Full::from(body).map_err(|never| match never {})))
             .unwrap())
     }
 }
@@ -167,11 +165,11 @@ impl Running {
             .with_env_filter("info,kube_runtime=warn")
             .finish();
         let log = crate::capture_log(log);
-        let asked = Arc::clone(&server);
+        let shared = Arc::clone(&server);
         let service = service_fn(move |request: Request<Body>| {
-            let server = Arc::clone(&asked);
+            let server = Arc::clone(&shared);
             let (method, uri) = (request.method().clone(), request.uri().clone());
-            async move { server.answer(&method, &uri) }
+            async move { server.respond(&method, &uri) }
         });
         let (of_ledger, more): (Vec<Controller>, Vec<Controller>) =
             more.iter().partition(|controller| Controller::OF_THE_LEDGER.contains(controller));
@@ -180,7 +178,7 @@ impl Running {
         let renewed = Arc::clone(&settings.renewed);
         let client = kube::Client::new(service, "default");
         if !of_ledger.is_empty() {
-            let ledger = ledger_beside(&settings, &of_ledger);
+            let ledger = ledger_settings(&settings, &of_ledger);
             tokio::spawn(allocation::start(client.clone(), ledger, shutdown.clone()));
         }
         let ended = tokio::spawn(start(client, settings, shutdown.clone()));
@@ -205,7 +203,7 @@ impl Drop for Running {
 async fn an_outage_is_logged_at_its_start_and_its_end() {
     let run = Running::start(Server::default(), None);
     assert!(run.lines_of(5).await.iter().any(|line| line.contains("wrote slice")));
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     let lines = run.lines_of(200).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
@@ -214,9 +212,9 @@ async fn an_outage_is_logged_at_its_start_and_its_end() {
         assert!(lines[0].contains(part), "{part} is not in {lines:?}");
     }
     let lines = run.lines_of(200).await;
-    assert_eq!(lines.len(), 1, "it is told again after five minutes: {lines:#?}");
+    assert_eq!(lines.len(), 1, "the failure is logged again after five minutes: {lines:#?}");
     assert!(lines[0].contains("WARN") && lines[0].contains("lasted=") && lines[0].contains("tries="));
-    run.server.away.store(false, Ordering::Relaxed);
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     let lines = run.lines_of(120).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("INFO the API server can be reached again lasted="), "{lines:?}");
@@ -232,7 +230,7 @@ async fn a_list_that_keeps_failing_is_a_warning(
     assert!(lines.iter().any(|line| line.contains("WARN") && line.contains("watch=\"pods\"")), "{lines:#?}");
 }
 
-fn ledger_beside(others: &Settings, controllers: &[Controller]) -> allocation::Settings {
+fn ledger_settings(others: &Settings, controllers: &[Controller]) -> allocation::Settings {
     allocation::Settings {
         controllers: controllers.iter().copied().collect(),
         node_ports: "30000-32767".parse().unwrap(),
@@ -255,12 +253,12 @@ fn ledger_beside(others: &Settings, controllers: &[Controller]) -> allocation::S
 async fn an_outage_is_logged_once_for_all_controllers() {
     let run = Running::start_with(Server::default(), None, &[Controller::Addresses, Controller::NodePorts]);
     run.lines_of(5).await;
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     let lines = run.lines_of(200).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("WARN the API server cannot be reached"), "{lines:?}");
-    run.server.away.store(false, Ordering::Relaxed);
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     let lines = run.lines_of(120).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("INFO the API server can be reached again"), "{lines:?}");
@@ -269,20 +267,20 @@ async fn an_outage_is_logged_once_for_all_controllers() {
 #[tokio::test(start_paused = true)]
 async fn a_missing_kind_is_logged_once_and_again_when_it_is_installed() {
     let of_ledger = [Controller::Addresses, Controller::NodePorts];
-    let run = Running::start_with(Server { lacks_ours: true.into(), ..Server::default() }, None, &of_ledger);
+    let run = Running::start_with(Server { lacks_crds: true.into(), ..Server::default() }, None, &of_ledger);
     let lines = run.lines_of(200).await;
     assert!(lines.iter().any(|line| line.contains("wrote slice")), "the others work: {lines:#?}");
-    let told = |lines: &[String], level: &str, words: &str| {
+    let count_lines = |lines: &[String], level: &str, needle: &str| {
         let of_kind = |kind: &&str| {
             let watch = format!("watch=\"{kind}\"");
-            lines.iter().filter(|line| [level, words, &watch].iter().all(|part| line.contains(part))).count()
+            lines.iter().filter(|line| [level, needle, &watch].iter().all(|part| line.contains(part))).count()
         };
         ["nodeports", "nodeportranges", "servicepools"].iter().map(of_kind).collect::<Vec<_>>()
     };
-    assert_eq!(told(&lines, "WARN", "kubectl apply -k manifests/crds"), [1; 3], "{lines:#?}");
-    run.server.lacks_ours.store(false, Ordering::Relaxed);
+    assert_eq!(count_lines(&lines, "WARN", "kubectl apply -k manifests/crds"), [1; 3], "{lines:#?}");
+    run.server.lacks_crds.store(false, Ordering::Relaxed);
     let lines = run.lines_of(200).await;
-    assert_eq!(told(&lines, "INFO", "the API server now serves"), [1; 3], "{lines:#?}");
+    assert_eq!(count_lines(&lines, "INFO", "the API server now serves"), [1; 3], "{lines:#?}");
     assert_eq!(lines.len(), 3, "{lines:#?}");
 }
 
@@ -292,16 +290,16 @@ async fn the_first_response_after_an_outage_ends_the_backoff_of_all_watches() {
     run.lines_of(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
     let all = watches();
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     run.lines_of(400).await;
-    run.server.away.store(false, Ordering::Relaxed);
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     // An unreachable server is probed every two seconds.
     run.lines_of(3).await;
     assert_eq!(
         (all, watches() - all),
         (KINDS, KINDS),
-        "each has begun again, though it had to wait for up to a minute"
+        "every watch has restarted, despite a backoff of up to a minute"
     );
 }
 
@@ -319,7 +317,7 @@ async fn new_credentials_end_the_wait_of_all_watches() {
     run.server.unauthorized.store(false, Ordering::Relaxed);
     run.renewed.notify_one();
     run.lines_of(1).await;
-    assert_eq!(watches() - all, KINDS, "each has begun again");
+    assert_eq!(watches() - all, KINDS, "every watch has restarted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -328,26 +326,26 @@ async fn the_backoff_of_a_watch_is_reset_after_an_outage() {
     run.lines_of(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
     let all = watches();
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     run.lines_of(400).await;
-    run.server.away.store(false, Ordering::Relaxed);
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     while watches() < all + KINDS {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // Within a second of its recovery, the server is briefly unreachable again.
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     run.lines_of(1).await;
-    run.server.away.store(false, Ordering::Relaxed);
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     run.lines_of(3).await;
-    assert_eq!(watches(), all + 2 * KINDS, "they would have waited for up to a minute");
+    assert_eq!(watches(), all + 2 * KINDS, "the watches restart without their backoff of up to a minute");
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_writes_of_events_are_logged_once() {
-    let refuses = Server { refuses: true.into(), refuses_events: true.into(), ..Server::default() };
-    let run = Running::start(refuses, None);
+    let server = Server { denies_writes: true.into(), denies_events: true.into(), ..Server::default() };
+    let run = Running::start(server, None);
     let lines = run.lines_of(100).await;
     let of_events: Vec<&String> = lines.iter().filter(|line| line.contains("object=\"events\"")).collect();
     assert_eq!(of_events.len(), 1, "{lines:#?}");
@@ -367,7 +365,7 @@ async fn a_successful_reconnect_is_not_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_write_is_logged_in_one_line() {
-    let run = Running::start(Server { refuses: true.into(), ..Server::default() }, None);
+    let run = Running::start(Server { denies_writes: true.into(), ..Server::default() }, None);
     let lines = run.lines_of(100).await;
     let is_of_start = |line: &str| line.contains("caches") || line.contains("started to publish pods");
     let lines: Vec<_> = lines.iter().filter(|line| line.contains("slice") && !is_of_start(line)).collect();
@@ -381,8 +379,8 @@ async fn a_rejected_write_is_logged_in_one_line() {
     ] {
         assert!(lines[0].contains(part), "{part} is not in {lines:?}");
     }
-    assert_eq!(run.server.events.load(Ordering::Relaxed), 1, "the Service is told once");
-    run.server.refuses.store(false, Ordering::Relaxed);
+    assert_eq!(run.server.events.load(Ordering::Relaxed), 1, "the Service gets one Event");
+    run.server.denies_writes.store(false, Ordering::Relaxed);
     let lines = run.lines_of(100).await;
     assert!(lines[0].contains("wrote slice") && lines[0].contains("slices=\"web-1\""), "{lines:#?}");
     assert!(lines[1].contains("the RBAC permission was granted"), "{lines:#?}");
@@ -402,12 +400,12 @@ fn candidate() -> Candidate {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_to_acquire_the_lease_is_logged_once() {
-    let run = Running::start(Server { refuses_leases: true.into(), ..Server::default() }, Some(candidate()));
+    let run = Running::start(Server { denies_leases: true.into(), ..Server::default() }, Some(candidate()));
     let lines = run.lines_of(100).await;
     assert_eq!(lines.len(), 2, "{lines:#?}");
     assert!(lines[0].contains("caches are filled"), "{lines:?}");
     assert!(lines[1].contains("lease=\"lock\" verb=\"take\"") && lines[1].contains("again=2s"), "{lines:?}");
-    run.server.refuses_leases.store(false, Ordering::Relaxed);
+    run.server.denies_leases.store(false, Ordering::Relaxed);
     let lines = run.lines_of(3).await;
     assert!(
         lines[0].contains("the RBAC permission was granted") && lines[1].contains("leading"),
@@ -417,11 +415,11 @@ async fn a_failure_to_acquire_the_lease_is_logged_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_unfilled_caches_does_not_take_the_lease() {
-    let run = Running::start(Server { away: true.into(), ..Server::default() }, Some(candidate()));
+    let run = Running::start(Server { is_unreachable: true.into(), ..Server::default() }, Some(candidate()));
     let lines = run.lines_of(100).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
-    assert!(lines[0].contains("watch=\"services\""), "the lease is not asked for: {lines:?}");
-    run.server.away.store(false, Ordering::Relaxed);
+    assert!(lines[0].contains("watch=\"services\""), "the Lease is not requested: {lines:?}");
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     let lines = run.lines_of(100).await;
     let parts =
         ["can be reached again", "caches are filled", "leading", "started to publish pods", "wrote slice"];
@@ -434,7 +432,7 @@ async fn a_replica_with_unfilled_caches_does_not_take_the_lease() {
 async fn a_leader_without_a_server_logs_why_it_exits() {
     let mut run = Running::start(Server::default(), Some(candidate()));
     run.lines_of(5).await;
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     let lines = run.lines_of(30).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
@@ -447,14 +445,14 @@ async fn a_leader_without_a_server_logs_why_it_exits() {
 async fn a_long_outage_is_logged_periodically_and_its_end_immediately() {
     let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     let lines = run.lines_of(3600).await;
     assert!(lines[0].contains("the API server cannot be reached"), "{lines:?}");
     assert!(lines[1..].iter().all(|line| line.contains("lasted=")), "{lines:?}");
-    assert!((8..=13).contains(&lines.len()), "one each five minutes: {lines:?}");
+    assert!((8..=13).contains(&lines.len()), "one line every five minutes: {lines:?}");
     let watches = run.server.watches.load(Ordering::Relaxed);
-    run.server.away.store(false, Ordering::Relaxed);
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     let lines = run.lines_of(5).await;
     let [line] = &lines[..] else { panic!("{lines:?}") };
     // The first failure follows the disconnect after a random backoff of about 50 ms.
@@ -464,8 +462,8 @@ async fn a_long_outage_is_logged_periodically_and_its_end_immediately() {
     assert_eq!(again, KINDS, "all watches are open again");
 }
 
-fn count(lines: &[String], words: &str) -> usize {
-    lines.iter().filter(|line| line.contains(words)).count()
+fn count(lines: &[String], needle: &str) -> usize {
+    lines.iter().filter(|line| line.contains(needle)).count()
 }
 
 #[tokio::test(start_paused = true)]
@@ -484,11 +482,11 @@ async fn an_upgrade_starts_the_cidr_controller_once_both_kinds_are_served() {
 
 #[tokio::test(start_paused = true)]
 async fn a_standby_with_a_stale_cache_takes_only_a_lease_that_stays_free() {
-    let run = Running::start(Server { refuses_leases: true.into(), ..Server::default() }, Some(candidate()));
+    let run = Running::start(Server { denies_leases: true.into(), ..Server::default() }, Some(candidate()));
     run.lines_of(5).await;
     run.server.failing.lock().push(("/pods", 500));
     run.server.cut.notify_waiters();
-    run.server.refuses_leases.store(false, Ordering::Relaxed);
+    run.server.denies_leases.store(false, Ordering::Relaxed);
     assert_eq!(count(&run.lines_of(4).await, "leading"), 0, "another replica gets two attempts");
     assert_eq!(count(&run.lines_of(4).await, "leading"), 1);
 }
@@ -519,11 +517,11 @@ async fn a_failing_list_blocks_only_the_controllers_that_read_its_kind() {
 async fn a_403_from_a_starting_server_is_not_logged_as_an_rbac_error() {
     let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
-    run.server.away.store(true, Ordering::Relaxed);
+    run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
     run.lines_of(20).await;
     run.server.failing.lock().push(("/pods", 403));
-    run.server.away.store(false, Ordering::Relaxed);
+    run.server.is_unreachable.store(false, Ordering::Relaxed);
     assert_eq!(count(&run.lines_of(5).await, "code 403"), 0);
     assert_eq!(count(&run.lines_of(30).await, "code 403"), 1);
 }
@@ -540,7 +538,8 @@ async fn a_service_gets_one_event_when_the_server_keeps_failing_its_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn an_event_is_retried() {
-    let server = Server { refuses: true.into(), failing: vec![("/events", 503)].into(), ..Server::default() };
+    let server =
+        Server { denies_writes: true.into(), failing: vec![("/events", 503)].into(), ..Server::default() };
     let run = Running::start(server, None);
     run.lines_of(20).await;
     assert_eq!(run.server.events.load(Ordering::Relaxed), 0);

@@ -200,7 +200,7 @@ async fn every_series_is_listed() {
     }
     let longest = "workqueue_longest_running_processor_seconds{name=\"endpoint_slice_mirroring\"} ";
     let longest = text.lines().find_map(|line| line.strip_prefix(longest)).unwrap();
-    assert!(longest.parse::<f64>().unwrap() > 0.0, "a look is under way");
+    assert!(longest.parse::<f64>().unwrap() > 0.0, "a reconcile is in progress");
 
     let expected: Vec<(String, (String, String))> = SERIES
         .lines()

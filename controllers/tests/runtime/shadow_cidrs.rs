@@ -29,7 +29,7 @@ struct Server {
 }
 
 impl Server {
-    async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+    async fn respond(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
         let (parts, body) = request.into_parts();
         let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
         let respond = |code: u16, body: &Value| {
@@ -58,7 +58,7 @@ impl Server {
     /// Runs the controller for a minute, and returns the writes that it attempted, by method and path.
     async fn withheld(&self) -> BTreeMap<(String, String), Value> {
         let (server, shutdown) = (self.clone(), CancellationToken::new());
-        let client = kube::Client::new(service_fn(move |request| server.clone().answer(request)), "default");
+        let client = kube::Client::new(service_fn(move |request| server.clone().respond(request)), "default");
         let settings = Settings { controllers: [Controller::Cidrs].into(), ..Settings::default() };
         let running = tokio::spawn(start(client, settings, shutdown.clone()));
         tokio::time::sleep(Duration::from_mins(1)).await;
@@ -133,13 +133,13 @@ fn cases() -> BTreeMap<String, Value> {
 /// The only difference is that a ServiceCIDR whose deletion is blocked names the owners of the addresses that block it.
 #[tokio::test(start_paused = true)]
 async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
-    let (mut looked, mut failures) = (0, Vec::new());
+    let (mut checked, mut failures) = (0, Vec::new());
     let mut rows: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let cases = cases();
     assert_eq!(cases.len(), 10);
     for (case, recorded) in &cases {
         for (i, server) in states(recorded).iter().enumerate() {
-            looked += 1;
+            checked += 1;
             for ((method, path), body) in server.withheld().await {
                 let of = path.strip_suffix("/status").unwrap_or(&path).rsplit('/').next().unwrap();
                 let live =
@@ -153,7 +153,7 @@ async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(looked >= 20, "{looked} states");
+    assert!(checked >= 20, "{checked} states");
     let held = &rows["C24: Deleted ServiceCIDR is still in use"];
     assert_eq!(rows.len(), 1);
     assert_eq!(*held, ["cidr-blocked-then-covered", "cidr-delete-in-use", "cidr-restart"]);

@@ -12,9 +12,12 @@ use service_controllers::differences::Named;
 use shadow::Found;
 
 /// Cases in which upstream leaves an object alone until its next restart. A newly started controller finds it immediately.
-const AT_THE_START: [(&str, &str); 2] = [
-    ("ep-leftover-later", "leftover Endpoints are looked for at the start, as ep-leftover-at-start shows"),
-    ("eps-slice-owner-removed-by-hand", "a slice that its Service does not own is taken for somebody else's"),
+const FOUND_AT_STARTUP: [(&str, &str); 2] = [
+    ("ep-leftover-later", "leftover Endpoints are detected at startup, as ep-leftover-at-start shows"),
+    (
+        "eps-slice-owner-removed-by-hand",
+        "a slice that its Service does not own is treated as another controller's",
+    ),
 ];
 
 /// Returns the recorded cases with their names, except the ServiceCIDR cases.
@@ -51,7 +54,7 @@ async fn only_known_differences_from_upstream_are_found() {
         for Found { step, write, named } in found {
             match named {
                 Named::Known(row) => *rows.entry(row).or_default() += 1,
-                _ if AT_THE_START.iter().any(|(case, _)| *case == name) => {}
+                _ if FOUND_AT_STARTUP.iter().any(|(case, _)| *case == name) => {}
                 _ => failures.push(format!("{name}, step {step}: {write:.2000}")),
             }
         }

@@ -49,7 +49,7 @@ pub(crate) struct Replay {
     arguments: Value,
     pub(crate) bound: Bindings,
     /// How many names and UIDs were generated.
-    pub(crate) made: u32,
+    pub(crate) generated: u32,
 }
 
 impl Replay {
@@ -60,7 +60,13 @@ impl Replay {
         let mut store = Store::default();
         store.cidrs =
             case["server"]["serviceCidrs"].as_array().unwrap().iter().map(ToString::to_string).collect();
-        Self { store, enabled, arguments: case["controllerArgs"].clone(), bound: Bindings::new(), made: 0 }
+        Self {
+            store,
+            enabled,
+            arguments: case["controllerArgs"].clone(),
+            bound: Bindings::new(),
+            generated: 0,
+        }
     }
 
     /// The writes that controllers in shadow mode would report if they started now.
@@ -119,11 +125,11 @@ impl Replay {
         let path = fill(&step["path"], &self.bound);
         let body = fill(&step["body"], &self.bound);
         let (plural, namespace, name, sub, query) = split(path.as_str().unwrap());
-        let (code, answer) = match step["method"].as_str().unwrap() {
+        let (code, response) = match step["method"].as_str().unwrap() {
             "POST" if sub == "binding" => {
                 let patch = json!({"spec": {"nodeName": body["target"]["name"]}});
-                let (_, answer) = self.store.patch(&plural, &namespace, &name, "", &patch);
-                (201, answer)
+                let (_, response) = self.store.patch(&plural, &namespace, &name, "", &patch);
+                (201, response)
             }
             "POST" => self.store.create(&plural, &namespace, &body),
             "PUT" => self.store.update(&plural, &namespace, &name, body),
@@ -139,7 +145,7 @@ impl Replay {
         }
         for (name, field) in step["bind"].as_object().into_iter().flatten() {
             let pointer = format!("/{}", field.as_str().unwrap().replace('.', "/"));
-            self.bound.insert(name.clone(), answer.pointer(&pointer).cloned().unwrap_or_default());
+            self.bound.insert(name.clone(), response.pointer(&pointer).cloned().unwrap_or_default());
         }
         Ok(())
     }

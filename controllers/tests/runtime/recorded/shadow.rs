@@ -31,7 +31,7 @@ pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<Found>), String>
         }
         if step["settle"] != true {
             replay.step(step).map_err(|why| format!("step {i}: {why}"))?;
-            sign(&mut replay, step);
+            record_field_manager(&mut replay, step);
             continue;
         }
         let mut lists = step["expectObjects"].as_array().cloned().unwrap_or_default();
@@ -66,7 +66,7 @@ fn covers(replay: &Replay, lists: &[Value]) -> bool {
 }
 
 /// The server records the field manager that edits `Endpoints`.
-fn sign(replay: &mut Replay, step: &Value) {
+fn record_field_manager(replay: &mut Replay, step: &Value) {
     let (plural, namespace, name, ..) = split(step["path"].as_str().unwrap());
     let edits = plural == "endpoints" && step["method"] != "GET" && !step["body"]["subsets"].is_null();
     if let Some(mut object) = replay.store.get(&plural, &namespace, &name).cloned().filter(|_| edits) {
@@ -84,11 +84,11 @@ fn sign(replay: &mut Replay, step: &Value) {
 /// Replaces the stored objects with the recorded ones.
 fn as_recorded(replay: &mut Replay, list: &Value) {
     let (plural, namespace, ..) = split(list["path"].as_str().unwrap());
-    let mut made = BTreeMap::new();
+    let mut generated = BTreeMap::new();
     for item in list["items"].as_array().unwrap() {
         let mut item = item.clone();
         identify(&mut item, &replay.store);
-        let mut object = instance(&item, &mut replay.bound, &mut replay.made);
+        let mut object = instance(&item, &mut replay.bound, &mut replay.generated);
         let name = object["metadata"]["name"].as_str().unwrap().to_owned();
         let known = replay.store.get(&plural, &namespace, &name);
         for field in ["uid", "creationTimestamp", "managedFields"] {
@@ -96,9 +96,9 @@ fn as_recorded(replay: &mut Replay, list: &Value) {
                 object["metadata"][field] = known["metadata"][field].clone();
             }
         }
-        made.insert(name, object);
+        generated.insert(name, object);
     }
-    replay.store.set_all(&plural, &namespace, made);
+    replay.store.set_all(&plural, &namespace, generated);
 }
 
 /// Replaces each placeholder for a UID in the recording with the referenced object's UID.
@@ -132,7 +132,7 @@ fn uid_of(store: &Store, kind: &str, name: &str) -> Option<Value> {
 }
 
 /// Builds a concrete object from a recorded one, by filling in its placeholders.
-fn instance(expected: &Value, bound: &mut Bindings, made: &mut u32) -> Value {
+fn instance(expected: &Value, bound: &mut Bindings, generated: &mut u32) -> Value {
     match expected {
         Value::String(text) if text.starts_with('$') && !text.starts_with("${") => {
             let (what, key) =
@@ -140,12 +140,12 @@ fn instance(expected: &Value, bound: &mut Bindings, made: &mut u32) -> Value {
             if let Some(value) = key.and_then(|key| bound.get(key)) {
                 return value.clone();
             }
-            *made += 1;
+            *generated += 1;
             let value = match what.strip_prefix("$name:") {
-                Some(prefix) => json!(format!("{prefix}r{made:04x}")),
-                None if what == "$uid" => json!(format!("{made:08x}-0000-4000-8000-0000000000fe")),
+                Some(prefix) => json!(format!("{prefix}r{generated:04x}")),
+                None if what == "$uid" => json!(format!("{generated:08x}-0000-4000-8000-0000000000fe")),
                 None if what == "$time" => json!("2030-01-01T00:00:00Z"),
-                None => json!(made.to_string()),
+                None => json!(generated.to_string()),
             };
             if let Some(key) = key {
                 bound.insert(key.to_owned(), value.clone());
@@ -153,9 +153,9 @@ fn instance(expected: &Value, bound: &mut Bindings, made: &mut u32) -> Value {
             value
         }
         Value::String(text) => fill_text(text, bound),
-        Value::Array(list) => list.iter().map(|value| instance(value, bound, made)).collect(),
+        Value::Array(list) => list.iter().map(|value| instance(value, bound, generated)).collect(),
         Value::Object(map) => {
-            map.iter().map(|(key, value)| (key.clone(), instance(value, bound, made))).collect()
+            map.iter().map(|(key, value)| (key.clone(), instance(value, bound, generated))).collect()
         }
         other => other.clone(),
     }

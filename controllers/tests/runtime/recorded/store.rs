@@ -110,8 +110,8 @@ impl Store {
         mut new: Value,
     ) -> (u16, Value) {
         let Some(old) = self.get(plural, namespace, name).cloned() else { return (404, Value::Null) };
-        let asked = new["metadata"]["resourceVersion"].as_str().map(str::to_owned);
-        if asked.is_some_and(|v| v != old["metadata"]["resourceVersion"]) {
+        let requested = new["metadata"]["resourceVersion"].as_str().map(str::to_owned);
+        if requested.is_some_and(|v| v != old["metadata"]["resourceVersion"]) {
             return (409, Value::Null);
         }
         for key in [
