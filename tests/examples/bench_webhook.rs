@@ -12,7 +12,7 @@ use std::{
 use serde_json::{Value, json};
 use service_tests::{
     measure::{
-        load::{creations, fire_all, percentile},
+        load::{creations, percentile, send_all},
         usage,
     },
     servers::{
@@ -31,7 +31,7 @@ const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
 const NAMESPACE: &str = "default";
 const CONNECTIONS: usize = 16;
 const RATE: u32 = 500;
-const QUESTIONS: u32 = 5_000;
+const REQUESTS: u32 = 5_000;
 
 /// A pool of a /20 and a thousand node ports, which selects the Services of all admission requests.
 fn pool() -> Value {
@@ -40,7 +40,7 @@ fn pool() -> Value {
             "coolDownSeconds": 60, "serviceSelector": {"matchLabels": {"tier": "gold"}}}})
 }
 
-fn question(uid: u32) -> Value {
+fn admission_review(uid: u32) -> Value {
     let object = json!({"apiVersion": "v1", "kind": "Service",
         "metadata": {"name": format!("s{uid}"), "namespace": NAMESPACE, "labels": {"tier": "gold"}},
         "spec": {"type": "LoadBalancer", "ports": [
@@ -61,41 +61,43 @@ async fn start(binary: &str, lab: &Lab, dir: &Path) -> Outcome<(Process, String)
         .arg(&kubeconfig);
     let process = start_controllers(command, &dir.join("log")).await?;
     let output = process.output();
-    let port =
-        output.split_once("the webhook is listening address=127.0.0.1:").ok_or("it does not say its port")?.1;
+    let port = output
+        .split_once("the webhook is listening address=127.0.0.1:")
+        .ok_or("the webhook did not log its port")?
+        .1;
     let port: String = port.chars().take_while(char::is_ascii_digit).collect();
     Ok((process, format!("https://127.0.0.1:{port}")))
 }
 
 async fn measure(binary: &str, services: usize) -> Outcome<()> {
     let lab = Lab::start(binary, &["10.96.0.0/12"], "30000-32767").await?;
-    fire_all(&lab.server.target, creations(NAMESPACE, "f", 0..services), 8).await?;
+    send_all(&lab.server.target, creations(NAMESPACE, "f", 0..services), 8).await?;
     lab.client.call("POST", &format!("{OWN}/servicepools"), &pool()).await?;
     let dir = tempfile::tempdir()?;
     let (process, url) = start(binary, &lab, dir.path()).await?;
-    let target = Target::new(&url, tls::trusting_anyone()?, None)?;
+    let target = Target::new(&url, tls::trusting_any_server()?, None)?;
     let clients: Vec<Arc<Client>> = (0..CONNECTIONS).map(|_| Arc::new(Client::new(target.clone()))).collect();
     for client in &clients {
-        client.call("POST", "/mutate", &question(u32::MAX)).await?;
+        client.call("POST", "/mutate", &admission_review(u32::MAX)).await?;
     }
     let pid = process.id().unwrap_or_default();
     let before = usage::cpu(pid)?;
     let begun = tokio::time::Instant::now();
-    let mut asked = JoinSet::new();
-    for i in 0..QUESTIONS {
+    let mut tasks = JoinSet::new();
+    for i in 0..REQUESTS {
         let due = begun + Duration::from_secs(1) * i / RATE;
         sleep_until(due).await;
         let client = Arc::clone(&clients[i as usize % CONNECTIONS]);
-        asked.spawn(async move {
+        tasks.spawn(async move {
             let begun = Instant::now();
-            let (code, answer) = client.call("POST", "/mutate", &question(i)).await?;
-            let steered = code == 200 && answer["response"]["patch"].is_string();
+            let (code, response) = client.call("POST", "/mutate", &admission_review(i)).await?;
+            let steered = code == 200 && response["response"]["patch"].is_string();
             Ok::<_, service_tests::servers::http::HttpError>((begun.elapsed(), steered))
         });
     }
     let mut times = Vec::new();
     let mut steered = 0;
-    while let Some(done) = asked.join_next().await {
+    while let Some(done) = tasks.join_next().await {
         let (time, is_steered) = done??;
         times.push(time);
         steered += u32::from(is_steered);
@@ -104,10 +106,10 @@ async fn measure(binary: &str, services: usize) -> Outcome<()> {
     let cpu = usage::cpu(pid)?.saturating_sub(before);
     let millis = |time: Duration| time.as_secs_f64() * 1e3;
     println!(
-        "| {services} | {steered}/{QUESTIONS} | {:.2} | {:.2} | {:.3} | {:.0} |",
+        "| {services} | {steered}/{REQUESTS} | {:.2} | {:.2} | {:.3} | {:.0} |",
         millis(percentile(&times, 0.5)),
         millis(percentile(&times, 0.99)),
-        millis(cpu) / f64::from(QUESTIONS),
+        millis(cpu) / f64::from(REQUESTS),
         usage::memory(pid)?.resident as f64 / f64::from(1 << 20),
     );
     process.terminate().await?;
@@ -122,7 +124,7 @@ async fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     println!(
-        "## {RATE} questions a second over {CONNECTIONS} connections, two node ports and an address each\n"
+        "## {RATE} admission requests a second over {CONNECTIONS} connections, two node ports and an address each\n"
     );
     println!(
         "| Services | steered | p50, ms | p99, ms | CPU, ms each | memory, MiB |\n| --- | --- | --- | --- | --- | --- |"

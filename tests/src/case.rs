@@ -224,7 +224,7 @@ pub enum CaseError {
         source: std::io::Error,
     },
     /// The file is not a valid case.
-    #[error("{path} is no case: {source}")]
+    #[error("{path} is not a valid case: {source}")]
     Parse {
         /// The file.
         path: PathBuf,

@@ -11,13 +11,13 @@ const POLL: Duration = Duration::from_millis(20);
 ///
 /// # Panics
 /// On a timeout, which fails the calling test.
-pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return found;
         }
-        assert!(start.elapsed() < PATIENCE, "{what} did not come to pass");
+        assert!(start.elapsed() < PATIENCE, "timed out waiting for: {what}");
         sleep(POLL).await;
     }
 }

@@ -179,24 +179,24 @@ fn root(name: &str) -> PathBuf {
 }
 
 /// Returns the dependencies between sibling modules: for each parent module, the siblings that each of its children uses.
-fn arrows(references: &[Reference]) -> BTreeMap<&[String], BTreeMap<&str, BTreeSet<&str>>> {
+fn dependencies(references: &[Reference]) -> BTreeMap<&[String], BTreeMap<&str, BTreeSet<&str>>> {
     let modules: BTreeSet<&[String]> =
         references.iter().flat_map(|Reference { from, .. }| (1..=from.len()).map(|n| &from[..n])).collect();
-    let mut arrows: BTreeMap<&[String], BTreeMap<&str, BTreeSet<&str>>> = BTreeMap::new();
+    let mut dependencies: BTreeMap<&[String], BTreeMap<&str, BTreeSet<&str>>> = BTreeMap::new();
     for Reference { from, to } in references {
         let shared = from.iter().zip(to).take_while(|(from, to)| from == to).count();
         if shared < from.len() && shared < to.len() && modules.contains(&to[..=shared]) {
-            let beside = arrows.entry(&from[..shared]).or_default();
-            beside.entry(&from[shared]).or_default().insert(&to[shared]);
+            let siblings = dependencies.entry(&from[..shared]).or_default();
+            siblings.entry(&from[shared]).or_default().insert(&to[shared]);
         }
     }
-    arrows
+    dependencies
 }
 
 /// Returns the modules that form cycles. It first repeatedly removes the modules that use no remaining module, which leaves the cycles and
 /// the modules that use them.
-fn circles<'a>(arrows: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
-    let mut left = arrows.clone();
+fn cycles<'a>(dependencies: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+    let mut left = dependencies.clone();
     loop {
         let using: BTreeSet<&str> = left.keys().copied().collect();
         for used in left.values_mut() {
@@ -226,8 +226,8 @@ fn the_modules_of_a_crate_have_no_dependency_cycles() {
         let mut references = REFERENCES[name].clone();
         // Modules re-export their deprecated items from `compat`, which is built on them.
         references.retain(|reference| reference.to.first().is_none_or(|module| module != "compat"));
-        for (parent, arrows) in arrows(&references) {
-            for (module, used) in circles(&arrows) {
+        for (parent, dependencies) in dependencies(&references) {
+            for (module, used) in cycles(&dependencies) {
                 let used: Vec<_> = used.into_iter().collect();
                 found.push(format!("{name}: {}::{{{module} -> {}}}", parent.join("::"), used.join(", ")));
             }
@@ -257,7 +257,7 @@ fn decision_logic_is_pure() {
         }
     }
     let found: Vec<String> = found.into_iter().collect();
-    assert!(found.is_empty(), "modules that decide and are not pure:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "decision modules that are not pure:\n{}", found.join("\n"));
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn a_module_with_children_is_the_mod_rs_of_their_folder() {
     for name in CRATES {
         files_beside_folders(&root(name).join("src"), &mut found);
     }
-    assert!(found.is_empty(), "a file stands beside the folder of its name:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "a file has the same name as a sibling folder:\n{}", found.join("\n"));
 }
 
 #[test]
@@ -306,11 +306,11 @@ fn a_dependency_cycle_is_detected() {
         reference("leaf::y::deep", "leaf::x::function"),
         reference("leaf::z", "leaf::Thing"),
     ];
-    let arrows = arrows(&references);
+    let dependencies = dependencies(&references);
     let top = BTreeMap::from([("a", BTreeSet::from(["b"])), ("b", BTreeSet::from(["a"]))]);
-    assert_eq!(circles(&arrows[&[][..]]), top);
+    assert_eq!(cycles(&dependencies[&[][..]]), top);
     let below = BTreeMap::from([("x", BTreeSet::from(["y"])), ("y", BTreeSet::from(["x"]))]);
-    assert_eq!(circles(&arrows[&["leaf".to_owned()][..]]), below);
+    assert_eq!(cycles(&dependencies[&["leaf".to_owned()][..]]), below);
 }
 
 /// Whether a path names one of kube's ways to start a watch. Its event and error types are not among them.

@@ -11,10 +11,10 @@ use std::{
 use service_tests::{
     case::ServerOptions,
     measure::{
-        load::{Gun, Shot, fire_all, fire_paced, percentile},
+        load::{LoadConnection, LoadRequest, percentile, send_all, send_paced},
         readiness::EndpointsSeen,
         usage,
-        workload::{self, CROWDS, Workload},
+        workload::{self, WORKLOADS, Workload},
     },
     servers::{
         http::{Client, Target},
@@ -35,8 +35,8 @@ const STEP: usize = 25;
 const QUIET: Duration = Duration::from_millis(1500);
 
 const HELP: &str = "usage: tools bench_controllers BINARY [--controllers=NAMES] [medium] [medium1ns] [large] [huge] [limit]   (default: all)
-FLIP_SECONDS=60, FLIPS_A_SECOND=50 and IDLE_SECONDS=30 of the environment can be set; SERVER_BINARY is what serves, if not
-BINARY: two heads of the controllers are compared beside the same server.";
+Environment variables: FLIP_SECONDS=60, FLIPS_A_SECOND=50, IDLE_SECONDS=30, and SERVER_BINARY, which runs the API server
+(default: BINARY). Set it to compare two builds of the controllers against the same server.";
 
 /// The running controllers.
 struct Running {
@@ -58,7 +58,7 @@ const ROLL_OUT: usize = 350;
 struct Bench<'a> {
     binary: &'a Path,
     controllers: &'a str,
-    crowd: Workload,
+    workload: Workload,
     server: Server,
 }
 
@@ -83,7 +83,7 @@ impl Running {
         Ok(usage::cpu(self.pid())?)
     }
 
-    fn tell_memory(&self) -> Outcome<()> {
+    fn report_memory(&self) -> Outcome<()> {
         let memory = usage::memory(self.pid())?;
         println!("| memory: peak / afterwards | {:.1} / {:.1} MiB |", mib(memory.peak), mib(memory.resident));
         Ok(())
@@ -133,8 +133,8 @@ impl Bench<'_> {
     }
 
     async fn fill(&self) -> Outcome<f64> {
-        for shots in self.crowd.setup() {
-            fire_all(self.target(), shots, CONNECTIONS).await?;
+        for requests in self.workload.setup() {
+            send_all(self.target(), requests, CONNECTIONS).await?;
         }
         let client = Client::new(self.target().clone());
         let page = client.get("/api/v1/namespaces/crowd-0/pods?limit=1").await?.1;
@@ -143,28 +143,28 @@ impl Bench<'_> {
 
     /// Changes pods' readiness at a fixed rate. Returns the CPU time per change, the sorted delays from each patch to its slice update, and
     /// the number of changes that were never published.
-    async fn flips(
+    async fn change_readiness(
         &self,
         running: &Running,
         seen: &Arc<EndpointsSeen>,
     ) -> Outcome<(f64, Vec<Duration>, usize)> {
         let rate = u32::try_from(setting("FLIPS_A_SECOND", 50))?;
-        let flips = usize::try_from(setting("FLIP_SECONDS", 60) * u64::from(rate))?;
+        let changes = usize::try_from(setting("FLIP_SECONDS", 60) * u64::from(rate))?;
         let before = running.settle().await?;
-        let (first, crowd) = (Instant::now(), self.crowd);
-        let mut firing = JoinSet::new();
+        let (first, workload) = (Instant::now(), self.workload);
+        let mut tasks = JoinSet::new();
         for offset in 0..CONNECTIONS {
-            let (mut gun, seen) = (Gun::connect(self.target()).await?, Arc::clone(seen));
-            firing.spawn(async move {
+            let (mut connection, seen) = (LoadConnection::connect(self.target()).await?, Arc::clone(seen));
+            tasks.spawn(async move {
                 let (mut delays, mut watching) = (Vec::new(), JoinSet::new());
-                for number in (offset..flips).step_by(CONNECTIONS) {
+                for number in (offset..changes).step_by(CONNECTIONS) {
                     let due = first + Duration::from_secs(number as u64) / rate;
                     tokio::time::sleep_until(due.into()).await;
                     // Each pod first becomes unready, and later ready again.
-                    let half = crowd.all_pods().min(flips / 2).max(1);
-                    let (pod, ready) = (number % half * 7919 % crowd.all_pods(), number / half % 2 == 1);
+                    let half = workload.all_pods().min(changes / 2).max(1);
+                    let (pod, ready) = (number % half * 7919 % workload.all_pods(), number / half % 2 == 1);
                     let sent = Instant::now();
-                    gun.fire(&crowd.status(pod, ready)).await?;
+                    connection.send(&workload.status(pod, ready)).await?;
                     let seen = Arc::clone(&seen);
                     watching.spawn(async move {
                         let at = seen.until(pod, ready, Duration::from_secs(30)).await;
@@ -178,39 +178,39 @@ impl Bench<'_> {
             });
         }
         let mut delays = Vec::new();
-        while let Some(done) = firing.join_next().await {
+        while let Some(done) = tasks.join_next().await {
             delays.extend(done??);
         }
         let lost = delays.iter().filter(|delay| delay.is_none()).count();
         let mut delays: Vec<Duration> = delays.into_iter().flatten().collect();
         delays.sort_unstable();
         let cpu = running.settle().await?.saturating_sub(before);
-        Ok((millis(cpu) / flips as f64, delays, lost))
+        Ok((millis(cpu) / changes as f64, delays, lost))
     }
 
     /// Sends status updates that affect no endpoint for 15 s, and returns the CPU time per update.
     async fn irrelevant(&self, running: &Running, per_second: u32) -> Outcome<f64> {
         let before = running.settle().await?;
-        let (crowd, updates) = (self.crowd, usize::try_from(per_second)? * 15);
-        let shots =
-            (0..updates).map(|n| crowd.beside_the_point(n * 7919 % crowd.all_pods(), n + 1)).collect();
-        fire_paced(self.target(), shots, CONNECTIONS, per_second).await?;
+        let (workload, updates) = (self.workload, usize::try_from(per_second)? * 15);
+        let requests =
+            (0..updates).map(|n| workload.irrelevant_status(n * 7919 % workload.all_pods(), n + 1)).collect();
+        send_paced(self.target(), requests, CONNECTIONS, per_second).await?;
         let cpu = running.settle().await?.saturating_sub(before);
         Ok(millis(cpu) / updates as f64)
     }
 
     /// Replaces 2,000 pods in 80 steps of 25, and returns the number of slice writes.
     async fn replace(&self, running: &Running, seen: &EndpointsSeen) -> Outcome<usize> {
-        let crowd = self.crowd;
+        let workload = self.workload;
         running.settle().await?;
         let before = seen.events();
         for step in 0..STEPS {
             let old: Vec<usize> = (step * STEP..(step + 1) * STEP).collect();
-            let new: Vec<usize> = old.iter().map(|pod| pod + crowd.all_pods()).collect();
-            let mut shots: Vec<Shot> = old.iter().map(|pod| crowd.deletion(*pod)).collect();
-            shots.extend(new.iter().map(|pod| crowd.creation(*pod)));
-            fire_all(self.target(), shots, CONNECTIONS).await?;
-            fire_all(self.target(), new.iter().map(|pod| crowd.status(*pod, true)).collect(), CONNECTIONS)
+            let new: Vec<usize> = old.iter().map(|pod| pod + workload.all_pods()).collect();
+            let mut requests: Vec<LoadRequest> = old.iter().map(|pod| workload.deletion(*pod)).collect();
+            requests.extend(new.iter().map(|pod| workload.creation(*pod)));
+            send_all(self.target(), requests, CONNECTIONS).await?;
+            send_all(self.target(), new.iter().map(|pod| workload.status(*pod, true)).collect(), CONNECTIONS)
                 .await?;
             sleep(Duration::from_millis(500)).await;
         }
@@ -219,27 +219,27 @@ impl Bench<'_> {
     }
 
     /// Measures a cold start, when no slices exist yet, and then stops the controllers.
-    async fn tell_cold_start(&self, seen: &EndpointsSeen) -> Outcome<()> {
+    async fn report_cold_start(&self, seen: &EndpointsSeen) -> Outcome<()> {
         let started = Instant::now();
         let cold = self.run("cold").await?;
-        let pods = self.crowd.all_pods();
+        let pods = self.workload.all_pods();
         if !seen.until_ready(pods, PATIENCE).await {
-            return Err(format!("only {} of {pods} endpoints came", seen.ready()).into());
+            return Err(format!("only {} of {pods} endpoints were published", seen.ready()).into());
         }
         let elapsed = started.elapsed();
         let cpu = cold.settle().await?;
         println!(
-            "| cold start, CPU | {:.2} s ({:.2} s until all slices are there) |",
+            "| cold start, CPU | {:.2} s ({:.2} s until all slices exist) |",
             cpu.as_secs_f64(),
             elapsed.as_secs_f64()
         );
-        cold.tell_memory()?;
+        cold.report_memory()?;
         cold.process.terminate().await?;
         Ok(())
     }
 
     /// Measures a restart, when everything is already up to date, and returns the running controllers.
-    async fn tell_restart(&self) -> Outcome<Running> {
+    async fn report_restart(&self) -> Outcome<Running> {
         let before = self.version().await?;
         let running = self.run("warm").await?;
         let cpu = running.settle().await?;
@@ -254,11 +254,11 @@ impl Bench<'_> {
 
     /// Rolls out 350 pods behind a new Service over 8 s. Each gets an IP address and becomes ready a second later. Prints the number of
     /// slice writes, and how long "ready" and then "not ready" took to reach a slice.
-    async fn tell_roll_out(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
+    async fn report_roll_out(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
         running.settle().await?;
-        fire_all(self.target(), vec![workload::roll_out_service()], 1).await?;
+        send_all(self.target(), vec![workload::roll_out_service()], 1).await?;
         let pods: Vec<usize> = (0..ROLL_OUT).map(workload::roll_out_pod).collect();
-        fire_all(
+        send_all(
             self.target(),
             pods.iter().map(|pod| workload::roll_out_creation(*pod)).collect(),
             CONNECTIONS,
@@ -269,13 +269,14 @@ impl Bench<'_> {
         let rate = u32::try_from(ROLL_OUT)? / 8;
         let first = Instant::now();
         let (listed, ready) = tokio::try_join!(
-            self.told_at(&pods, seen, first, rate, WaitsFor::Listed),
-            self.told_at(&pods, seen, first + Duration::from_secs(1), rate, WaitsFor::Ready(true)),
+            self.publish_delays(&pods, seen, first, rate, WaitsFor::Listed),
+            self.publish_delays(&pods, seen, first + Duration::from_secs(1), rate, WaitsFor::Ready(true)),
         )?;
         drop(listed);
         running.settle().await?;
         println!("| {ROLL_OUT} pods over 8 s: slice writes | {} |", seen.events() - before);
-        let gone = self.told_at(&pods[..100], seen, Instant::now(), 10, WaitsFor::Ready(false)).await?;
+        let gone =
+            self.publish_delays(&pods[..100], seen, Instant::now(), 10, WaitsFor::Ready(false)).await?;
         for (word, delays) in [("ready", ready), ("not ready", gone)] {
             println!(
                 "| {word}, status patch to slice: p50 / p99 | {:.1} / {:.1} ms |",
@@ -287,22 +288,22 @@ impl Bench<'_> {
     }
 
     /// Patches the status of pods at a fixed rate, and returns the sorted delays until the slices show each change.
-    async fn told_at(
+    async fn publish_delays(
         &self,
         pods: &[usize],
         seen: &Arc<EndpointsSeen>,
         first: Instant,
         rate: u32,
-        told: WaitsFor,
+        waits_for: WaitsFor,
     ) -> Outcome<Vec<Duration>> {
-        let mut gun = Gun::connect(self.target()).await?;
+        let mut connection = LoadConnection::connect(self.target()).await?;
         let mut watching = JoinSet::new();
         for (number, pod) in (0_u64..).zip(pods) {
             tokio::time::sleep_until((first + Duration::from_secs(number) / rate).into()).await;
-            let ready = matches!(told, WaitsFor::Ready(true));
+            let ready = matches!(waits_for, WaitsFor::Ready(true));
             let sent = Instant::now();
-            gun.fire(&workload::roll_out_status(*pod, ready)).await?;
-            if let WaitsFor::Ready(ready) = told {
+            connection.send(&workload::roll_out_status(*pod, ready)).await?;
+            if let WaitsFor::Ready(ready) = waits_for {
                 let (seen, pod) = (Arc::clone(seen), *pod);
                 watching.spawn(async move {
                     let at = seen.until(pod, ready, Duration::from_secs(30)).await;
@@ -318,7 +319,7 @@ impl Bench<'_> {
         Ok(delays)
     }
 
-    async fn tell_load(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
+    async fn report_load(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
         let (idle, from) = (setting("IDLE_SECONDS", 30), running.cpu()?);
         sleep(Duration::from_secs(idle)).await;
         println!("| idle CPU in {idle} s | {:.2} s |", running.cpu()?.saturating_sub(from).as_secs_f64());
@@ -326,41 +327,41 @@ impl Bench<'_> {
             let cpu = self.irrelevant(running, per_second).await?;
             println!("| irrelevant status update at {per_second}/s, CPU | {cpu:.3} ms |");
         }
-        let (per_flip, delays, lost) = self.flips(running, seen).await?;
-        println!("| flip at {}/s, CPU | {per_flip:.3} ms |", setting("FLIPS_A_SECOND", 50));
+        let (per_change, delays, lost) = self.change_readiness(running, seen).await?;
+        println!("| readiness change at {}/s, CPU | {per_change:.3} ms |", setting("FLIPS_A_SECOND", 50));
         println!(
-            "| status patch to slice: p50 / p99 / most; lost | {:.1} / {:.1} / {:.1} ms; {lost} |",
+            "| status patch to slice: p50 / p99 / max; lost | {:.1} / {:.1} / {:.1} ms; {lost} |",
             millis(percentile(&delays, 0.5)),
             millis(percentile(&delays, 0.99)),
             millis(percentile(&delays, 1.0))
         );
-        self.tell_roll_out(running, seen).await?;
-        if self.crowd.name == "huge" {
+        self.report_roll_out(running, seen).await?;
+        if self.workload.name == "huge" {
             let writes = self.replace(running, seen).await?;
             println!("| 2,000 pods replaced in 80 steps: slice writes | {writes} |");
         }
-        running.tell_memory()
+        running.report_memory()
     }
 }
 
-async fn one(binary: &Path, controllers: &str, crowd: Workload) -> Outcome<()> {
+async fn bench_workload(binary: &Path, controllers: &str, workload: Workload) -> Outcome<()> {
     let options = ServerOptions {
         service_cidrs: vec!["10.96.0.0/12".to_owned()],
         node_port_range: "30000-32767".to_owned(),
     };
     let serving = std::env::var_os("SERVER_BINARY").map_or_else(|| binary.to_owned(), PathBuf::from);
     let server = Launcher::Binary(serving).start(&options, &["--controllers", "none"]).await?;
-    let bench = Bench { binary, controllers, crowd, server };
+    let bench = Bench { binary, controllers, workload, server };
     let size = bench.fill().await?;
     println!(
         "## {}: {} Services x {} pods in {} namespaces, a pod of {size:.1} KiB; {controllers}\n",
-        crowd.name, crowd.services, crowd.pods, crowd.namespaces
+        workload.name, workload.services, workload.pods, workload.namespaces
     );
     println!("| what | figure |\n| --- | --- |");
     let seen = Arc::new(EndpointsSeen::follow(bench.target()).await?);
-    bench.tell_cold_start(&seen).await?;
-    let running = bench.tell_restart().await?;
-    bench.tell_load(&running, &seen).await?;
+    bench.report_cold_start(&seen).await?;
+    let running = bench.report_restart().await?;
+    bench.report_load(&running, &seen).await?;
     running.process.terminate().await?;
     println!();
     drop(seen);
@@ -379,9 +380,9 @@ pub(crate) async fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let binary = PathBuf::from(names.remove(0));
-    for crowd in CROWDS {
-        if (names.is_empty() || names.iter().any(|name| name == crowd.name))
-            && let Err(error) = one(&binary, controllers, crowd).await
+    for workload in WORKLOADS {
+        if (names.is_empty() || names.iter().any(|name| name == workload.name))
+            && let Err(error) = bench_workload(&binary, controllers, workload).await
         {
             eprintln!("error: {error}");
             return ExitCode::FAILURE;

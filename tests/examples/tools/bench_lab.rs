@@ -10,7 +10,7 @@ use std::{
 use service_tests::{
     case::ServerOptions,
     measure::{
-        load::{creations, deletions, fire_all, percentile},
+        load::{creations, deletions, percentile, send_all},
         usage, watch_latency,
     },
     servers::launch::{Launcher, Server},
@@ -60,11 +60,11 @@ async fn fill(bench: &Bench) -> Outcome<()> {
     let mut taken = 0;
     for percent in [0, 10, 50, 90] {
         let wanted = ADDRESSES * percent / 100;
-        fire_all(&server.target, creations(NAMESPACE, "f", taken..wanted), CONNECTIONS).await?;
+        send_all(&server.target, creations(NAMESPACE, "f", taken..wanted), CONNECTIONS).await?;
         taken = wanted;
         let before = usage::cpu(pid(&server))?;
-        let created = fire_all(&server.target, creations(NAMESPACE, "x", 0..PAIRS), CONNECTIONS).await?;
-        let deleted = fire_all(&server.target, deletions(NAMESPACE, "x", 0..PAIRS), CONNECTIONS).await?;
+        let created = send_all(&server.target, creations(NAMESPACE, "x", 0..PAIRS), CONNECTIONS).await?;
+        let deleted = send_all(&server.target, deletions(NAMESPACE, "x", 0..PAIRS), CONNECTIONS).await?;
         let cpu = usage::cpu(pid(&server))?.saturating_sub(before);
         println!(
             "| {percent} % | {:.3} | {:.2} | {:.2} | {:.0} |",
@@ -91,14 +91,14 @@ async fn rate(bench: &Bench) -> Outcome<()> {
     for (name, data_dir) in [("memory", None), ("data directory", Some(path.as_str()))] {
         let server = bench.server(data_dir).await?;
         let before = usage::cpu(pid(&server))?;
-        let volley = fire_all(&server.target, creations(NAMESPACE, "r", 0..SERVICES), CONNECTIONS).await?;
+        let timings = send_all(&server.target, creations(NAMESPACE, "r", 0..SERVICES), CONNECTIONS).await?;
         let cpu = usage::cpu(pid(&server))?.saturating_sub(before);
         println!(
             "| {name} | {:.0} | {:.2} | {:.2} | {:.2} | {:.3} |",
-            volley.rate(),
-            millis(volley.percentile(0.5)),
-            millis(volley.percentile(0.99)),
-            millis(volley.percentile(1.0)),
+            timings.rate(),
+            millis(timings.percentile(0.5)),
+            millis(timings.percentile(0.99)),
+            millis(timings.percentile(1.0)),
             millis(cpu) / SERVICES as f64
         );
         server.stop().await?;
@@ -123,13 +123,13 @@ async fn start(bench: &Bench) -> Outcome<()> {
     let begun = Instant::now();
     let server = bench.server(None).await?;
     line("empty, in memory", Some(begun.elapsed()), &server)?;
-    fire_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
+    send_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
     line(&format!("{SERVICES} Services created, in memory"), None, &server)?;
     server.stop().await?;
     let begun = Instant::now();
     let server = bench.server(Some(&path)).await?;
     line("empty, data directory", Some(begun.elapsed()), &server)?;
-    fire_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
+    send_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
     line(&format!("{SERVICES} Services created, data directory"), None, &server)?;
     server.stop().await?;
     let begun = Instant::now();
@@ -150,8 +150,9 @@ async fn watch(bench: &Bench) -> Outcome<()> {
         "| creates/s | events | lost | p50, ms | p99, ms | most, ms |\n| --- | --- | --- | --- | --- | --- |"
     );
     let server = bench.server(None).await?;
-    let shots = creations(NAMESPACE, "w", 0..SERVICES);
-    let seen = watch_latency::watch_while_creating(&server.target, NAMESPACE, shots, WATCHERS, RATE).await?;
+    let requests = creations(NAMESPACE, "w", 0..SERVICES);
+    let seen =
+        watch_latency::watch_while_creating(&server.target, NAMESPACE, requests, WATCHERS, RATE).await?;
     println!(
         "| {:.0} | {} | {} | {:.2} | {:.2} | {:.2} |\n",
         seen.rate,

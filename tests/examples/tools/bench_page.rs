@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use service_tests::{
     case::ServerOptions,
     measure::{
-        load::{Shot, fire_all, percentile},
+        load::{LoadRequest, percentile, send_all},
         usage,
     },
     servers::{
@@ -35,27 +35,27 @@ const SERVICES: usize = 10_000;
 const WINDOW: Duration = Duration::from_secs(30);
 /// The number of Service changes per second while a viewer is connected.
 const CHANGES: u64 = 10;
-const ASKED: usize = 50;
+const SAMPLES: usize = 50;
 
 /// Services, each with an EndpointSlice of three endpoints.
-fn objects(count: usize) -> Vec<Shot> {
-    let mut shots = Vec::with_capacity(2 * count);
+fn objects(count: usize) -> Vec<LoadRequest> {
+    let mut requests = Vec::with_capacity(2 * count);
     for n in 0..count {
         let name = format!("service-{n}");
         let spec = json!({"type": if n % 8 == 0 { "NodePort" } else { "ClusterIP" }, "ports": [{"port": 80}], "selector": {"app": name}});
-        shots.push(post("/api/v1/namespaces/default/services", &service(&name, &spec)));
+        requests.push(post("/api/v1/namespaces/default/services", &service(&name, &spec)));
         let endpoints: Vec<_> = (0..3).map(|e| json!({"addresses": [format!("10.{}.{}.{e}", 1 + n / 250, n % 250)], "conditions": {"ready": e != 2}, "zone": "a"})).collect();
         let slice = json!({
             "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": endpoints,
             "metadata": {"name": format!("{name}-x"), "labels": {"kubernetes.io/service-name": name}},
         });
-        shots.push(post("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", &slice));
+        requests.push(post("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", &slice));
     }
-    shots
+    requests
 }
 
-fn post(path: &str, body: &Value) -> Shot {
-    Shot { method: http::Method::POST, path: path.to_owned(), body: Bytes::from(body.to_string()) }
+fn post(path: &str, body: &Value) -> LoadRequest {
+    LoadRequest { method: http::Method::POST, path: path.to_owned(), body: Bytes::from(body.to_string()) }
 }
 
 /// A client of the web UI that reads its stream of server-sent events.
@@ -65,7 +65,7 @@ struct Viewer {
 }
 
 impl Viewer {
-    async fn look(client: &Client) -> Outcome<Self> {
+    async fn connect(client: &Client) -> Outcome<Self> {
         let response = client.open(Request::builder().uri("/page/events").body(Bytes::new())?).await?;
         Ok(Self { body: response.into_body(), text: String::new() })
     }
@@ -73,7 +73,7 @@ impl Viewer {
     /// Reads events until they contain `words`.
     async fn until(&mut self, words: &str) -> Outcome<()> {
         while !self.text.contains(words) {
-            let frame = self.body.frame().await.ok_or("the events end")??;
+            let frame = self.body.frame().await.ok_or("the event stream closed")??;
             self.text += &String::from_utf8_lossy(frame.data_ref().unwrap_or(&Bytes::new()));
         }
         self.text.clear();
@@ -90,7 +90,7 @@ fn millis(duration: Duration) -> f64 {
 }
 
 /// Returns the CPU usage of a process, in per cent of a core, while `work` runs and for at least `WINDOW`.
-async fn share(process: &Process, work: impl Future<Output = Outcome<()>>) -> Outcome<f64> {
+async fn cpu_percent(process: &Process, work: impl Future<Output = Outcome<()>>) -> Outcome<f64> {
     let (before, start) = (usage::cpu(pid(process))?, Instant::now());
     work.await?;
     sleep(WINDOW.saturating_sub(start.elapsed())).await;
@@ -125,7 +125,7 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     let options =
         ServerOptions { service_cidrs: vec!["10.96.0.0/12".into()], node_port_range: "30000-32767".into() };
     let server = Launcher::Binary(binary.into()).start(&options, &["--controllers=none"]).await?;
-    fire_all(&server.target, objects(count), CONNECTIONS).await?;
+    send_all(&server.target, objects(count), CONNECTIONS).await?;
     let kubeconfig = server.dir.path().join("bench.kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&server.target.url()))?;
     let mut command = Command::new(binary);
@@ -136,24 +136,24 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     let (page, lab) = (Client::new(target.clone()), Client::new(server.target.clone()));
     println!("| {count} Services, as many slices and IPAddresses | |\n| --- | --- |");
     let quiet = usage::memory(pid(&process))?.resident;
-    let idle = share(&process, async { Ok(()) }).await?;
-    println!("| CPU while nobody looks | {idle:.2} % |");
+    let idle = cpu_percent(&process, async { Ok(()) }).await?;
+    println!("| CPU without a viewer | {idle:.2} % |");
 
     let start = Instant::now();
-    let mut viewer = Viewer::look(&page).await?;
+    let mut viewer = Viewer::connect(&page).await?;
     let mut size = 0;
     let body = loop {
-        let answer = page.send(Request::builder().uri("/page/data").body(Bytes::new())?).await?;
-        let text = String::from_utf8_lossy(&answer.body);
+        let response = page.send(Request::builder().uri("/page/data").body(Bytes::new())?).await?;
+        let text = String::from_utf8_lossy(&response.body);
         if !text[..2000.min(text.len())].contains("\"reading\"") {
-            break answer.body;
+            break response.body;
         }
         viewer.until("event: anew").await?;
     };
     size += body.len();
-    println!("| first viewer: until all is there | {:.0} ms |", millis(start.elapsed()));
-    let mut took = Vec::with_capacity(ASKED);
-    for n in 0..ASKED {
+    println!("| first viewer: until fully loaded | {:.0} ms |", millis(start.elapsed()));
+    let mut took = Vec::with_capacity(SAMPLES);
+    for n in 0..SAMPLES {
         // Change a Service before each request, so that the response has to be rebuilt.
         let patch = json!({"metadata": {"labels": {"n": n.to_string()}}, "spec": {"ports": [{"port": 500 + n, "protocol": "TCP"}]}});
         lab.call("PATCH", "/api/v1/namespaces/default/services/service-1", &patch).await?;
@@ -164,24 +164,24 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     }
     took.sort_unstable();
     println!(
-        "| all rows, {:.2} MiB: median / 99th of a hundred | {:.1} / {:.1} ms |",
+        "| all rows, {:.2} MiB: p50 / p99 | {:.1} / {:.1} ms |",
         size as f64 / f64::from(1 << 20),
         millis(percentile(&took, 0.5)),
         millis(percentile(&took, 0.99))
     );
-    let looking = share(&process, async { Ok(()) }).await?;
-    println!("| CPU while one looks and nothing changes | {looking:.2} % |");
+    let with_viewer = cpu_percent(&process, async { Ok(()) }).await?;
+    println!("| CPU with one viewer and no changes | {with_viewer:.2} % |");
     let mut delays = Vec::new();
-    let changing = Box::pin(share(&process, changes(&lab, count, &mut viewer, &mut delays))).await?;
+    let changing = Box::pin(cpu_percent(&process, changes(&lab, count, &mut viewer, &mut delays))).await?;
     delays.sort_unstable();
-    println!("| CPU while one looks and {CHANGES} Services a second change | {changing:.2} % |");
+    println!("| CPU with one viewer and {CHANGES} Service changes a second | {changing:.2} % |");
     println!(
-        "| from a change to the browser: median / 99th | {:.0} / {:.0} ms |",
+        "| from a change to the browser: p50 / p99 | {:.0} / {:.0} ms |",
         millis(percentile(&delays, 0.5)),
         millis(percentile(&delays, 0.99))
     );
     let memory = usage::memory(pid(&process))?.resident;
-    println!("| memory: nobody looks / one looks | {} / {} MiB |", quiet >> 20, memory >> 20);
+    println!("| memory: no viewer / one viewer | {} / {} MiB |", quiet >> 20, memory >> 20);
     process.terminate().await?;
     server.stop().await?;
     Ok(())

@@ -29,11 +29,11 @@ pub(crate) async fn main() -> ExitCode {
     match crash::run(&launcher, dir.path(), usize::try_from(rounds).unwrap_or(usize::MAX), seed).await {
         Ok(tally) => {
             println!(
-                "{} kills, {} writes answered and all there; {} were under way, {} of them had come to be; {:.0} s",
+                "{} kills, {} writes acknowledged and all persisted; {} were in flight, of which {} were persisted; {:.0} s",
                 tally.kills,
-                tally.answered,
-                tally.under_way,
-                tally.came_to_be,
+                tally.acknowledged,
+                tally.in_flight,
+                tally.persisted,
                 started.elapsed().as_secs_f64()
             );
             ExitCode::SUCCESS

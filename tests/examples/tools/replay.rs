@@ -21,20 +21,20 @@ Replays recorded conformance cases and prints pass or fail for each.
 
 usage: hack/replay [options] [CASE...]
 
-CASE is the name of a case, a part of names that ends in `*`, a file, or a folder; without any, all cases of `api` run.
+CASE is the name of a case, a substring followed by `*`, a file, or a folder. By default, all cases in `api` run.
 
   --binary FILE      start a fresh lab for each case with this binary (default: the one built by cargo)
   --start COMMAND    start a fresh server for each case by a shell command; {port} {cidrs} {node-ports} {token} {dir}
-                     are replaced; it must serve HTTPS on 127.0.0.1:{port} and take the token
-  --server URL       use this running server for all cases, one after another. Only cases whose ranges fit it can pass,
-                     and what one case leaves behind the next one sees: --only-cidrs and --only-node-ports choose
+                     are replaced; it must serve HTTPS on 127.0.0.1:{port} and accept the token
+  --server URL       use this running server for all cases, one after another. Only cases with its ranges can pass,
+                     so select them with --only-cidrs and --only-node-ports. A case sees the leftovers of earlier ones
   --token TOKEN      the bearer token for --server
-  --ca FILE          the certificate authority of --server (default: trust whoever answers)
+  --ca FILE          the certificate authority of --server (default: trust any certificate)
   --only-cidrs LIST  only cases whose server has these service CIDRs, for instance 10.96.0.0/12
   --only-node-ports R  only cases whose server has this node port range
   --controllers FILE the binary that runs the controllers (default: as --binary)
-  --jobs N           cases at once (default 4; with --server 1)
-  --keep-going       go on in a case after a step that failed
+  --jobs N           number of concurrent cases (default 4; with --server 1)
+  --keep-going       continue a case after a failed step
   --list             only print the names of the cases
 ";
 
@@ -84,7 +84,7 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Case>, String> {
             let all = [load(&recorded.join("api"))?, load(&recorded.join("controllers"))?].concat();
             let found: Vec<Case> = all.into_iter().filter(fits).collect();
             if found.is_empty() {
-                return Err(format!("no case is called {name}"));
+                return Err(format!("no case is named {name}"));
             }
             cases.extend(found);
         }
@@ -114,7 +114,7 @@ fn options(arguments: &Arguments) -> Result<Options, String> {
                     let pem = std::fs::read(&file).map_err(|error| format!("{file}: {error}"))?;
                     tls::trusting(&pem)
                 }
-                None => tls::trusting_anyone(),
+                None => tls::trusting_any_server(),
             };
             let tls = tls.map_err(|error| error.to_string())?;
             Servers::Running(Target::new(&url, tls, value("--token")).map_err(|error| error.to_string())?)
@@ -138,7 +138,9 @@ async fn replay(arguments: &Arguments) -> Result<bool, String> {
     let jobs = match (&options.servers, arguments.values.get("--jobs")) {
         (Servers::Running(_), _) => 1,
         (Servers::Fresh(_), None) => 4,
-        (Servers::Fresh(_), Some(jobs)) => jobs.parse().map_err(|_| format!("--jobs {jobs}: no number"))?,
+        (Servers::Fresh(_), Some(jobs)) => {
+            jobs.parse().map_err(|_| format!("--jobs {jobs}: not a number"))?
+        }
     };
     let started = Instant::now();
     let reports = suite::run(cases, &options, jobs).await;

@@ -19,7 +19,7 @@ use crate::servers::{
 };
 
 /// The text that precedes the port in chromedriver's output.
-const LISTENS: &str = "started successfully on port ";
+const PORT_PREFIX: &str = "started successfully on port ";
 const PATIENCE: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
 /// Flags that make Chromium run headless, without background requests and without syncing any state.
@@ -43,24 +43,24 @@ pub enum BrowserError {
     #[error(transparent)]
     Http(#[from] HttpError),
     /// chromedriver rejected a command.
-    #[error("{command}: {said}")]
-    Refused {
+    #[error("{command}: {message}")]
+    Rejected {
         /// The command.
         command: String,
         /// The error message.
-        said: String,
+        message: String,
     },
     /// A script did not become true before the timeout.
-    #[error("{script} is not true: {last}")]
-    Never {
+    #[error("timed out waiting for {script}; last value: {last}")]
+    Timeout {
         /// The script whose value was waited for.
         script: String,
         /// Its last value.
         last: Value,
     },
     /// A screenshot cannot be saved.
-    #[error("picture: {0}")]
-    Picture(String),
+    #[error("cannot save the screenshot: {0}")]
+    Screenshot(String),
 }
 
 /// A browser with one window.
@@ -73,7 +73,7 @@ pub struct Browser {
 }
 
 /// Whether chromedriver is installed.
-pub async fn is_there() -> bool {
+pub async fn is_installed() -> bool {
     let mut command = Command::new("chromedriver");
     command.arg("--version").stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
     command.status().await.is_ok_and(|status| status.success())
@@ -86,7 +86,7 @@ async fn start_driver(log: &Path) -> Result<(Process, u16), LaunchError> {
         let mut command = Command::new("chromedriver");
         command.arg("--port=0");
         let mut process = Process::start(command, log)?;
-        match announced(&mut process, &[LISTENS]).await {
+        match announced(&mut process, &[PORT_PREFIX]).await {
             Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
             result => return Ok((process, result?)),
         }
@@ -98,7 +98,7 @@ impl Browser {
     pub async fn start() -> Result<Self, BrowserError> {
         let profile = tempfile::tempdir().map_err(LaunchError::from)?;
         let (process, port) = start_driver(&profile.path().join("driver.log")).await?;
-        let tls = tls::trusting_anyone().map_err(LaunchError::from)?;
+        let tls = tls::trusting_any_server().map_err(LaunchError::from)?;
         let client = Client::new(Target::new(&format!("http://127.0.0.1:{port}"), Arc::clone(&tls), None)?);
         let data = format!("--user-data-dir={}", profile.path().join("profile").display());
         // Chromium refuses to start as root with its sandbox on. The profile's owner is the current user.
@@ -110,13 +110,13 @@ impl Browser {
             "browserName": "chrome", "acceptInsecureCerts": true,
             "goog:chromeOptions": {"args": arguments}, "goog:loggingPrefs": {"browser": "ALL"},
         }}});
-        let begun = ask(&client, "POST", "/session", &wanted).await?;
+        let begun = webdriver_call(&client, "POST", "/session", &wanted).await?;
         let session = begun["sessionId"].as_str().unwrap_or_default().to_owned();
         Ok(Self { client, session, process, _profile: profile })
     }
 
     async fn command(&self, method: &str, path: &str, body: &Value) -> Result<Value, BrowserError> {
-        ask(&self.client, method, &format!("/session/{}{path}", self.session), body).await
+        webdriver_call(&self.client, method, &format!("/session/{}{path}", self.session), body).await
     }
 
     /// Opens a URL.
@@ -125,7 +125,7 @@ impl Browser {
     }
 
     /// Sets the size of the window, and selects the dark or the light theme.
-    pub async fn look(&self, width: u32, height: u32, dark: bool) -> Result<(), BrowserError> {
+    pub async fn set_viewport(&self, width: u32, height: u32, dark: bool) -> Result<(), BrowserError> {
         self.command("POST", "/window/rect", &json!({"width": width, "height": height})).await?;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.devtools("Emulation.setDeviceMetricsOverride", &size).await?;
@@ -154,7 +154,7 @@ impl Browser {
                 return Ok(value);
             }
             if Instant::now() > deadline {
-                return Err(BrowserError::Never { script: script.to_owned(), last: value });
+                return Err(BrowserError::Timeout { script: script.to_owned(), last: value });
             }
             sleep(POLL).await;
         }
@@ -184,7 +184,7 @@ impl Browser {
     }
 
     /// Returns the errors in the browser's console since the last call.
-    pub async fn complaints(&self) -> Result<Vec<String>, BrowserError> {
+    pub async fn console_errors(&self) -> Result<Vec<String>, BrowserError> {
         let lines = self.command("POST", "/se/log", &json!({"type": "browser"})).await?;
         let lines = lines.as_array().cloned().unwrap_or_default();
         let severe = lines.iter().filter(|line| line["level"] == "SEVERE");
@@ -192,12 +192,12 @@ impl Browser {
     }
 
     /// Saves a screenshot of the window as a PNG file.
-    pub async fn picture(&self, file: &Path) -> Result<(), BrowserError> {
-        let picture = self.command("GET", "/screenshot", &Value::Null).await?;
-        let bytes = STANDARD.decode(picture.as_str().unwrap_or_default());
-        let bytes = bytes.map_err(|error| BrowserError::Picture(error.to_string()))?;
+    pub async fn screenshot(&self, file: &Path) -> Result<(), BrowserError> {
+        let screenshot = self.command("GET", "/screenshot", &Value::Null).await?;
+        let bytes = STANDARD.decode(screenshot.as_str().unwrap_or_default());
+        let bytes = bytes.map_err(|error| BrowserError::Screenshot(error.to_string()))?;
         std::fs::write(file, bytes)
-            .map_err(|error| BrowserError::Picture(format!("{}: {error}", file.display())))
+            .map_err(|error| BrowserError::Screenshot(format!("{}: {error}", file.display())))
     }
 
     /// Closes the browser and stops chromedriver.
@@ -225,12 +225,17 @@ fn key_code(key: &str) -> &str {
     }
 }
 
-async fn ask(client: &Client, method: &str, path: &str, body: &Value) -> Result<Value, BrowserError> {
-    let (code, answer) = client.call(method, path, body).await?;
-    let value = answer["value"].clone();
+async fn webdriver_call(
+    client: &Client,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> Result<Value, BrowserError> {
+    let (code, response) = client.call(method, path, body).await?;
+    let value = response["value"].clone();
     if code == 200 {
         return Ok(value);
     }
-    let said = value["message"].as_str().unwrap_or("no reason is given").to_owned();
-    Err(BrowserError::Refused { command: format!("{method} {path} {body}"), said })
+    let message = value["message"].as_str().unwrap_or("no error message").to_owned();
+    Err(BrowserError::Rejected { command: format!("{method} {path} {body}"), message })
 }

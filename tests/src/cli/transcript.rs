@@ -66,7 +66,7 @@ pub enum Mismatch {
     #[error("no {0:?}")]
     Missing(String),
     /// A line of the text that the transcript does not have.
-    #[error("{0:?} is too much")]
+    #[error("unexpected line {0:?}")]
     Extra(String),
 }
 
@@ -92,11 +92,11 @@ pub fn compare_unordered(transcript: &str, text: &str) -> Result<(), Mismatch> {
 }
 
 fn line_matches(expected: &str, line: &str) -> bool {
-    matches(&one_blank(expected), &one_blank(line))
+    matches(&collapse_whitespace(expected), &collapse_whitespace(line))
 }
 
 /// Collapses each run of whitespace after a line's indentation into one space.
-fn one_blank(line: &str) -> String {
+fn collapse_whitespace(line: &str) -> String {
     let text = line.trim_start();
     let indentation = &line[..line.len() - text.len()];
     indentation.to_owned() + &text.split_whitespace().collect::<Vec<_>>().join(" ")

@@ -69,7 +69,7 @@ impl Person {
     /// Runs a line of arguments that must fail, and returns the standard error.
     pub async fn refused(&self, line: &str, input: &str) -> String {
         let output = self.run(line, input).await;
-        assert!(!output.success, "kubectl {line} went well\n{}", output.out);
+        assert!(!output.success, "kubectl {line} succeeded unexpectedly\n{}", output.out);
         output.err
     }
 }
@@ -82,7 +82,7 @@ fn words(line: &str) -> Vec<String> {
         match letter {
             '\'' => quoted = !quoted,
             ' ' if !quoted => words.push(String::new()),
-            letter => words.last_mut().expect("never empty").push(letter),
+            letter => words.last_mut().expect("the list starts with one word").push(letter),
         }
     }
     words.retain(|word| !word.is_empty());

@@ -33,16 +33,16 @@ pub enum CrashError {
     #[error(transparent)]
     Http(#[from] HttpError),
     /// The stored state differs from the acknowledged writes.
-    #[error("after kill {round}: {}", complaints.join("\n"))]
+    #[error("after kill {round}: {}", violations.join("\n"))]
     Lost {
         /// The round, from 1.
         round: usize,
         /// What differs.
-        complaints: Vec<String>,
+        violations: Vec<String>,
     },
     /// A writer panicked.
-    #[error("a writer broke off: {0}")]
-    Broken(#[from] tokio::task::JoinError),
+    #[error("a writer panicked: {0}")]
+    Panicked(#[from] tokio::task::JoinError),
 }
 
 /// What happened in a run.
@@ -51,11 +51,11 @@ pub struct Tally {
     /// Servers killed.
     pub kills: usize,
     /// Writes that the server acknowledged.
-    pub answered: usize,
+    pub acknowledged: usize,
     /// Writes that were in flight when the server died.
-    pub under_way: usize,
+    pub in_flight: usize,
     /// How many of the writes in flight were persisted.
-    pub came_to_be: usize,
+    pub persisted: usize,
 }
 
 /// Kills and restarts a server `rounds` times on one data directory. The seed determines the writes and the time of each kill.
@@ -71,14 +71,14 @@ pub async fn run(
     };
     let directory = data_dir.to_string_lossy();
     let arguments = ["--controllers", "none", "--data-dir", &directory];
-    let mut chance = StdRng::seed_from_u64(seed);
-    let mut writers: Vec<Writer> = (0..WRITERS).map(|number| Writer::new(number, chance.random())).collect();
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut writers: Vec<Writer> = (0..WRITERS).map(|number| Writer::new(number, rng.random())).collect();
     let mut tally = Tally::default();
     for round in 0..=rounds {
         let server = launcher.start(&options, &arguments).await?;
-        let complaints = inspect(&server.target, &mut writers, &mut tally).await?;
-        if !complaints.is_empty() {
-            return Err(CrashError::Lost { round, complaints });
+        let violations = inspect(&server.target, &mut writers, &mut tally).await?;
+        if !violations.is_empty() {
+            return Err(CrashError::Lost { round, violations });
         }
         if round == rounds {
             server.stop().await?;
@@ -88,7 +88,7 @@ pub async fn run(
         for writer in writers.drain(..) {
             writing.spawn(writer.write(Client::new(server.target.clone())));
         }
-        sleep(Duration::from_millis(chance.random_range(20..300))).await;
+        sleep(Duration::from_millis(rng.random_range(20..300))).await;
         server.process.kill().await.map_err(LaunchError::from)?;
         tally.kills += 1;
         while let Some(writer) = writing.join_next().await {
@@ -96,13 +96,13 @@ pub async fn run(
         }
         writers.sort_by_key(|writer| writer.number);
     }
-    tally.answered = writers.iter().map(|writer| writer.answered).sum();
+    tally.acknowledged = writers.iter().map(|writer| writer.acknowledged).sum();
     Ok(tally)
 }
 
 /// A write that got no response.
 #[derive(Debug, Clone, PartialEq)]
-struct UnderWay {
+struct InFlight {
     name: String,
     /// The label that the write sets on the object, or `None` for a delete.
     label: Option<String>,
@@ -111,13 +111,13 @@ struct UnderWay {
 /// Writes Services in its own namespace, and records every response.
 struct Writer {
     number: usize,
-    chance: StdRng,
+    rng: StdRng,
     /// The last acknowledged state of each Service, by name.
     known: BTreeMap<String, Value>,
-    under_way: Option<UnderWay>,
-    answered: usize,
+    in_flight: Option<InFlight>,
+    acknowledged: usize,
     /// The error responses. Every request is valid, so each of them fails the test.
-    refused: Vec<String>,
+    rejections: Vec<String>,
     writes: usize,
     has_namespace: bool,
 }
@@ -126,11 +126,11 @@ impl Writer {
     fn new(number: usize, seed: u64) -> Self {
         Self {
             number,
-            chance: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(seed),
             known: BTreeMap::new(),
-            under_way: None,
-            answered: 0,
-            refused: Vec::new(),
+            in_flight: None,
+            acknowledged: 0,
+            rejections: Vec::new(),
             writes: 0,
             has_namespace: false,
         }
@@ -146,46 +146,46 @@ impl Writer {
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace()}});
         if !self.has_namespace {
             // The namespace may already exist, from a create that got no response.
-            let made = client.call("POST", "/api/v1/namespaces", &namespace).await;
-            let Ok((201 | 409, _)) = made else { return self };
+            let created = client.call("POST", "/api/v1/namespaces", &namespace).await;
+            let Ok((201 | 409, _)) = created else { return self };
             self.has_namespace = true;
         }
         loop {
-            let name = format!("s-{}", self.chance.random_range(0..NAMES));
+            let name = format!("s-{}", self.rng.random_range(0..NAMES));
             self.writes += 1;
             let label = format!("{}-{}", self.number, self.writes);
             let (method, path, body) = self.next_write(&name, &label);
             let label = (method != "DELETE").then_some(label);
-            self.under_way = Some(UnderWay { name: name.clone(), label: label.clone() });
+            self.in_flight = Some(InFlight { name: name.clone(), label: label.clone() });
             match client.call(method, &path, &body).await {
-                Ok((200 | 201, answer)) => {
-                    self.answered += 1;
+                Ok((200 | 201, response)) => {
+                    self.acknowledged += 1;
                     match label {
-                        Some(_) => self.known.insert(name, stripped(answer)),
+                        Some(_) => self.known.insert(name, stripped(response)),
                         None => self.known.remove(&name),
                     };
                 }
-                Ok((code, answer)) => self.refused.push(format!("{method} {path}: {code} {answer}")),
+                Ok((code, response)) => self.rejections.push(format!("{method} {path}: {code} {response}")),
                 Err(_) => return self,
             }
-            self.under_way = None;
+            self.in_flight = None;
         }
     }
 
     fn next_write(&mut self, name: &str, label: &str) -> (&'static str, String, Value) {
         let path = format!("/api/v1/namespaces/{}/services", self.namespace());
         let Some(current) = self.known.get(name) else {
-            return ("POST", path, new_service(&mut self.chance, name, label));
+            return ("POST", path, new_service(&mut self.rng, name, label));
         };
         let path = format!("{path}/{name}");
-        match self.chance.random_range(0..3) {
+        match self.rng.random_range(0..3) {
             0 => ("DELETE", path, Value::Null),
             1 => ("PATCH", path, json!({"metadata": {"labels": {LABEL: label}}})),
             _ => {
                 let mut changed = current.clone();
                 changed["metadata"]["labels"][LABEL] = json!(label);
                 if field(current, "spec.clusterIP") != Some(&json!("None")) {
-                    change_type(&mut self.chance, &mut changed);
+                    change_type(&mut self.rng, &mut changed);
                 }
                 ("PUT", path, changed)
             }
@@ -193,8 +193,8 @@ impl Writer {
     }
 }
 
-fn new_service(chance: &mut StdRng, name: &str, label: &str) -> Value {
-    let spec = match chance.random_range(0..5) {
+fn new_service(rng: &mut StdRng, name: &str, label: &str) -> Value {
+    let spec = match rng.random_range(0..5) {
         0 => json!({"clusterIP": "None", "ports": [{"port": 80}]}),
         1 => {
             json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81, "protocol": "UDP"}]})
@@ -206,10 +206,10 @@ fn new_service(chance: &mut StdRng, name: &str, label: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "labels": {LABEL: label}}, "spec": spec})
 }
 
-fn change_type(chance: &mut StdRng, service: &mut Value) {
+fn change_type(rng: &mut StdRng, service: &mut Value) {
     let kinds = ["ClusterIP", "NodePort", "LoadBalancer"];
     let spec = &mut service["spec"];
-    spec["type"] = json!(kinds.choose(chance));
+    spec["type"] = json!(kinds.choose(rng));
     // Omit the fields that belong to the old type, so that the server sets or clears them.
     if let Some(spec) = spec.as_object_mut() {
         for owned in ["healthCheckNodePort", "externalTrafficPolicy", "allocateLoadBalancerNodePorts"] {
@@ -224,7 +224,7 @@ fn change_type(chance: &mut StdRng, service: &mut Value) {
 }
 
 fn stripped(mut service: Value) -> Value {
-    crate::replay::normalise::answer(&mut service);
+    crate::replay::normalise::response(&mut service);
     service
 }
 
@@ -237,26 +237,26 @@ async fn inspect(
     let client = Client::new(target.clone());
     let (services, version) = list(&client, "/api/v1/services").await?;
     let (addresses, _) = list(&client, "/apis/networking.k8s.io/v1/ipaddresses").await?;
-    let mut complaints = invariants::complaints(&services, &addresses);
+    let mut violations = invariants::violations(&services, &addresses);
     for writer in writers {
-        complaints.append(&mut writer.refused);
+        violations.append(&mut writer.rejections);
         let namespace = writer.namespace();
-        let there: BTreeMap<String, Value> = services
+        let stored: BTreeMap<String, Value> = services
             .iter()
             .filter(|service| invariants::text(service, "metadata.namespace") == namespace)
             .map(|service| (invariants::text(service, "metadata.name"), typed(service)))
             .collect();
-        let pending = writer.under_way.take();
-        tally.under_way += usize::from(pending.is_some());
+        let pending = writer.in_flight.take();
+        tally.in_flight += usize::from(pending.is_some());
         if let Some(pending) = pending {
-            tally.came_to_be += usize::from(take_over(&pending, &there, &mut writer.known));
+            tally.persisted += usize::from(adopt_if_persisted(&pending, &stored, &mut writer.known));
         }
-        for name in there.keys().chain(writer.known.keys()) {
-            let (known, found) = (writer.known.get(name), there.get(name));
+        for name in stored.keys().chain(writer.known.keys()) {
+            let (known, found) = (writer.known.get(name), stored.get(name));
             if known != found {
                 let shown = |value: Option<&Value>| value.map_or("nothing".to_owned(), Value::to_string);
-                complaints.push(format!(
-                    "{namespace}/{name}: answered {}, there is {}",
+                violations.push(format!(
+                    "{namespace}/{name}: acknowledged {}, but stored {}",
                     shown(known),
                     shown(found)
                 ));
@@ -267,20 +267,21 @@ async fn inspect(
             .values()
             .filter_map(|service| invariants::text(service, "metadata.resourceVersion").parse().ok());
         if let Some(newest) = newest.max().filter(|newest: &u64| *newest > version) {
-            complaints
-                .push(format!("{namespace}: version {newest} was answered, the server is at {version}"));
+            violations.push(format!(
+                "{namespace}: version {newest} was acknowledged, but the server is at {version}"
+            ));
         }
     }
-    Ok(complaints)
+    Ok(violations)
 }
 
 /// Adds an unacknowledged write to `known` if it was persisted, and returns whether it was.
-fn take_over(
-    pending: &UnderWay,
-    there: &BTreeMap<String, Value>,
+fn adopt_if_persisted(
+    pending: &InFlight,
+    stored: &BTreeMap<String, Value>,
     known: &mut BTreeMap<String, Value>,
 ) -> bool {
-    let found = there.get(&pending.name);
+    let found = stored.get(&pending.name);
     let label =
         found.and_then(|service| field(service, "metadata.labels")).and_then(|labels| labels.get(LABEL));
     match (&pending.label, found) {
@@ -314,15 +315,15 @@ mod tests {
     #[test]
     fn an_unacknowledged_write_is_adopted_only_if_it_was_persisted() {
         let service = |label: &str| json!({"metadata": {"name": "a", "labels": {LABEL: label}}});
-        let there = BTreeMap::from([("a".to_owned(), service("1-2"))]);
+        let stored = BTreeMap::from([("a".to_owned(), service("1-2"))]);
         let pending =
-            |label: Option<&str>| UnderWay { name: "a".into(), label: label.map(ToOwned::to_owned) };
+            |label: Option<&str>| InFlight { name: "a".into(), label: label.map(ToOwned::to_owned) };
         let mut known = BTreeMap::from([("a".to_owned(), service("1-1"))]);
-        assert!(!take_over(&pending(Some("1-3")), &there, &mut known));
-        assert!(!take_over(&pending(None), &there, &mut known));
-        assert!(take_over(&pending(Some("1-2")), &there, &mut known));
-        assert_eq!(known, there);
-        assert!(take_over(&pending(None), &BTreeMap::new(), &mut known));
+        assert!(!adopt_if_persisted(&pending(Some("1-3")), &stored, &mut known));
+        assert!(!adopt_if_persisted(&pending(None), &stored, &mut known));
+        assert!(adopt_if_persisted(&pending(Some("1-2")), &stored, &mut known));
+        assert_eq!(known, stored);
+        assert!(adopt_if_persisted(&pending(None), &BTreeMap::new(), &mut known));
         assert!(known.is_empty());
     }
 }

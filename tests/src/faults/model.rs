@@ -37,7 +37,7 @@ pub enum ModelError {
     #[error(transparent)]
     Http(#[from] HttpError),
     /// The server's behaviour differs from the model's prediction.
-    #[error("operation {number} (seed {seed}), {what}: {complaint}")]
+    #[error("operation {number} (seed {seed}), {what}: {problem}")]
     Differs {
         /// The operation, from 0.
         number: usize,
@@ -46,7 +46,7 @@ pub enum ModelError {
         /// What was done.
         what: String,
         /// What is wrong.
-        complaint: String,
+        problem: String,
     },
 }
 
@@ -122,14 +122,14 @@ pub async fn run(
     let arguments = ["--controllers", "none", "--data-dir", &directory];
     let mut run = Run {
         server: launcher.start(&options, &arguments).await?,
-        chance: StdRng::seed_from_u64(seed),
+        rng: StdRng::seed_from_u64(seed),
         known: BTreeMap::new(),
         outcomes: Outcomes::default(),
     };
     run.adopt_kubernetes().await?;
     for number in 0..operations {
         let (what, result) = run.operation().await;
-        let differs = |complaint| ModelError::Differs { number, seed, what: what.clone(), complaint };
+        let differs = |problem| ModelError::Differs { number, seed, what: what.clone(), problem };
         result.map_err(differs)?;
         if number % 50 == 49 {
             let before = run.settled().await?;
@@ -149,7 +149,7 @@ pub async fn run(
 
 struct Run {
     server: Server,
-    chance: StdRng,
+    rng: StdRng,
     /// The last acknowledged state of each Service, by name.
     known: BTreeMap<String, Value>,
     outcomes: Outcomes,
@@ -184,17 +184,17 @@ impl Run {
     }
 
     async fn operation(&mut self) -> (String, Result<(), String>) {
-        let name = format!("s{}", self.chance.random_range(0..NAMES));
+        let name = format!("s{}", self.rng.random_range(0..NAMES));
         let exists = self.known.contains_key(&name);
         let headless = self
             .known
             .get(&name)
             .is_some_and(|service| invariants::text(service, "spec.clusterIP") == "None");
-        if headless || exists && self.chance.random_bool(0.25) {
+        if headless || exists && self.rng.random_bool(0.25) {
             return (format!("DELETE {name}"), self.delete(&name).await);
         }
         let wanted = self.wanted(!exists);
-        let dry_run = self.chance.random_bool(0.15);
+        let dry_run = self.rng.random_bool(0.15);
         let what = format!("{} {name} {wanted:?} dry run {dry_run}", if exists { "PUT" } else { "POST" });
         (what, self.write(&name, &wanted, dry_run).await)
     }
@@ -204,23 +204,23 @@ impl Run {
     fn wanted(&mut self, fresh: bool) -> Wanted {
         let kinds = ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "None"];
         let kinds = if fresh { &kinds[..] } else { &kinds[..4] };
-        let kind = kinds.choose(&mut self.chance).copied().unwrap_or("ClusterIP");
-        let dual = self.chance.random_bool(0.4);
-        let ip = (fresh && self.chance.random_bool(0.2))
-            .then(|| format!("10.20.0.{}", self.chance.random_range(33..63)));
+        let kind = kinds.choose(&mut self.rng).copied().unwrap_or("ClusterIP");
+        let dual = self.rng.random_bool(0.4);
+        let ip = (fresh && self.rng.random_bool(0.2))
+            .then(|| format!("10.20.0.{}", self.rng.random_range(33..63)));
         let mut port = || {
-            let port = u64::from(self.chance.random_range(PORTS.first..=PORTS.last));
-            (fresh && self.chance.random_bool(0.15)).then_some(port)
+            let port = u64::from(self.rng.random_range(PORTS.first..=PORTS.last));
+            (fresh && self.rng.random_bool(0.15)).then_some(port)
         };
         let ports = [port(), port(), port()];
-        let count = self.chance.random_range(1..=ports.len());
-        Wanted { kind, dual, ip, ports: ports[..count].to_vec(), local: self.chance.random_bool(0.5) }
+        let count = self.rng.random_range(1..=ports.len());
+        Wanted { kind, dual, ip, ports: ports[..count].to_vec(), local: self.rng.random_bool(0.5) }
     }
 
     async fn delete(&mut self, name: &str) -> Result<(), String> {
         let client = self.client();
-        let answer = client.call("DELETE", &format!("{SERVICES}/{name}"), &Value::Null).await;
-        let (code, body) = answer.map_err(|error| error.to_string())?;
+        let response = client.call("DELETE", &format!("{SERVICES}/{name}"), &Value::Null).await;
+        let (code, body) = response.map_err(|error| error.to_string())?;
         if code != 200 {
             return Err(format!("{code} {body}"));
         }
@@ -241,19 +241,19 @@ impl Run {
         let path = if old.is_some() { format!("{SERVICES}/{name}") } else { SERVICES.to_owned() };
         let path = if dry_run { format!("{path}?dryRun=All") } else { path };
         let body = body(name, wanted, old);
-        let (code, answer) = self.client().call(method, &path, &body).await.map_err(failed)?;
+        let (code, response) = self.client().call(method, &path, &body).await.map_err(failed)?;
         match (prediction, code) {
             (Prediction { taken: false, full: false }, 200 | 201) => {
                 if !dry_run {
-                    check_values(&answer, wanted, old, &taken)?;
-                    self.known.insert(name.to_owned(), answer);
+                    check_values(&response, wanted, old, &taken)?;
+                    self.known.insert(name.to_owned(), response);
                     self.outcomes.written += 1;
                     return self.check().await;
                 }
             }
             (Prediction { taken: true, .. }, 422) => self.outcomes.taken += 1,
             (Prediction { full: true, .. }, 500) => self.outcomes.full += 1,
-            _ => return Err(format!("expected {prediction:?}, got {code} {answer}")),
+            _ => return Err(format!("expected {prediction:?}, got {code} {response}")),
         }
         let after = self.listing().await.map_err(failed)?;
         if before == after { Ok(()) } else { Err(format!("it changed {before:?} to {after:?}")) }
@@ -262,15 +262,19 @@ impl Run {
     /// Checks that the server has exactly the model's Services, and that nothing is allocated twice or leaked.
     async fn check(&self) -> Result<(), String> {
         let (_, services, addresses) = self.listing().await.map_err(|error| error.to_string())?;
-        let complaints = invariants::complaints(&services, &addresses);
-        if !complaints.is_empty() {
-            return Err(complaints.join("; "));
+        let violations = invariants::violations(&services, &addresses);
+        if !violations.is_empty() {
+            return Err(violations.join("; "));
         }
         let named =
             |service: &Value| (invariants::text(service, "metadata.name"), field(service, "spec").cloned());
-        let there: BTreeMap<_, _> = services.iter().map(named).collect();
+        let stored: BTreeMap<_, _> = services.iter().map(named).collect();
         let known: BTreeMap<_, _> = self.known.values().map(named).collect();
-        if there == known { Ok(()) } else { Err(format!("the model has {known:?}, the server {there:?}")) }
+        if stored == known {
+            Ok(())
+        } else {
+            Err(format!("the model has {known:?}, but the server has {stored:?}"))
+        }
     }
 
     fn taken_by_others(&self, name: &str) -> Taken {
@@ -376,9 +380,9 @@ fn all_ports() -> impl Iterator<Item = u64> {
 
 /// Checks that the IP addresses and ports in a response were free, and that the server chose none from the lower band while the upper band
 /// had room.
-fn check_values(answer: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Result<(), String> {
-    let ips = invariants::cluster_ips(answer);
-    let ports: Vec<u64> = invariants::node_ports(answer).into_iter().map(|(_, port)| port).collect();
+fn check_values(response: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Result<(), String> {
+    let ips = invariants::cluster_ips(response);
+    let ports: Vec<u64> = invariants::node_ports(response).into_iter().map(|(_, port)| port).collect();
     if let Some(ip) = ips.iter().find(|ip| taken.ips.contains(*ip)) {
         return Err(format!("{ip} is taken"));
     }
@@ -387,14 +391,14 @@ fn check_values(answer: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Ta
     }
     let count = if wanted.has_cluster_ip() { 1 + usize::from(wanted.dual) } else { 0 };
     if ips.len() != count {
-        return Err(format!("{count} cluster IPs are wanted, there are {ips:?}"));
+        return Err(format!("expected {count} cluster IPs, got {ips:?}"));
     }
     let old_ips = old.map(invariants::cluster_ips).unwrap_or_default();
     for (ip, cidr) in ips.iter().zip(CIDRS) {
         let upper = |ip: &str| in_upper_band(&Value::from(ip), &format!("$ip:{cidr}:upper"));
         let chosen = !old_ips.contains(ip) && wanted.ip.as_ref() != Some(ip);
         if chosen && !upper(ip) && usable(cidr).any(|other| upper(&other) && !taken.ips.contains(&other)) {
-            return Err(format!("{ip} is of the lower band, and the upper one has room"));
+            return Err(format!("{ip} is in the lower band, although the upper band has room"));
         }
     }
     let old_ports: Vec<u64> =
@@ -405,7 +409,7 @@ fn check_values(answer: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Ta
     let room = all_ports().any(|port| upper(port) && !held(&port));
     let chosen = |port: &u64| !old_ports.contains(port) && !wanted.ports.contains(&Some(*port));
     match ports.iter().find(|port| chosen(port) && !upper(**port)).filter(|_| room) {
-        Some(port) => Err(format!("node port {port} is of the lower band, and the upper one has room")),
+        Some(port) => Err(format!("node port {port} is in the lower band, although the upper band has room")),
         None => Ok(()),
     }
 }
@@ -459,9 +463,9 @@ mod tests {
 
     #[test]
     fn a_lower_band_address_is_rejected_while_the_upper_band_has_room() {
-        let answer = |ip: &str| json!({"spec": {"clusterIPs": [ip]}});
+        let response = |ip: &str| json!({"spec": {"clusterIPs": [ip]}});
         let check =
-            |ip, taken: &Taken| check_values(&answer(ip), &wanted("ClusterIP", false, &[]), None, taken);
+            |ip, taken: &Taken| check_values(&response(ip), &wanted("ClusterIP", false, &[]), None, taken);
         assert_eq!(check("10.20.0.62", &Taken::default()), Ok(()));
         assert!(check("10.20.0.34", &Taken::default()).is_err());
         let upper = usable(CIDRS[0]).skip(16).collect();

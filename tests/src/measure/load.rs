@@ -19,7 +19,7 @@ use crate::servers::http::{HttpError, Target};
 
 /// One request of a load, ready to be sent.
 #[derive(Debug, Clone)]
-pub struct Shot {
+pub struct LoadRequest {
     /// POST, DELETE or PATCH (a merge patch).
     pub method: http::Method,
     /// Path and query.
@@ -28,7 +28,7 @@ pub struct Shot {
     pub body: Bytes,
 }
 
-impl Shot {
+impl LoadRequest {
     /// A request with a JSON body.
     pub fn json(method: http::Method, path: &str, body: &serde_json::Value) -> Self {
         Self { method, path: path.to_owned(), body: body.to_string().into() }
@@ -43,7 +43,7 @@ pub enum LoadError {
     Http(#[from] HttpError),
     /// The server returned an error.
     #[error("{method} {path}: {code} {body}")]
-    Refused {
+    Rejected {
         /// Method of the request.
         method: http::Method,
         /// Path of the request.
@@ -54,18 +54,18 @@ pub enum LoadError {
         body: String,
     },
     /// A task of the load panicked.
-    #[error("the load broke off: {0}")]
-    Broken(#[from] tokio::task::JoinError),
+    #[error("a load task panicked: {0}")]
+    Panicked(#[from] tokio::task::JoinError),
 }
 
 /// One connection.
-pub struct Gun {
+pub struct LoadConnection {
     sender: SendRequest<Full<Bytes>>,
     authorization: HeaderValue,
     host: HeaderValue,
 }
 
-impl Gun {
+impl LoadConnection {
     /// Connects.
     pub async fn connect(target: &Target) -> Result<Self, LoadError> {
         let value = |text: &str| {
@@ -80,16 +80,16 @@ impl Gun {
     }
 
     /// Sends one request and waits for its success.
-    pub async fn fire(&mut self, shot: &Shot) -> Result<(), LoadError> {
-        let patch = shot.method == http::Method::PATCH;
+    pub async fn send(&mut self, load_request: &LoadRequest) -> Result<(), LoadError> {
+        let patch = load_request.method == http::Method::PATCH;
         let kind = if patch { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
-            .method(shot.method.clone())
-            .uri(shot.path.as_str())
+            .method(load_request.method.clone())
+            .uri(load_request.path.as_str())
             .header(header::HOST, self.host.clone())
             .header(header::AUTHORIZATION, self.authorization.clone())
             .header(header::CONTENT_TYPE, kind)
-            .body(Full::new(shot.body.clone()))
+            .body(Full::new(load_request.body.clone()))
             .map_err(HttpError::from)?;
         self.sender.ready().await.map_err(HttpError::from)?;
         let response = self.sender.send_request(request).await.map_err(HttpError::from)?;
@@ -98,9 +98,9 @@ impl Gun {
         if status.is_success() {
             return Ok(());
         }
-        Err(LoadError::Refused {
-            method: shot.method.clone(),
-            path: shot.path.clone(),
+        Err(LoadError::Rejected {
+            method: load_request.method.clone(),
+            path: load_request.path.clone(),
             code: status.as_u16(),
             body: String::from_utf8_lossy(&body).into_owned(),
         })
@@ -109,14 +109,14 @@ impl Gun {
 
 /// The timing of a batch of requests.
 #[derive(Debug, Clone)]
-pub struct Volley {
+pub struct Timings {
     /// The time from the first request to the last response.
     pub elapsed: Duration,
     /// The latency of every request, sorted.
     pub latencies: Vec<Duration>,
 }
 
-impl Volley {
+impl Timings {
     /// Returns the number of requests per second.
     pub fn rate(&self) -> f64 {
         count(self.latencies.len()) / self.elapsed.as_secs_f64()
@@ -145,21 +145,25 @@ pub(crate) const fn count(number: usize) -> f64 {
 }
 
 /// Sends all requests over several connections, as fast as the server responds.
-pub async fn fire_all(target: &Target, shots: Vec<Shot>, connections: usize) -> Result<Volley, LoadError> {
-    let mut guns = Vec::new();
+pub async fn send_all(
+    target: &Target,
+    requests: Vec<LoadRequest>,
+    connections: usize,
+) -> Result<Timings, LoadError> {
+    let mut senders = Vec::new();
     for _ in 0..connections {
-        guns.push(Gun::connect(target).await?);
+        senders.push(LoadConnection::connect(target).await?);
     }
-    let (shots, next) = (Arc::new(shots), Arc::new(AtomicUsize::new(0)));
+    let (requests, next) = (Arc::new(requests), Arc::new(AtomicUsize::new(0)));
     let mut running = JoinSet::new();
     let started = Instant::now();
-    for mut gun in guns {
-        let (shots, next) = (Arc::clone(&shots), Arc::clone(&next));
+    for mut connection in senders {
+        let (requests, next) = (Arc::clone(&requests), Arc::clone(&next));
         running.spawn(async move {
             let mut latencies = Vec::new();
-            while let Some(shot) = shots.get(next.fetch_add(1, Ordering::Relaxed)) {
+            while let Some(request) = requests.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let sent = Instant::now();
-                gun.fire(shot).await?;
+                connection.send(request).await?;
                 latencies.push(sent.elapsed());
             }
             Ok::<_, LoadError>(latencies)
@@ -171,43 +175,47 @@ pub async fn fire_all(target: &Target, shots: Vec<Shot>, connections: usize) -> 
     }
     let elapsed = started.elapsed();
     latencies.sort_unstable();
-    Ok(Volley { elapsed, latencies })
+    Ok(Timings { elapsed, latencies })
 }
 
 /// Sends all requests over several connections at a fixed rate.
-pub async fn fire_paced(
+pub async fn send_paced(
     target: &Target,
-    shots: Vec<Shot>,
+    requests: Vec<LoadRequest>,
     connections: usize,
     per_second: u32,
 ) -> Result<(), LoadError> {
-    let (shots, first, mut firing) = (Arc::new(shots), Instant::now(), JoinSet::new());
+    let (requests, first, mut tasks) = (Arc::new(requests), Instant::now(), JoinSet::new());
     for offset in 0..connections {
-        let (mut gun, shots) = (Gun::connect(target).await?, Arc::clone(&shots));
-        firing.spawn(async move {
-            for number in (offset..shots.len()).step_by(connections) {
+        let (mut connection, requests) = (LoadConnection::connect(target).await?, Arc::clone(&requests));
+        tasks.spawn(async move {
+            for number in (offset..requests.len()).step_by(connections) {
                 let due = first + Duration::from_secs(number as u64) / per_second;
                 tokio::time::sleep_until(due.into()).await;
-                gun.fire(&shots[number]).await?;
+                connection.send(&requests[number]).await?;
             }
             Ok(())
         });
     }
-    firing.join_all().await.into_iter().collect()
+    tasks.join_all().await.into_iter().collect()
 }
 
 /// Returns the requests that create the Services `NAME-FROM` to `NAME-(TO-1)` in a namespace.
-pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<Shot> {
+pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<LoadRequest> {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     numbers
-        .map(|number| Shot { method: http::Method::POST, path: path.clone(), body: service(name, number) })
+        .map(|number| LoadRequest {
+            method: http::Method::POST,
+            path: path.clone(),
+            body: service(name, number),
+        })
         .collect()
 }
 
 /// Returns the requests that delete the Services from `creations`.
-pub fn deletions(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<Shot> {
+pub fn deletions(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<LoadRequest> {
     numbers
-        .map(|number| Shot {
+        .map(|number| LoadRequest {
             method: http::Method::DELETE,
             path: format!("/api/v1/namespaces/{namespace}/services/{name}-{number}"),
             body: Bytes::new(),

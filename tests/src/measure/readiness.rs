@@ -61,7 +61,7 @@ impl EndpointsSeen {
     }
 
     /// Waits until a pod's endpoint has the given readiness. Returns when that was first observed, or `None` on a timeout.
-    pub async fn until(&self, pod: usize, ready: bool, patience: Duration) -> Option<Instant> {
+    pub async fn until(&self, pod: usize, ready: bool, time_limit: Duration) -> Option<Instant> {
         let wait = async {
             loop {
                 let changed = self.changed.notified();
@@ -73,11 +73,11 @@ impl EndpointsSeen {
                 changed.await;
             }
         };
-        timeout(patience, wait).await.ok()
+        timeout(time_limit, wait).await.ok()
     }
 
     /// Waits until the endpoint of a pod is unready or gone, and returns the time.
-    pub async fn until_removed(&self, pod: usize, patience: Duration) -> Option<Instant> {
+    pub async fn until_removed(&self, pod: usize, time_limit: Duration) -> Option<Instant> {
         let wait = async {
             loop {
                 let changed = self.changed.notified();
@@ -87,17 +87,17 @@ impl EndpointsSeen {
                 changed.await;
             }
         };
-        timeout(patience, wait).await.ok()
+        timeout(time_limit, wait).await.ok()
     }
 
     /// Waits until exactly `pods` pods have a ready endpoint. Returns false on a timeout.
-    pub async fn until_ready(&self, pods: usize, patience: Duration) -> bool {
+    pub async fn until_ready(&self, pods: usize, time_limit: Duration) -> bool {
         let wait = async {
             while self.ready() != pods {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(patience, wait).await.is_ok()
+        timeout(time_limit, wait).await.is_ok()
     }
 }
 

@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 use tokio::{task::JoinSet, time::timeout};
 
 use crate::{
-    measure::load::{Gun, LoadError, Shot},
+    measure::load::{LoadConnection, LoadError, LoadRequest},
     servers::http::{Client, HttpError, Target, request},
 };
 
@@ -36,61 +36,61 @@ pub struct Seen {
 pub async fn watch_while_creating(
     target: &Target,
     namespace: &str,
-    shots: Vec<Shot>,
+    requests: Vec<LoadRequest>,
     watchers: usize,
     per_second: u32,
 ) -> Result<Seen, LoadError> {
     let start = Instant::now();
-    let answered: Arc<Vec<AtomicU64>> = Arc::new(shots.iter().map(|_| AtomicU64::new(0)).collect());
+    let responded_at: Arc<Vec<AtomicU64>> = Arc::new(requests.iter().map(|_| AtomicU64::new(0)).collect());
     let mut watching = JoinSet::new();
     for _ in 0..watchers {
         let client = Client::new(target.clone());
         let path = format!("/api/v1/namespaces/{namespace}/services?watch=true&resourceVersion=0");
         let response = client.open(request("GET", &path, Bytes::new())?).await?;
-        watching.spawn(read(response.into_body(), shots.len(), start));
+        watching.spawn(read(response.into_body(), requests.len(), start));
     }
-    let elapsed = paced(target, shots, per_second, start, &answered).await?;
+    let elapsed = paced(target, requests, per_second, start, &responded_at).await?;
     let (mut delays, mut lost) = (Vec::new(), 0);
     while let Some(arrivals) = watching.join_next().await {
         let arrivals = arrivals?;
-        for (number, answered) in answered.iter().enumerate() {
-            let answered = Duration::from_micros(answered.load(Ordering::Relaxed));
+        for (number, responded_at) in responded_at.iter().enumerate() {
+            let responded_at = Duration::from_micros(responded_at.load(Ordering::Relaxed));
             match arrivals.get(&number) {
-                Some(arrived) => delays.push(arrived.saturating_sub(answered)),
+                Some(arrived) => delays.push(arrived.saturating_sub(responded_at)),
                 None => lost += 1,
             }
         }
     }
     delays.sort_unstable();
-    Ok(Seen { delays, lost, rate: crate::measure::load::count(answered.len()) / elapsed.as_secs_f64() })
+    Ok(Seen { delays, lost, rate: crate::measure::load::count(responded_at.len()) / elapsed.as_secs_f64() })
 }
 
 /// Sends requests at a fixed rate over eight connections, and records the time of each response.
 async fn paced(
     target: &Target,
-    shots: Vec<Shot>,
+    requests: Vec<LoadRequest>,
     per_second: u32,
     start: Instant,
-    answered: &Arc<Vec<AtomicU64>>,
+    responded_at: &Arc<Vec<AtomicU64>>,
 ) -> Result<Duration, LoadError> {
     const CONNECTIONS: usize = 8;
-    let shots = Arc::new(shots);
-    let mut firing = JoinSet::new();
+    let requests = Arc::new(requests);
+    let mut tasks = JoinSet::new();
     let first = Instant::now();
     for offset in 0..CONNECTIONS {
-        let mut gun = Gun::connect(target).await?;
-        let (shots, answered) = (Arc::clone(&shots), Arc::clone(answered));
-        firing.spawn(async move {
-            for number in (offset..shots.len()).step_by(CONNECTIONS) {
+        let mut connection = LoadConnection::connect(target).await?;
+        let (requests, responded_at) = (Arc::clone(&requests), Arc::clone(responded_at));
+        tasks.spawn(async move {
+            for number in (offset..requests.len()).step_by(CONNECTIONS) {
                 let due = first + Duration::from_secs(number as u64) / per_second;
                 tokio::time::sleep_until(due.into()).await;
-                gun.fire(&shots[number]).await?;
-                answered[number].store(micros(start.elapsed()), Ordering::Relaxed);
+                connection.send(&requests[number]).await?;
+                responded_at[number].store(micros(start.elapsed()), Ordering::Relaxed);
             }
             Ok::<_, LoadError>(())
         });
     }
-    while let Some(done) = firing.join_next().await {
+    while let Some(done) = tasks.join_next().await {
         done??;
     }
     Ok(first.elapsed())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::measure::load::Shot;
+use crate::measure::load::LoadRequest;
 
 /// A workload of numbered Services and pods.
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +23,7 @@ pub struct Workload {
 }
 
 /// The workloads for which benchmark results are reported.
-pub const CROWDS: [Workload; 5] = [
+pub const WORKLOADS: [Workload; 5] = [
     Workload { name: "medium", services: 1000, pods: 10, namespaces: 10 },
     Workload { name: "medium1ns", services: 1000, pods: 10, namespaces: 1 },
     Workload { name: "large", services: 2000, pods: 20, namespaces: 10 },
@@ -56,7 +56,7 @@ impl Workload {
     }
 
     /// Returns the requests that create the nodes, in three zones, and the namespaces.
-    pub fn ground(&self) -> Vec<Shot> {
+    pub fn nodes_and_namespaces(&self) -> Vec<LoadRequest> {
         let node = |number: usize| {
             let name = format!("node-{number}");
             let labels = json!({
@@ -70,49 +70,53 @@ impl Workload {
     }
 
     /// The requests that create everything, with ready pods. Each batch depends on the previous ones.
-    pub fn setup(&self) -> [Vec<Shot>; 4] {
+    pub fn setup(&self) -> [Vec<LoadRequest>; 4] {
         let creations = (0..self.all_pods()).map(|pod| self.creation(pod)).collect();
         let statuses = (0..self.all_pods()).map(|pod| self.status(pod, true)).collect();
-        [self.ground(), self.services(), creations, statuses]
+        [self.nodes_and_namespaces(), self.services(), creations, statuses]
     }
 
     /// Returns the requests that create the Services.
-    pub fn services(&self) -> Vec<Shot> {
+    pub fn services(&self) -> Vec<LoadRequest> {
         (0..self.services).map(|number| service(&self.namespace(number), number)).collect()
     }
 
     /// The creation of a pod, without status.
-    pub fn creation(&self, pod: usize) -> Shot {
+    pub fn creation(&self, pod: usize) -> LoadRequest {
         let path = format!("/api/v1/namespaces/{}/pods", self.namespace_of(pod));
         post(&path, &body(pod, pod % self.services, pod % self.nodes()))
     }
 
     /// The immediate deletion of a pod.
-    pub fn deletion(&self, pod: usize) -> Shot {
-        Shot { method: Method::DELETE, path: self.path(pod, "?gracePeriodSeconds=0"), body: Bytes::new() }
+    pub fn deletion(&self, pod: usize) -> LoadRequest {
+        LoadRequest {
+            method: Method::DELETE,
+            path: self.path(pod, "?gracePeriodSeconds=0"),
+            body: Bytes::new(),
+        }
     }
 
     /// The graceful deletion of a pod. Without a kubelet, the pod then stays terminating.
-    pub fn termination(&self, pod: usize) -> Shot {
-        Shot { method: Method::DELETE, path: self.path(pod, ""), body: Bytes::new() }
+    pub fn termination(&self, pod: usize) -> LoadRequest {
+        LoadRequest { method: Method::DELETE, path: self.path(pod, ""), body: Bytes::new() }
     }
 
     /// A status update that makes the pod running, with its IP address and the given readiness.
-    pub fn status(&self, pod: usize, ready: bool) -> Shot {
+    pub fn status(&self, pod: usize, ready: bool) -> LoadRequest {
         self.patch(pod, &status(pod, ready))
     }
 
     /// A change of the pod's status that no endpoint depends on.
-    pub fn beside_the_point(&self, pod: usize, round: usize) -> Shot {
+    pub fn irrelevant_status(&self, pod: usize, round: usize) -> LoadRequest {
         let mut status = status(pod, true);
         status["containerStatuses"][0]["restartCount"] = round.into();
         status["message"] = format!("round {round}").into();
         self.patch(pod, &status)
     }
 
-    fn patch(&self, pod: usize, status: &Value) -> Shot {
+    fn patch(&self, pod: usize, status: &Value) -> LoadRequest {
         let body = Bytes::from(json!({ "status": status }).to_string());
-        Shot { method: Method::PATCH, path: self.path(pod, "/status"), body }
+        LoadRequest { method: Method::PATCH, path: self.path(pod, "/status"), body }
     }
 
     fn path(&self, pod: usize, rest: &str) -> String {
@@ -124,7 +128,7 @@ impl Workload {
 const ROLL_OUT: usize = 1_000_000;
 
 /// The creation of a rollout's Service.
-pub fn roll_out_service() -> Shot {
+pub fn roll_out_service() -> LoadRequest {
     service("crowd-0", ROLL_OUT)
 }
 
@@ -134,21 +138,21 @@ pub const fn roll_out_pod(number: usize) -> usize {
 }
 
 /// The creation of a pod of a roll-out, without status.
-pub fn roll_out_creation(pod: usize) -> Shot {
+pub fn roll_out_creation(pod: usize) -> LoadRequest {
     post("/api/v1/namespaces/crowd-0/pods", &body(pod, ROLL_OUT, pod % NODES[0]))
 }
 
 /// A status update that makes a rollout's pod running, with its IP address and the given readiness.
-pub fn roll_out_status(pod: usize, ready: bool) -> Shot {
+pub fn roll_out_status(pod: usize, ready: bool) -> LoadRequest {
     let body = Bytes::from(json!({ "status": status(pod, ready) }).to_string());
-    Shot {
+    LoadRequest {
         method: Method::PATCH,
         path: format!("/api/v1/namespaces/crowd-0/pods/{}/status", name(pod)),
         body,
     }
 }
 
-fn service(namespace: &str, number: usize) -> Shot {
+fn service(namespace: &str, number: usize) -> LoadRequest {
     let app = format!("app-{number}");
     post(
         &format!("/api/v1/namespaces/{namespace}/services"),
@@ -167,8 +171,8 @@ pub fn number(name: &str) -> Option<usize> {
     name.strip_prefix("pod-")?.parse().ok()
 }
 
-fn post(path: &str, body: &Value) -> Shot {
-    Shot { method: Method::POST, path: path.to_owned(), body: Bytes::from(body.to_string()) }
+fn post(path: &str, body: &Value) -> LoadRequest {
+    LoadRequest { method: Method::POST, path: path.to_owned(), body: Bytes::from(body.to_string()) }
 }
 
 fn address(pod: usize) -> String {

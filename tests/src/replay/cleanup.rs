@@ -9,7 +9,7 @@ use crate::servers::http::{Client, HttpError};
 
 /// The collections in which cases create objects, in order of deletion. Services come first, because their dependents are deleted with
 /// them.
-const MADE: [&str; 8] = [
+const COLLECTIONS: [&str; 8] = [
     "/api/v1/namespaces/default/services",
     "/api/v1/namespaces/default/pods",
     "/api/v1/namespaces/kube-public/pods",
@@ -34,8 +34,8 @@ pub enum CleanError {
     #[error("the Service default/kubernetes does not exist")]
     NoService,
     /// An object still exists after the timeout.
-    #[error("{path} of the case before stays: {seen}")]
-    Stays {
+    #[error("{path} from the previous case still exists: {seen}")]
+    NotDeleted {
         /// The path of the object.
         path: String,
         /// The last list response.
@@ -47,7 +47,7 @@ pub enum CleanError {
 pub async fn clean(client: &Client) -> Result<(), CleanError> {
     let address = own_address(client).await?;
     let own = [OWN, &address];
-    for list in MADE {
+    for list in COLLECTIONS {
         let start = Instant::now();
         loop {
             let (_, seen) = client.get(list).await?;
@@ -57,7 +57,7 @@ pub async fn clean(client: &Client) -> Result<(), CleanError> {
                 names.filter(|name| !own.contains(name)).map(|name| format!("{list}/{name}")).collect();
             let Some(first) = left.first() else { break };
             if start.elapsed() > PATIENCE {
-                return Err(CleanError::Stays { path: first.clone(), seen });
+                return Err(CleanError::NotDeleted { path: first.clone(), seen });
             }
             for path in &left {
                 // There is no kubelet to terminate pods, and the controllers that own the finalizers have stopped.

@@ -6,29 +6,29 @@ use serde_json::Value;
 
 use crate::replay::matcher::Mismatch;
 
-const MOST_MISMATCHES: usize = 12;
-const LONGEST_VALUE: usize = 600;
+const MAX_MISMATCHES: usize = 12;
+const MAX_VALUE_LENGTH: usize = 600;
 
 /// Formats mismatches, with `-` before the expected value and `+` before the actual one.
 pub fn render(mismatches: &[Mismatch]) -> String {
     let mut out = String::new();
-    for mismatch in mismatches.iter().take(MOST_MISMATCHES) {
+    for mismatch in mismatches.iter().take(MAX_MISMATCHES) {
         let path = if mismatch.path.is_empty() { "(whole)" } else { &mismatch.path };
         let note = if mismatch.note.is_empty() { String::new() } else { format!("   ({})", mismatch.note) };
         // Writing to a string does not fail.
         let _ = writeln!(out, "    {path}{note}");
-        let _ = writeln!(out, "      - {}", shown(mismatch.expected.as_ref()));
-        let _ = writeln!(out, "      + {}", shown(mismatch.got.as_ref()));
+        let _ = writeln!(out, "      - {}", display(mismatch.expected.as_ref()));
+        let _ = writeln!(out, "      + {}", display(mismatch.got.as_ref()));
     }
-    if mismatches.len() > MOST_MISMATCHES {
-        let _ = writeln!(out, "    and {} more", mismatches.len() - MOST_MISMATCHES);
+    if mismatches.len() > MAX_MISMATCHES {
+        let _ = writeln!(out, "    and {} more", mismatches.len() - MAX_MISMATCHES);
     }
     out
 }
 
-fn shown(value: Option<&Value>) -> String {
+fn display(value: Option<&Value>) -> String {
     let text = value.map_or_else(|| "(absent)".to_owned(), Value::to_string);
-    match text.char_indices().nth(LONGEST_VALUE) {
+    match text.char_indices().nth(MAX_VALUE_LENGTH) {
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
         None => text,
     }

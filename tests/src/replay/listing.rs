@@ -33,36 +33,36 @@ pub fn groups(matcher: &mut Matcher, expected: &[Group], got: &[Value]) {
 }
 
 /// An item that can be displayed in a mismatch when nothing matches it.
-trait Shown {
-    fn shown(&self) -> Value;
+trait Summarize {
+    fn summary(&self) -> Value;
 }
 
-impl Shown for Value {
-    fn shown(&self) -> Value {
+impl Summarize for Value {
+    fn summary(&self) -> Value {
         self.clone()
     }
 }
 
-impl Shown for Group {
-    fn shown(&self) -> Value {
+impl Summarize for Group {
+    fn summary(&self) -> Value {
         serde_json::json!({"object": self.object, "counts": self.counts, "endpoints": self.endpoints.len()})
     }
 }
 
 /// Listed slices that agree in all the fields that define a group.
 #[derive(Debug, Clone, PartialEq)]
-struct Found {
+struct ListedGroup {
     object: Value,
     slices: Vec<Vec<Value>>,
 }
 
-impl Shown for Found {
-    fn shown(&self) -> Value {
+impl Summarize for ListedGroup {
+    fn summary(&self) -> Value {
         serde_json::json!({"object": self.object, "counts": self.counts(), "endpoints": self.endpoints()})
     }
 }
 
-impl Found {
+impl ListedGroup {
     fn counts(&self) -> Vec<usize> {
         let mut counts: Vec<usize> = self.slices.iter().map(Vec::len).collect();
         counts.sort_unstable_by(|a, b| b.cmp(a));
@@ -77,8 +77,8 @@ impl Found {
 }
 
 /// Groups slices that differ only in generated fields, timestamps and endpoints.
-fn into_groups(slices: &[Value]) -> Vec<Found> {
-    let mut groups: BTreeMap<String, Found> = BTreeMap::new();
+fn into_groups(slices: &[Value]) -> Vec<ListedGroup> {
+    let mut groups: BTreeMap<String, ListedGroup> = BTreeMap::new();
     for slice in slices {
         let mut object = slice.clone();
         let endpoints = match object.as_object_mut().and_then(|object| object.remove("endpoints")) {
@@ -96,13 +96,14 @@ fn into_groups(slices: &[Value]) -> Vec<Found> {
                 }
             }
         }
-        let found = groups.entry(object.to_string()).or_insert_with(|| Found { object, slices: Vec::new() });
+        let found =
+            groups.entry(object.to_string()).or_insert_with(|| ListedGroup { object, slices: Vec::new() });
         found.slices.push(endpoints);
     }
     groups.into_values().collect()
 }
 
-fn match_group(matcher: &mut Matcher, index: usize, expected: &Group, got: &Found) {
+fn match_group(matcher: &mut Matcher, index: usize, expected: &Group, got: &ListedGroup) {
     let path = format!("groups[{index}]");
     matcher.value(&format!("{path}.object"), &expected.object, &got.object);
     let counts = got.counts();
@@ -165,7 +166,12 @@ fn take_hints(endpoints: &mut [Value]) -> Hints {
 type Compare<'c, E, G> = &'c dyn Fn(&mut Matcher, usize, &E, &G);
 
 /// Finds an assignment of expected items to actual items in which everything matches.
-fn assign<E: Shown, G: Shown>(matcher: &mut Matcher, expected: &[E], got: &[G], compare: Compare<'_, E, G>) {
+fn assign<E: Summarize, G: Summarize>(
+    matcher: &mut Matcher,
+    expected: &[E],
+    got: &[G],
+    compare: Compare<'_, E, G>,
+) {
     let mut used = vec![false; got.len()];
     if expected.len() == got.len()
         && let Some(found) = search(matcher, expected, got, compare, 0, &mut used)
@@ -208,7 +214,12 @@ fn search<E, G>(
 }
 
 /// Pairs each expected item with the actual item that differs least, to report useful differences.
-fn closest<E: Shown, G: Shown>(matcher: &mut Matcher, expected: &[E], got: &[G], compare: Compare<'_, E, G>) {
+fn closest<E: Summarize, G: Summarize>(
+    matcher: &mut Matcher,
+    expected: &[E],
+    got: &[G],
+    compare: Compare<'_, E, G>,
+) {
     let mut left: Vec<usize> = (0..got.len()).collect();
     for (index, wanted) in expected.iter().enumerate() {
         let trials = left.iter().enumerate().map(|(place, candidate)| {
@@ -220,11 +231,11 @@ fn closest<E: Shown, G: Shown>(matcher: &mut Matcher, expected: &[E], got: &[G],
             left.remove(place);
             *matcher = trial;
         } else {
-            matcher.differs(&format!("[{index}]"), Some(wanted.shown()), None, "missing");
+            matcher.differs(&format!("[{index}]"), Some(wanted.summary()), None, "missing");
         }
     }
     for candidate in left {
-        matcher.differs("[]", None, Some(got[candidate].shown()), "one too many");
+        matcher.differs("[]", None, Some(got[candidate].summary()), "one too many");
     }
     matcher.resolve();
     if matcher.matches() {
@@ -245,10 +256,10 @@ mod tests {
 
     #[test]
     fn an_assignment_needs_backtracking() {
-        // The listed objects are in reverse order, and the last expected object refers to a name that the second one binds.
-        let expected =
-            [json!({"a": "$any#x"}), json!({"a": "$any#y", "b": 1}), json!({"a": "1", "c": "${y}"})];
-        let got = [json!({"a": "1", "c": "2"}), json!({"a": "2", "b": 1}), json!({"a": "3"})];
+        // The first expected object matches either listed object. Its first candidate is the only match for the second, so the search
+        // must undo that choice and its binding.
+        let expected = [json!({"a": "$any#x"}), json!({"a": "1"})];
+        let got = [json!({"a": "1"}), json!({"a": "3"})];
         let mut found = matcher();
         items(&mut found, &expected, &got);
         let (bindings, mismatches) = found.finish();

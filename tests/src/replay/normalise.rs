@@ -5,14 +5,14 @@ use std::cmp::Ordering;
 use serde_json::{Map, Value};
 
 /// Removes `metadata.managedFields` at every depth of a response.
-pub fn answer(value: &mut Value) {
+pub fn response(value: &mut Value) {
     match value {
-        Value::Array(list) => list.iter_mut().for_each(answer),
+        Value::Array(list) => list.iter_mut().for_each(response),
         Value::Object(map) => {
             if let Some(Value::Object(metadata)) = map.get_mut("metadata") {
                 metadata.remove("managedFields");
             }
-            map.values_mut().for_each(answer);
+            map.values_mut().for_each(response);
         }
         _ => {}
     }
@@ -32,7 +32,7 @@ pub fn listed(list: &Value) -> Option<Vec<Value>> {
 
 fn listed_object(item: &Value, kind: &str, version: &Value) -> Option<Value> {
     let mut item = item.clone();
-    answer(&mut item);
+    response(&mut item);
     let map = item.as_object_mut()?;
     map.insert("kind".to_owned(), Value::from(kind));
     map.insert("apiVersion".to_owned(), version.clone());
@@ -145,7 +145,7 @@ mod tests {
     fn managed_fields_are_removed_at_every_depth() {
         let mut value = json!({"metadata": {"name": "a", "managedFields": []},
             "items": [{"metadata": {"managedFields": [1]}}], "spec": {"managedFields": 1}});
-        answer(&mut value);
+        response(&mut value);
         assert_eq!(
             value,
             json!({"metadata": {"name": "a"}, "items": [{"metadata": {}}], "spec": {"managedFields": 1}})

@@ -54,7 +54,7 @@ pub struct Placeholder {
 
 /// A string that starts like a placeholder but is not a valid one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no placeholder")]
+#[error("{0:?} is not a valid placeholder")]
 pub struct UnknownPlaceholder(pub String);
 
 /// Inclusive bounds of the server's node ports.
@@ -240,7 +240,7 @@ mod tests {
     #[case("$name:web-", json!("web-x7k2p"))]
     #[case("$prefix:range #1 is full", json!("range #1 is full: 6 of 6"))]
     fn accepted(#[case] placeholder: &str, #[case] value: Value) {
-        assert!(accepts(placeholder, &value), "{placeholder} must take {value}");
+        assert!(accepts(placeholder, &value), "{placeholder} must accept {value}");
     }
 
     #[rstest]
@@ -280,7 +280,7 @@ mod tests {
     #[case("$prefix:range is full", json!("range is full"))]
     #[case("$prefix:range is full", json!("the range is full: 6 of 6"))]
     fn rejected(#[case] placeholder: &str, #[case] value: Value) {
-        assert!(!accepts(placeholder, &value), "{placeholder} must not take {value}");
+        assert!(!accepts(placeholder, &value), "{placeholder} must reject {value}");
     }
 
     #[rstest]

@@ -90,7 +90,7 @@ pub async fn run(case: &Case, options: &Options) -> Report {
     let failures = match &options.servers {
         Servers::Fresh(launcher) => match launcher.server(case).await {
             Ok(server) => on_fresh(case, server, options).await,
-            Err(error) => vec![aside("start of the server", &error)],
+            Err(error) => vec![setup_failure("starting the server", &error)],
         },
         Servers::Running(target) => on_target(case, target.clone(), options).await,
     };
@@ -100,13 +100,13 @@ pub async fn run(case: &Case, options: &Options) -> Report {
 async fn on_fresh(case: &Case, server: Server, options: &Options) -> Vec<Failure> {
     let mut failures = on_target(case, server.target.clone(), options).await;
     if let Err(error) = server.stop().await {
-        failures.push(aside("end of the server", &error));
+        failures.push(setup_failure("stopping the server", &error));
     }
     failures
 }
 
 /// A failure outside the steps.
-fn aside(what: &str, error: &dyn std::error::Error) -> Failure {
+fn setup_failure(what: &str, error: &dyn std::error::Error) -> Failure {
     Failure { step: 0, what: what.to_owned(), difference: format!("    {error}\n") }
 }
 
@@ -117,11 +117,11 @@ async fn on_target(case: &Case, target: Target, options: &Options) -> Vec<Failur
             if let Some(controllers) = &mut replay.controllers
                 && let Err(error) = controllers.stop().await
             {
-                failures.push(aside("end of the controllers", &error));
+                failures.push(setup_failure("stopping the controllers", &error));
             }
             failures
         }
-        Err(error) => vec![aside("start of the controllers", &error)],
+        Err(error) => vec![setup_failure("starting the controllers", &error)],
     }
 }
 
@@ -228,27 +228,28 @@ impl Replay {
     async fn request(&mut self, step: &RequestStep, filled_from: Bindings) -> Vec<Mismatch> {
         let deadline = Instant::now() + RETRY_FOR;
         loop {
-            let answer = match self.exchange(step, &filled_from).await {
-                Ok(answer) => answer,
+            let response = match self.exchange(step, &filled_from).await {
+                Ok(response) => response,
                 Err(error) => return vec![problem(&error)],
             };
-            let (bindings, mismatches) = self.compare(&step.expect, &answer);
-            let again = step.retry && !as_awaited(step, &answer, &mismatches) && Instant::now() < deadline;
+            let (bindings, mismatches) = self.compare(&step.expect, &response);
+            let again =
+                step.retry && !can_stop_retrying(step, &response, &mismatches) && Instant::now() < deadline;
             if !again {
                 self.bindings = bindings;
-                return [mismatches, self.bind(step, &answer)].concat();
+                return [mismatches, self.bind(step, &response)].concat();
             }
             sleep(RETRY_EVERY).await;
         }
     }
 
-    fn bind(&mut self, step: &RequestStep, answer: &Got) -> Vec<Mismatch> {
+    fn bind(&mut self, step: &RequestStep, response: &Got) -> Vec<Mismatch> {
         let mut missing = Vec::new();
         for (name, path) in &step.bind {
-            match field(&answer.body, path) {
+            match field(&response.body, path) {
                 Some(value) => self.bindings.set(name, value.clone()),
                 None => {
-                    missing.push(problem(&format!("{path}, to be bound to {name}, is not in the answer")));
+                    missing.push(problem(&format!("{path}, to be bound to {name}, is not in the response")));
                 }
             }
         }
@@ -258,21 +259,21 @@ impl Replay {
     async fn exchange(&self, step: &RequestStep, bindings: &Bindings) -> Result<Got, ExchangeError> {
         let request = build(step, bindings)?;
         let Some(events) = step.watch else {
-            let answer = self.client.send(request).await?;
+            let reply = self.client.send(request).await?;
             return Ok(Got {
-                code: answer.code,
-                warnings: answer.warnings(),
-                body: normalised(answer.json()),
+                code: reply.code,
+                warnings: reply.warnings(),
+                body: normalised(reply.json()),
                 events: None,
             });
         };
         let response = self.client.open(request).await?;
         if step.expect.events.is_none() || !response.status().is_success() {
-            let answer = client::collect(response).await?;
+            let reply = client::collect(response).await?;
             return Ok(Got {
-                code: answer.code,
-                warnings: answer.warnings(),
-                body: normalised(answer.json()),
+                code: reply.code,
+                warnings: reply.warnings(),
+                body: normalised(reply.json()),
                 events: None,
             });
         }
@@ -311,7 +312,7 @@ impl Replay {
 }
 
 /// Whether retrying can stop: for a GET when the whole response matches, and for other methods when the status code does.
-fn as_awaited(step: &RequestStep, got: &Got, mismatches: &[Mismatch]) -> bool {
+fn can_stop_retrying(step: &RequestStep, got: &Got, mismatches: &[Mismatch]) -> bool {
     if step.method == "GET" { mismatches.is_empty() } else { step.expect.code == got.code }
 }
 
@@ -330,7 +331,7 @@ enum ExchangeError {
     Unbound(#[from] crate::replay::bindings::Unbound),
     #[error(transparent)]
     Http(#[from] HttpError),
-    #[error("the watch gave {got} of {wanted} events, then {then}")]
+    #[error("the watch delivered {got} of {wanted} events, then {then}")]
     Watch { got: usize, wanted: usize, then: String },
 }
 
@@ -378,7 +379,7 @@ async fn read_events(mut body: hyper::body::Incoming, wanted: usize) -> Result<V
             Ok(Some(Ok(frame))) => frame,
             Ok(Some(Err(error))) => return Err(stopped(error.to_string())),
             Ok(None) => return Err(stopped("ended".to_owned())),
-            Err(_) => return Err(stopped("nothing came".to_owned())),
+            Err(_) => return Err(stopped("timed out".to_owned())),
         };
         pending.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
         while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
@@ -397,7 +398,7 @@ async fn read_events(mut body: hyper::body::Incoming, wanted: usize) -> Result<V
 }
 
 fn normalised(mut value: Value) -> Value {
-    normalise::answer(&mut value);
+    normalise::response(&mut value);
     value
 }
 

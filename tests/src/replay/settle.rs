@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The longest wait for controllers that never stop writing.
-const RESTLESS: Duration = Duration::from_mins(1);
+const MAX_SETTLE_TIME: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Runs a settle step, and updates `bindings` with the values that it binds.
@@ -61,7 +61,7 @@ async fn quiet(step: &SettleStep, proxy: Option<&Proxy>, started: Instant) -> Ve
         let Some(left) = quiet.checked_sub(since.elapsed()).filter(|left| !left.is_zero()) else {
             return Vec::new();
         };
-        if started.elapsed() > RESTLESS {
+        if started.elapsed() > MAX_SETTLE_TIME {
             return vec![mismatch("writes", None, None, "the controllers never stop writing")];
         }
         sleep(left).await;
@@ -110,9 +110,8 @@ async fn list(client: &Client, path: &str, bindings: &Bindings) -> Result<Vec<Va
     let failed = |note: String| mismatch(path, None, None, note);
     let filled = bindings.in_path(path).map_err(|unbound| failed(unbound.to_string()))?;
     match client.get(&filled).await {
-        Ok((200, list)) => {
-            normalise::listed(&list).ok_or_else(|| mismatch(path, None, Some(list), "the answer is no list"))
-        }
+        Ok((200, list)) => normalise::listed(&list)
+            .ok_or_else(|| mismatch(path, None, Some(list), "the response is not a list")),
         Ok((code, body)) => Err(mismatch(path, Some(200.into()), Some(code.into()), body.to_string())),
         Err(error) => Err(failed(error.to_string())),
     }

@@ -23,9 +23,9 @@ use crate::{
 /// Starting another kube-apiserver pays off only for this many cases.
 const CASES_PER_SERVER: usize = 4;
 
-/// Runs all cases, at most `at_once` concurrently. Returns the reports in the order of the cases.
-pub async fn run(cases: Vec<Case>, options: &Options, at_once: usize) -> Vec<Report> {
-    let slots = Arc::new(Semaphore::new(at_once.max(1)));
+/// Runs all cases, at most `concurrency` concurrently. Returns the reports in the order of the cases.
+pub async fn run(cases: Vec<Case>, options: &Options, concurrency: usize) -> Vec<Report> {
+    let slots = Arc::new(Semaphore::new(concurrency.max(1)));
     let mut running = JoinSet::new();
     for (index, case) in cases.into_iter().enumerate() {
         let (slots, options) = (Arc::clone(&slots), options.clone());
@@ -65,7 +65,7 @@ pub async fn run_on_real(
         let mut running = JoinSet::new();
         for _ in 0..servers {
             let server = RealServer::start(assets, &ranges).await?;
-            running.spawn(in_turn(server, Arc::clone(&waiting), options.clone()));
+            running.spawn(run_sequentially(server, Arc::clone(&waiting), options.clone()));
         }
         while let Some(done) = running.join_next().await {
             match done {
@@ -79,7 +79,7 @@ pub async fn run_on_real(
 }
 
 /// Runs cases on a server, one after another, until none is waiting.
-async fn in_turn(
+async fn run_sequentially(
     server: RealServer,
     waiting: Arc<Mutex<Vec<Case>>>,
     options: Options,

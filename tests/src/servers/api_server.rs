@@ -31,7 +31,7 @@ pub const CLUSTER: &str = "SCM_TEST_KUBECONFIG";
 /// The environment variable with the directory of a real API server's binaries.
 pub const ASSETS: &str = "KUBEBUILDER_ASSETS";
 /// The placeholder for the test's namespace in paths.
-const HERE: &str = "{namespace}";
+const NAMESPACE_PLACEHOLDER: &str = "{namespace}";
 const RANGE: &str = "10.96.0.0/16";
 const NODE_PORTS: &str = "30000-32767";
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -59,7 +59,7 @@ pub enum Choice {
 
 impl Choice {
     /// Returns the server that the environment variables select.
-    pub fn of_environment() -> Self {
+    pub fn from_environment() -> Self {
         Self::of(|name| env::var_os(name))
     }
 
@@ -92,18 +92,18 @@ pub enum ServerError {
     #[error(transparent)]
     Manifest(#[from] UnreadableManifest),
     /// The server rejected a request.
-    #[error("{method} {path}: {said}")]
-    Refused {
+    #[error("{method} {path}: {response}")]
+    Rejected {
         /// The method of the request.
         method: String,
         /// The path of the request.
         path: String,
         /// The body of the response.
-        said: Value,
+        response: Value,
     },
     /// A wait timed out.
-    #[error("{what} did not come to pass; the last that was seen: {seen}")]
-    Overdue {
+    #[error("timed out waiting for: {what}; last seen: {seen}")]
+    Timeout {
         /// A description of the expected state.
         what: String,
         /// The last state that was observed.
@@ -119,7 +119,7 @@ impl From<std::io::Error> for ServerError {
 
 /// The processes that keep the server available.
 #[derive(Debug)]
-enum Held {
+enum Backend {
     Lab(Box<Server>),
     Real(Box<RealServer>),
 }
@@ -135,8 +135,8 @@ pub struct ApiServer {
     pub namespace: String,
     choice: Choice,
     /// The paths of the objects that the test created outside its namespace.
-    made: Mutex<Vec<String>>,
-    held: Held,
+    created: Mutex<Vec<String>>,
+    backend: Backend,
     /// This is the last field, so the permit is released after everything else is dropped.
     _turn: Option<SemaphorePermit<'static>>,
 }
@@ -150,7 +150,7 @@ impl ApiServer {
     /// Starts the server that the environment selects, and prints which one it is. The default is the lab from the product's binary,
     /// without controllers.
     pub async fn start(binary: &str) -> Result<Self, ServerError> {
-        let choice = Choice::of_environment();
+        let choice = Choice::from_environment();
         println!("this test runs against {choice}");
         let (turn, real) = match &choice {
             Choice::Lab => return Self::started(Self::lab(binary, &["--controllers", "none"]).await?).await,
@@ -159,7 +159,7 @@ impl ApiServer {
             Choice::Assets(dir) => (SLOTS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?),
         };
         let target = real.target.clone();
-        Self::started(Self { _turn: turn, ..Self::new(choice, target, Held::Real(Box::new(real))) }).await
+        Self::started(Self { _turn: turn, ..Self::new(choice, target, Backend::Real(Box::new(real))) }).await
     }
 
     /// Starts the kube-apiserver in the directory `assets`, with these ranges.
@@ -168,7 +168,7 @@ impl ApiServer {
         let target = real.target.clone();
         Self::started(Self {
             _turn: turn,
-            ..Self::new(Choice::Assets(assets), target, Held::Real(Box::new(real)))
+            ..Self::new(Choice::Assets(assets), target, Backend::Real(Box::new(real)))
         })
         .await
     }
@@ -176,13 +176,13 @@ impl ApiServer {
     /// Starts a lab with these arguments, to test behaviour that only the lab has. The namespace is `default`.
     pub async fn lab(binary: &str, more: &[&str]) -> Result<Self, ServerError> {
         let server = Launcher::Binary(binary.into()).start(&ranges(), more).await?;
-        Ok(Self::new(Choice::Lab, server.target.clone(), Held::Lab(Box::new(server))))
+        Ok(Self::new(Choice::Lab, server.target.clone(), Backend::Lab(Box::new(server))))
     }
 
-    fn new(choice: Choice, target: Target, held: Held) -> Self {
+    fn new(choice: Choice, target: Target, backend: Backend) -> Self {
         let client = Client::new(target.clone());
-        let (namespace, made) = ("default".to_owned(), Mutex::default());
-        Self { client, target, namespace, choice, made, held, _turn: None }
+        let (namespace, created) = ("default".to_owned(), Mutex::default());
+        Self { client, target, namespace, choice, created, backend, _turn: None }
     }
 
     /// Creates what every test expects on a started server: its namespace and our CRDs.
@@ -193,15 +193,16 @@ impl ApiServer {
         if matches!(self.choice, Choice::Cluster(_)) {
             // Pods need the default service account, which a controller creates in a cluster.
             let account = "/api/v1/namespaces/{namespace}/serviceaccounts/default";
-            self.until("the account of pods", account, |object| object["metadata"].is_object()).await?;
+            self.until("the default ServiceAccount", account, |object| object["metadata"].is_object())
+                .await?;
         }
         if !self.is_lab() {
-            self.install_kinds().await?;
+            self.install_crds().await?;
         }
         Ok(self)
     }
 
-    async fn install_kinds(&self) -> Result<(), ServerError> {
+    async fn install_crds(&self) -> Result<(), ServerError> {
         for manifest in CRDS {
             for object in account::documents(manifest)? {
                 self.apply(&object).await?;
@@ -210,7 +211,7 @@ impl ApiServer {
                     [&spec["group"], &spec["versions"][0]["name"], &spec["names"]["plural"]]
                         .map(|value| value.as_str().unwrap_or_default());
                 let path = format!("/apis/{group}/{version}/{plural}");
-                self.until("our kind", &path, |list| list["items"].is_array()).await?;
+                self.until("the CRD", &path, |list| list["items"].is_array()).await?;
             }
         }
         Ok(())
@@ -222,9 +223,9 @@ impl ApiServer {
     }
 
     /// Returns the reason why the server cannot call an admission webhook on this machine, or `None` if it can.
-    pub fn asks_no_webhook(&self) -> Option<&'static str> {
+    pub fn cannot_call_webhooks(&self) -> Option<&'static str> {
         match self.choice {
-            Choice::Lab => Some("the lab asks no admission webhooks"),
+            Choice::Lab => Some("the lab does not call admission webhooks"),
             Choice::Cluster(_) => {
                 Some("the API server of a cluster does not reach a webhook on this machine")
             }
@@ -234,7 +235,7 @@ impl ApiServer {
 
     /// Replaces `{namespace}` in a path with the test's namespace.
     pub fn at(&self, path: &str) -> String {
-        path.replace(HERE, &self.namespace)
+        path.replace(NAMESPACE_PLACEHOLDER, &self.namespace)
     }
 
     /// Returns the path of a resource in the test's namespace. An empty `group` means the core group.
@@ -246,15 +247,15 @@ impl ApiServer {
     /// Sends a request that must succeed, and returns the response.
     pub async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, ServerError> {
         let path = self.at(path);
-        let (code, said) = self.client.call(method, &path, body).await?;
+        let (code, response) = self.client.call(method, &path, body).await?;
         if !(200..300).contains(&code) {
-            return Err(ServerError::Refused { method: method.to_owned(), path, said });
+            return Err(ServerError::Rejected { method: method.to_owned(), path, response });
         }
         if method == "POST" && !path.contains("/namespaces") {
-            let name = said["metadata"]["name"].as_str().unwrap_or_default();
-            self.made.lock().push(format!("{path}/{name}"));
+            let name = response["metadata"]["name"].as_str().unwrap_or_default();
+            self.created.lock().push(format!("{path}/{name}"));
         }
-        Ok(said)
+        Ok(response)
     }
 
     /// Applies an object from a manifest, and returns its path.
@@ -264,11 +265,11 @@ impl ApiServer {
         let mut patch = request("PATCH", &format!("{path}{query}"), Bytes::from(object.to_string()))?;
         let kind = HeaderValue::from_static("application/apply-patch+yaml");
         patch.headers_mut().insert(header::CONTENT_TYPE, kind);
-        let answer = self.client.send(patch).await?;
-        if (200..300).contains(&answer.code) {
+        let reply = self.client.send(patch).await?;
+        if (200..300).contains(&reply.code) {
             return Ok(path);
         }
-        Err(ServerError::Refused { method: "PATCH".to_owned(), path, said: answer.json() })
+        Err(ServerError::Rejected { method: "PATCH".to_owned(), path, response: reply.json() })
     }
 
     /// Polls a path until the response satisfies `holds`.
@@ -284,7 +285,7 @@ impl ApiServer {
             if holds(&seen) {
                 return Ok(seen);
             }
-            overdue(start, what, || seen.to_string())?;
+            check_timeout(start, what, || seen.to_string())?;
             sleep(POLL).await;
         }
     }
@@ -318,15 +319,15 @@ impl ApiServer {
 
     /// The processes of a server other than the lab.
     pub fn real_server(&mut self) -> std::io::Result<&mut RealServer> {
-        match &mut self.held {
-            Held::Real(server) => Ok(server),
-            Held::Lab(_) => Err(std::io::Error::other("the lab has no etcd")),
+        match &mut self.backend {
+            Backend::Real(server) => Ok(server),
+            Backend::Lab(_) => Err(std::io::Error::other("the lab has no etcd")),
         }
     }
 
     /// Deletes the objects that the test created, and stops the server's processes.
     pub async fn stop(self) -> Result<(), ServerError> {
-        let mut made = self.made.into_inner();
+        let mut created = self.created.into_inner();
         if self.namespace != "default" {
             let namespace = format!("/api/v1/namespaces/{}", self.namespace);
             // The next test may need the same IP address or port, and deleting a namespace is slow, so delete the Services first.
@@ -334,27 +335,31 @@ impl ApiServer {
             let (_, list) = self.client.get(&services).await?;
             let items = list["items"].as_array().into_iter().flatten();
             let names = items.filter_map(|service| service["metadata"]["name"].as_str());
-            made.extend(names.map(|name| format!("{services}/{name}")));
-            made.push(namespace);
+            created.extend(names.map(|name| format!("{services}/{name}")));
+            created.push(namespace);
         }
-        for path in &made {
+        for path in &created {
             // An object that is already deleted is not an error.
             self.client.call("DELETE", path, &Value::Null).await?;
         }
-        match self.held {
-            Held::Lab(server) => server.stop().await?,
-            Held::Real(server) => server.stop().await?,
+        match self.backend {
+            Backend::Lab(server) => server.stop().await?,
+            Backend::Real(server) => server.stop().await?,
         }
         Ok(())
     }
 }
 
 /// Fails if the timeout has expired since `start`.
-pub(crate) fn overdue(start: Instant, what: &str, seen: impl FnOnce() -> String) -> Result<(), ServerError> {
+pub(crate) fn check_timeout(
+    start: Instant,
+    what: &str,
+    seen: impl FnOnce() -> String,
+) -> Result<(), ServerError> {
     if start.elapsed() < PATIENCE {
         Ok(())
     } else {
-        Err(ServerError::Overdue { what: what.to_owned(), seen: seen() })
+        Err(ServerError::Timeout { what: what.to_owned(), seen: seen() })
     }
 }
 
@@ -371,6 +376,9 @@ mod tests {
         assert_eq!(of(&[(ASSETS, "")]), Choice::Lab);
         assert_eq!(of(&[(ASSETS, "/bin")]), Choice::Assets("/bin".into()));
         assert_eq!(of(&[(ASSETS, "/bin"), (CLUSTER, "/kc")]), Choice::Cluster("/kc".into()));
-        assert!(of(&[]).to_string().contains(CLUSTER), "a test says why it runs against the lab");
+        assert!(
+            of(&[]).to_string().contains(CLUSTER),
+            "the description explains why the test runs against the lab"
+        );
     }
 }

@@ -10,7 +10,7 @@ use tokio::{
 
 use crate::servers::{
     account::Account,
-    api_server::{ApiServer, ServerError, overdue},
+    api_server::{ApiServer, ServerError, check_timeout},
     http::{Client, Target, request},
     launch::{LaunchError, secure_port, start_controllers},
     process::Process,
@@ -92,10 +92,15 @@ impl ExternalControllers {
     }
 
     /// Waits until the controllers have sent a request with this verb and resource.
-    pub async fn until_asked(&self, verb: &str, resource: &str) -> Result<(), ServerError> {
+    pub async fn until_requested(&self, verb: &str, resource: &str) -> Result<(), ServerError> {
         let start = Instant::now();
-        while !self.proxy.asked().iter().any(|asked| asked.verb == verb && asked.resource == resource) {
-            overdue(start, &format!("{verb} {resource}"), || self.controllers.output())?;
+        while !self
+            .proxy
+            .requests()
+            .iter()
+            .any(|request| request.verb == verb && request.resource == resource)
+        {
+            check_timeout(start, &format!("{verb} {resource}"), || self.controllers.output())?;
             sleep(POLL).await;
         }
         Ok(())
@@ -104,9 +109,9 @@ impl ExternalControllers {
     /// Waits until a line of the controllers' log has all of `words`.
     pub async fn until_logged(&self, words: &[&str]) -> Result<(), ServerError> {
         let start = Instant::now();
-        let says = |line: &str| words.iter().all(|word| line.contains(word));
-        while !self.controllers.output().lines().any(says) {
-            overdue(start, &format!("a line with {words:?}"), || self.controllers.output())?;
+        let has_all_words = |line: &str| words.iter().all(|word| line.contains(word));
+        while !self.controllers.output().lines().any(has_all_words) {
+            check_timeout(start, &format!("a line with {words:?}"), || self.controllers.output())?;
             sleep(POLL).await;
         }
         Ok(())
@@ -135,8 +140,8 @@ impl ExternalControllers {
         token: Option<&str>,
     ) -> Result<(u16, String), LaunchError> {
         let target = Target { token: token.map(ToOwned::to_owned), ..secure_port(&self.controllers)? };
-        let answer = Client::new(target).send(request(method, path, Bytes::from(body.to_owned()))?).await?;
-        Ok((answer.code, String::from_utf8_lossy(&answer.body).into_owned()))
+        let response = Client::new(target).send(request(method, path, Bytes::from(body.to_owned()))?).await?;
+        Ok((response.code, String::from_utf8_lossy(&response.body).into_owned()))
     }
 
     /// Kills the controllers, and returns the server.

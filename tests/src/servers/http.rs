@@ -24,19 +24,19 @@ const PATIENCE: Duration = Duration::from_mins(1);
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The URL is not a valid server URL.
-    #[error("{0:?} is no server URL: it must be http://host:port or https://host:port")]
+    #[error("{0:?} is not a valid server URL: it must be http://host:port or https://host:port")]
     Url(String),
     /// The connection could not be established.
     #[error("cannot connect to {0}: {1}")]
     Connect(String, std::io::Error),
     /// The connection failed or was closed.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Connection(#[from] hyper::Error),
     /// The request is invalid.
-    #[error("no proper request: {0}")]
+    #[error("invalid request: {0}")]
     Request(#[from] http::Error),
     /// The request timed out.
-    #[error("no answer within {} s", .0.as_secs())]
+    #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),
 }
 
@@ -109,7 +109,7 @@ where
 
 /// A complete response.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct HttpResponse {
     /// Status code.
     pub code: u16,
     /// Headers.
@@ -118,7 +118,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns the body as JSON, or as a string if it is not valid JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body)
@@ -174,14 +174,14 @@ impl Client {
     }
 
     /// Sends a request and reads the whole response.
-    pub async fn send(&self, request: Request<Bytes>) -> Result<Answer, HttpError> {
+    pub async fn send(&self, request: Request<Bytes>) -> Result<HttpResponse, HttpError> {
         within(async {
             let mut kept = self.kept.lock().await;
             let mut sender = self.target.reconnect(kept.take()).await?;
             let response = sender.send_request(self.complete(request)?).await?;
-            let answer = collect(response).await?;
+            let reply = collect(response).await?;
             *kept = Some(sender);
-            Ok(answer)
+            Ok(reply)
         })
         .await
     }
@@ -197,8 +197,8 @@ impl Client {
 
     /// Sends a GET request, and returns the status code and the body as JSON.
     pub async fn get(&self, path: &str) -> Result<(u16, Value), HttpError> {
-        let answer = self.send(request("GET", path, Bytes::new())?).await?;
-        Ok((answer.code, answer.json()))
+        let response = self.send(request("GET", path, Bytes::new())?).await?;
+        Ok((response.code, response.json()))
     }
 
     /// Sends a JSON body, or none for null; the content type is that of a merge patch for PATCH.
@@ -207,8 +207,8 @@ impl Client {
         let mut request = request(method, path, text)?;
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         request.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
-        let answer = self.send(request).await?;
-        Ok((answer.code, answer.json()))
+        let response = self.send(request).await?;
+        Ok((response.code, response.json()))
     }
 
     fn complete(&self, request: Request<Bytes>) -> Result<Request<Full<Bytes>>, HttpError> {
@@ -228,10 +228,10 @@ pub fn request(method: &str, path: &str, body: Bytes) -> Result<Request<Bytes>, 
 }
 
 /// Reads a response to its end.
-pub async fn collect(response: Response<Incoming>) -> Result<Answer, HttpError> {
+pub async fn collect(response: Response<Incoming>) -> Result<HttpResponse, HttpError> {
     let (parts, body) = response.into_parts();
     let body = body.collect().await?.to_bytes();
-    Ok(Answer { code: parts.status.as_u16(), headers: parts.headers, body })
+    Ok(HttpResponse { code: parts.status.as_u16(), headers: parts.headers, body })
 }
 
 async fn within<T>(work: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn urls_become_targets() {
-        let tls = crate::servers::tls::trusting_anyone().unwrap();
+        let tls = crate::servers::tls::trusting_any_server().unwrap();
         let target = |url| Target::new(url, Arc::clone(&tls), None);
         assert_eq!(target("https://127.0.0.1:6443").unwrap().url(), "https://127.0.0.1:6443");
         assert_eq!(target("http://localhost").unwrap().url(), "http://localhost:80");

@@ -10,7 +10,7 @@ use crate::case::field;
 type Owner = String;
 
 /// Returns the violations of the invariants in complete lists of Services and IPAddresses.
-pub fn complaints(services: &[Value], addresses: &[Value]) -> Vec<String> {
+pub fn violations(services: &[Value], addresses: &[Value]) -> Vec<String> {
     let mut found = Vec::new();
     let mut owners: BTreeMap<String, Owner> = BTreeMap::new();
     let mut ports: BTreeMap<u64, Owner> = BTreeMap::new();
@@ -39,9 +39,13 @@ pub fn complaints(services: &[Value], addresses: &[Value]) -> Vec<String> {
             format!("{}/{}", text(address, "spec.parentRef.namespace"), text(address, "spec.parentRef.name"));
         match owners.get(&name) {
             Some(owner) if *owner == parent => {}
-            Some(owner) => found.push(format!("{name} belongs to {owner}, its IPAddress says {parent}")),
+            Some(owner) => {
+                found.push(format!("{name} belongs to {owner}, but its IPAddress refers to {parent}"));
+            }
             None => {
-                found.push(format!("{name} has leaked: its IPAddress says {parent}, which does not have it"));
+                found.push(format!(
+                    "{name} has leaked: its IPAddress refers to {parent}, which does not have it"
+                ));
             }
         }
         recorded.insert(name);
@@ -113,7 +117,7 @@ mod tests {
             ),
             service("b", "None", &json!([])),
         ];
-        assert_eq!(complaints(&services, &[address("10.0.0.1", "a")]), Vec::<String>::new());
+        assert_eq!(violations(&services, &[address("10.0.0.1", "a")]), Vec::<String>::new());
     }
 
     #[test]
@@ -124,14 +128,14 @@ mod tests {
             service("b", "10.0.0.1", &one),
             service("c", "10.0.0.3", &json!([])),
         ];
-        let found = complaints(&services, &[address("10.0.0.1", "a"), address("10.0.0.2", "x")]);
+        let found = violations(&services, &[address("10.0.0.1", "a"), address("10.0.0.2", "x")]);
         assert_eq!(
             found,
             [
                 "10.0.0.1 belongs to d/a and d/b",
                 "node port 30000 belongs to d/a and d/b",
-                "10.0.0.1 belongs to d/b, its IPAddress says d/a",
-                "10.0.0.2 has leaked: its IPAddress says d/x, which does not have it",
+                "10.0.0.1 belongs to d/b, but its IPAddress refers to d/a",
+                "10.0.0.2 has leaked: its IPAddress refers to d/x, which does not have it",
                 "10.0.0.3 of d/c has no IPAddress"
             ]
         );
@@ -141,6 +145,6 @@ mod tests {
     fn a_health_check_port_is_not_shared() {
         let mut a = service("a", "None", &json!([{"protocol": "UDP", "nodePort": 30000}]));
         a["spec"]["healthCheckNodePort"] = json!(30000);
-        assert_eq!(complaints(&[a], &[]), ["d/a has node port UDP/30000 twice"]);
+        assert_eq!(violations(&[a], &[]), ["d/a has node port UDP/30000 twice"]);
     }
 }

@@ -117,9 +117,9 @@ impl Lab {
     }
 
     /// Returns the inconsistencies among all Services and IPAddresses.
-    pub async fn complaints(&self) -> Result<Vec<String>, HttpError> {
+    pub async fn violations(&self) -> Result<Vec<String>, HttpError> {
         let (services, addresses) = (self.items("/api/v1/services").await?, self.items(IP_ADDRESSES).await?);
-        Ok(invariants::complaints(&services, &addresses))
+        Ok(invariants::violations(&services, &addresses))
     }
 }
 

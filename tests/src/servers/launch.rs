@@ -26,9 +26,9 @@ const READY_WITHIN: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(15);
 /// How often a start is tried when another process takes the port in between.
 pub(crate) const STARTS: usize = 3;
-/// The text that precedes the lab's port in its output. `SHOWS` is the same for the controllers' metrics and readiness port.
-const LISTENS: &str = "The API server listens on https://127.0.0.1:";
-const SHOWS: [&str; 3] = [
+/// The text that precedes the lab's port in its output. `ADMIN_PORT_PREFIXES` is the same for the controllers' metrics and readiness port.
+const LAB_PORT_PREFIX: &str = "The API server listens on https://127.0.0.1:";
+const ADMIN_PORT_PREFIXES: [&str; 3] = [
     "metrics and readiness address=127.0.0.1:",
     "\"metrics and readiness\" address=127.0.0.1:",
     "\"metrics and readiness\",\"address\":\"127.0.0.1:",
@@ -135,11 +135,11 @@ impl Launcher {
         let mut process = Process::start(command, &dir.path().join("server.log"))?;
         let port = match port {
             Some(port) => port,
-            None => announced(&mut process, &[LISTENS]).await?,
+            None => announced(&mut process, &[LAB_PORT_PREFIX]).await?,
         };
         let target = Target::new(
             &format!("https://127.0.0.1:{port}"),
-            tls::trusting_anyone()?,
+            tls::trusting_any_server()?,
             Some(TOKEN.to_owned()),
         )?;
         wait_ready(&mut process, &target).await?;
@@ -171,18 +171,18 @@ fn fill(template: &str, port: u16, options: &ServerOptions, dir: &Path) -> Strin
         .replace("{dir}", &dir.to_string_lossy())
 }
 
-/// Waits until a process prints its port after one of `words`, and returns the port. If the test chose the port instead, another process
+/// Waits until a process prints its port after one of `prefixes`, and returns the port. If the test chose the port instead, another process
 /// could bind it first and respond in place of this one.
-pub(crate) async fn announced(process: &mut Process, words: &[&str]) -> Result<u16, LaunchError> {
+pub(crate) async fn announced(process: &mut Process, prefixes: &[&str]) -> Result<u16, LaunchError> {
     let deadline = Instant::now() + READY_WITHIN;
     loop {
         let output = process.output();
-        if let Some(port) = words.iter().find_map(|words| port_behind(&output, words)) {
+        if let Some(port) = prefixes.iter().find_map(|prefix| port_after(&output, prefix)) {
             return Ok(port);
         }
         process.check_running()?;
         if Instant::now() > deadline {
-            return Err(process.not_ready(format!("it does not say {}PORT", words[0])).into());
+            return Err(process.not_ready(format!("its output does not contain {}PORT", prefixes[0])).into());
         }
         sleep(POLL).await;
     }
@@ -193,7 +193,7 @@ pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Proce
     // A webhook would keep serving after SIGTERM.
     command.arg("--secure-port=0").env("SCM_SHUTDOWN_DELAY_DURATION", "0s");
     let mut process = Process::start(command, log)?;
-    announced(&mut process, &SHOWS).await?;
+    announced(&mut process, &ADMIN_PORT_PREFIXES).await?;
     let shown = secure_port(&process)?;
     wait_ready(&mut process, &shown).await?;
     Ok(process)
@@ -202,16 +202,16 @@ pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Proce
 /// The port for metrics and readiness of controllers that were started here.
 pub fn secure_port(process: &Process) -> Result<Target, LaunchError> {
     let output = process.output();
-    let port = SHOWS
-        .iter()
-        .find_map(|words| port_behind(&output, words))
-        .ok_or_else(|| process.not_ready(format!("it does not say {}PORT", SHOWS[0])))?;
-    Ok(Target::new(&format!("https://127.0.0.1:{port}"), tls::trusting_anyone()?, None)?)
+    let port =
+        ADMIN_PORT_PREFIXES.iter().find_map(|prefix| port_after(&output, prefix)).ok_or_else(|| {
+            process.not_ready(format!("its output does not contain {}PORT", ADMIN_PORT_PREFIXES[0]))
+        })?;
+    Ok(Target::new(&format!("https://127.0.0.1:{port}"), tls::trusting_any_server()?, None)?)
 }
 
-/// Parses the port that follows `words` in the output. The number is complete only if another character follows it.
-fn port_behind(output: &str, words: &str) -> Option<u16> {
-    let (_, rest) = output.split_once(words)?;
+/// Parses the port that follows `prefix` in the output. The number is complete only if another character follows it.
+fn port_after(output: &str, prefix: &str) -> Option<u16> {
+    let (_, rest) = output.split_once(prefix)?;
     rest.split_once(|c: char| !c.is_ascii_digit())?.0.parse().ok()
 }
 
@@ -222,7 +222,7 @@ pub(crate) async fn wait_ready(process: &mut Process, target: &Target) -> Result
     loop {
         let reason = match client.get("/readyz").await {
             Ok((200, _)) => return Ok(()),
-            Ok((code, body)) => format!("/readyz answers {code}: {body}"),
+            Ok((code, body)) => format!("/readyz returned {code}: {body}"),
             Err(error) => error.to_string(),
         };
         process.check_running()?;
@@ -240,7 +240,7 @@ async fn wait_for_start_objects(server: &Server) -> Result<(), LaunchError> {
     loop {
         let Some(missing) = missing_start_object(&client).await? else { return Ok(()) };
         if Instant::now() > deadline {
-            return Err(server.process.not_ready(format!("{missing} is not there")).into());
+            return Err(server.process.not_ready(format!("{missing} does not exist")).into());
         }
         sleep(POLL).await;
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// The authorization attributes of a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Asked {
+pub struct RequestAttributes {
     /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete` or `deletecollection`.
     pub verb: &'static str,
     /// The API group, empty for the core group.
@@ -23,7 +23,7 @@ pub struct Asked {
     pub name: Option<String>,
 }
 
-impl Asked {
+impl RequestAttributes {
     /// Returns the attributes of a request, or `None` for a non-resource URL such as `/version`.
     pub fn of(method: &Method, uri: &Uri) -> Option<Self> {
         let mut parts = uri.path().split('/').filter(|part| !part.is_empty());
@@ -95,10 +95,10 @@ impl Rules {
     }
 
     /// Whether any rule allows the request.
-    pub fn allow(&self, asked: &Asked) -> bool {
-        let here = |(namespace, _): &&(String, PolicyRule)| asked.namespace.as_ref() == Some(namespace);
+    pub fn allow(&self, attributes: &RequestAttributes) -> bool {
+        let here = |(namespace, _): &&(String, PolicyRule)| attributes.namespace.as_ref() == Some(namespace);
         let here = self.in_namespace.iter().filter(here).map(|(_, rule)| rule);
-        self.everywhere.iter().chain(here).any(|rule| allows(rule, asked))
+        self.everywhere.iter().chain(here).any(|rule| allows(rule, attributes))
     }
 
     /// Returns every allowed combination of verb and resource, as `verb group/resource`.
@@ -108,7 +108,7 @@ impl Rules {
         for rule in rules {
             for group in rule.api_groups.iter().flatten() {
                 for resource in rule.resources.iter().flatten() {
-                    all.extend(rule.verbs.iter().map(|verb| written(verb, group, resource)));
+                    all.extend(rule.verbs.iter().map(|verb| format_permission(verb, group, resource)));
                 }
             }
         }
@@ -117,18 +117,18 @@ impl Rules {
 }
 
 /// Formats a verb and a resource as [`Rules::all`] does.
-pub fn written(verb: &str, group: &str, resource: &str) -> String {
+pub fn format_permission(verb: &str, group: &str, resource: &str) -> String {
     format!("{verb} {group}/{resource}")
 }
 
 /// Wildcards are not supported, because a least-privilege role has none.
-fn allows(rule: &PolicyRule, asked: &Asked) -> bool {
+fn allows(rule: &PolicyRule, attributes: &RequestAttributes) -> bool {
     let has = |list: &Option<Vec<String>>, text: &str| list.iter().flatten().any(|item| item == text);
     let named = rule.resource_names.as_ref().filter(|names| !names.is_empty());
-    has(&rule.api_groups, &asked.group)
-        && has(&rule.resources, &asked.resource)
-        && rule.verbs.iter().any(|verb| verb == asked.verb)
-        && named.is_none_or(|names| asked.name.as_ref().is_some_and(|name| names.contains(name)))
+    has(&rule.api_groups, &attributes.group)
+        && has(&rule.resources, &attributes.resource)
+        && rule.verbs.iter().any(|verb| verb == attributes.verb)
+        && named.is_none_or(|names| attributes.name.as_ref().is_some_and(|name| names.contains(name)))
 }
 
 #[cfg(test)]
@@ -138,8 +138,8 @@ mod tests {
 
     use super::*;
 
-    fn asked(method: &str, uri: &str) -> Option<Asked> {
-        Asked::of(&method.parse().unwrap(), &uri.parse().unwrap())
+    fn parse_request(method: &str, uri: &str) -> Option<RequestAttributes> {
+        RequestAttributes::of(&method.parse().unwrap(), &uri.parse().unwrap())
     }
 
     #[rstest]
@@ -162,9 +162,13 @@ mod tests {
     #[case("DELETE", "/api/v1/namespaces/n", "delete /namespaces")]
     #[case("PUT", "/api/v1/namespaces/n/finalize", "update /namespaces/finalize")]
     #[case("DELETE", "/api/v1/namespaces/n/pods", "deletecollection /pods")]
-    fn a_request_maps_to_its_verb_and_resource(#[case] method: &str, #[case] uri: &str, #[case] says: &str) {
-        let asked = asked(method, uri).unwrap();
-        assert_eq!(written(asked.verb, &asked.group, &asked.resource), says);
+    fn a_request_maps_to_its_verb_and_resource(
+        #[case] method: &str,
+        #[case] uri: &str,
+        #[case] expected: &str,
+    ) {
+        let attributes = parse_request(method, uri).unwrap();
+        assert_eq!(format_permission(attributes.verb, &attributes.group, &attributes.resource), expected);
     }
 
     #[test]
@@ -176,10 +180,10 @@ mod tests {
             json!({"kind": "ServiceAccount"}),
         ])
         .unwrap();
-        let allow = |uri: &str| rules.allow(&asked("GET", uri).unwrap());
+        let allow = |uri: &str| rules.allow(&parse_request("GET", uri).unwrap());
         assert!(allow("/api/v1/namespaces/any/pods/p") && allow("/api/v1/namespaces/n/secrets/one"));
         assert!(!allow("/api/v1/namespaces/n/secrets/two") && !allow("/api/v1/namespaces/m/secrets/one"));
-        assert!(!allow("/api/v1/pods") && asked("GET", "/version").is_none());
+        assert!(!allow("/api/v1/pods") && parse_request("GET", "/version").is_none());
         assert_eq!(rules.all(), BTreeSet::from(["get /pods".to_owned(), "get /secrets".to_owned()]));
     }
 }

@@ -28,7 +28,7 @@ pub enum ProcessError {
         source: io::Error,
     },
     /// It exited before it was ready.
-    #[error("{program} ended with {status}:\n{output}")]
+    #[error("{program} exited with {status}:\n{output}")]
     Ended {
         /// What was run.
         program: String,
@@ -48,7 +48,7 @@ pub enum ProcessError {
         output: String,
     },
     /// It keeps running although it should have exited.
-    #[error("{program} did not end within {} s:\n{output}", GRACE.as_secs())]
+    #[error("{program} did not exit within {} s:\n{output}", GRACE.as_secs())]
     Stuck {
         /// What was run.
         program: String,

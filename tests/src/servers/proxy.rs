@@ -20,7 +20,7 @@ use crate::{
     case::Writes,
     servers::{
         http::{HttpError, Target},
-        permissions::Asked,
+        permissions::RequestAttributes,
     },
 };
 
@@ -33,7 +33,7 @@ const UNCOUNTED_USER_AGENT: &str = "garbage-collector";
 struct Counted {
     writes: Writes,
     last: Instant,
-    asked: BTreeSet<Asked>,
+    requests: BTreeSet<RequestAttributes>,
     lists: usize,
 }
 
@@ -54,7 +54,7 @@ impl Proxy {
         let counted = Arc::new(Mutex::new(Counted {
             writes: Writes::new(),
             last: Instant::now(),
-            asked: BTreeSet::new(),
+            requests: BTreeSet::new(),
             lists: 0,
         }));
         let task = tokio::spawn(serve(listener, target, Arc::clone(&counted)));
@@ -72,8 +72,8 @@ impl Proxy {
     }
 
     /// Returns the attributes of all requests since the start.
-    pub fn asked(&self) -> BTreeSet<Asked> {
-        lock(&self.counted).asked.clone()
+    pub fn requests(&self) -> BTreeSet<RequestAttributes> {
+        lock(&self.counted).requests.clone()
     }
 
     /// The number of list requests since the start.
@@ -109,7 +109,7 @@ async fn serve(listener: TcpListener, target: Target, counted: Arc<Mutex<Counted
         connections.spawn(async move {
             let service = service_fn(move |request| {
                 let relay = Arc::clone(&relay);
-                async move { Ok::<_, Infallible>(relay.answer(request).await) }
+                async move { Ok::<_, Infallible>(relay.respond(request).await) }
             });
             // A client that disconnects is not an error.
             let _ = hyper::server::conn::http1::Builder::new()
@@ -130,12 +130,12 @@ struct Relay {
 }
 
 impl Relay {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
         let write = counted_write(&request);
-        if let Some(asked) = Asked::of(request.method(), request.uri()) {
+        if let Some(attributes) = RequestAttributes::of(request.method(), request.uri()) {
             let mut counted = lock(&self.counted);
-            counted.lists += usize::from(asked.verb == "list");
-            counted.asked.insert(asked);
+            counted.lists += usize::from(attributes.verb == "list");
+            counted.requests.insert(attributes);
         }
         match self.forward(request).await {
             Ok(response) => {
@@ -180,12 +180,12 @@ fn counted_write(request: &Request<Incoming>) -> Option<(String, &'static str)> 
     if agent.contains(UNCOUNTED_USER_AGENT) {
         return None;
     }
-    let asked = Asked::of(request.method(), request.uri())?;
+    let attributes = RequestAttributes::of(request.method(), request.uri())?;
     let verb = match *request.method() {
         // A `deletecollection` also counts as one delete, however many objects it removes.
         Method::DELETE => "delete",
         Method::GET => return None,
-        _ => asked.verb,
+        _ => attributes.verb,
     };
-    (!UNCOUNTED.contains(&asked.resource.as_str())).then_some((asked.resource, verb))
+    (!UNCOUNTED.contains(&attributes.resource.as_str())).then_some((attributes.resource, verb))
 }

@@ -119,13 +119,13 @@ impl RealServer {
         std::fs::write(dir.path().join("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
         let mut server = setup.api_server()?;
         let url = format!("https://127.0.0.1:{}", setup.port);
-        let target = Target::new(&url, tls::trusting_anyone()?, Some(TOKEN.to_owned()))?;
+        let target = Target::new(&url, tls::trusting_any_server()?, Some(TOKEN.to_owned()))?;
         wait_ready(&mut server, &target).await?;
         Ok(Self { target, processes: vec![server, etcd], setup: Some(setup), _dir: dir })
     }
 
     fn setup(&self) -> Result<Setup, LaunchError> {
-        Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is out of reach"))?)
+        Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is not accessible"))?)
     }
 
     /// The directory with `ca.crt` and `ca.key`, which sign client certificates, and with the server's own `certs`.
@@ -160,7 +160,7 @@ impl RealServer {
     /// and compacted. The server returns on the same port.
     pub async fn restore(&mut self) -> Result<(), LaunchError> {
         let setup = self.setup()?;
-        let etcd = Client::new(Target::new(&setup.etcd_url, tls::trusting_anyone()?, None)?);
+        let etcd = Client::new(Target::new(&setup.etcd_url, tls::trusting_any_server()?, None)?);
         // etcd 3.4 has no --bump-revision, so writes raise it.
         let write = async || {
             let (_, written) = etcd.call("POST", "/v3/kv/put", &json!({"key": "YnVtcA=="})).await.ok()?;
@@ -185,7 +185,7 @@ impl RealServer {
         command.arg("proxy").arg("--port=0").arg("--kubeconfig").arg(kubeconfig);
         let mut process = Process::start(command, &dir.path().join("kubectl.log"))?;
         let port = announced(&mut process, &[PROXIES]).await?;
-        let target = Target::new(&format!("http://127.0.0.1:{port}"), tls::trusting_anyone()?, None)?;
+        let target = Target::new(&format!("http://127.0.0.1:{port}"), tls::trusting_any_server()?, None)?;
         wait_ready(&mut process, &target).await?;
         Ok(Self { target, processes: vec![process], setup: None, _dir: dir })
     }

@@ -31,6 +31,6 @@ pub fn trusting(pem: &[u8]) -> Result<Arc<ClientConfig>, TrustError> {
 }
 
 /// Trusts any server. It is for those on this machine, whose CA was created a moment ago.
-pub fn trusting_anyone() -> Result<Arc<ClientConfig>, TrustError> {
+pub fn trusting_any_server() -> Result<Arc<ClientConfig>, TrustError> {
     Ok(service_tls::unverified::config()?)
 }

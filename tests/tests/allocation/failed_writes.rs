@@ -19,7 +19,7 @@ use crate::stored::{Stored, settled};
 use crate::{client, lab, lead, service};
 
 /// Patches succeed after this many failures, because a retry loop without a delay would keep the paused clock from advancing.
-const MOST_FAILURES: usize = 200;
+const MAX_FAILURES: usize = 200;
 
 /// A client whose patches of Services fail with this status code, and the number of those patches.
 fn failing_patches(lab: &Portless, code: u16) -> (Client, Arc<AtomicUsize>) {
@@ -27,7 +27,7 @@ fn failing_patches(lab: &Portless, code: u16) -> (Client, Arc<AtomicUsize>) {
     let (router, counter) = (lab.trusting(), Arc::clone(&patches));
     let server = tower::service_fn(move |request: Request<Body>| {
         let is_patch = request.method() == Method::PATCH && request.uri().path().contains("/services/");
-        let fails = is_patch && counter.fetch_add(1, Ordering::Relaxed) < MOST_FAILURES;
+        let fails = is_patch && counter.fetch_add(1, Ordering::Relaxed) < MAX_FAILURES;
         let router = router.clone();
         async move {
             if fails {
@@ -87,7 +87,7 @@ async fn the_address_of_a_deleted_service_is_released_while_its_successor_fails(
     let leader = lead(failing);
     sleep(Duration::from_secs(5)).await;
     let left = addresses_of_web(&Stored::read(&client(&lab)).await);
-    assert!((1..MOST_FAILURES).contains(&patches.load(Ordering::Relaxed)));
+    assert!((1..MAX_FAILURES).contains(&patches.load(Ordering::Relaxed)));
     assert!(!left.contains(&old[0]), "{left:?}");
     leader.abort();
 }

@@ -21,20 +21,20 @@ async fn start(more: &[&str]) -> ExternalControllers {
     ExternalControllers::start(BINARY, Account::Ledger, &[], &arguments).await.unwrap()
 }
 
-fn is_of(object: &Value, namespace: &str, name: &str) -> bool {
+fn is_owned_by(object: &Value, namespace: &str, name: &str) -> bool {
     let parent = &object["spec"]["parentRef"];
     parent["namespace"] == namespace
         && parent["name"] == name
         && object["metadata"]["deletionTimestamp"].is_null()
 }
 
-fn says(object: &Value, kind: &str, status: &str) -> bool {
+fn has_condition(object: &Value, kind: &str, status: &str) -> bool {
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == kind && condition["status"] == status)
 }
 
 /// Whether a list has an Event with this reason about the named object.
-fn tells(list: &Value, reason: &str, name: &str) -> bool {
+fn has_event(list: &Value, reason: &str, name: &str) -> bool {
     let mut events = list["items"].as_array().into_iter().flatten();
     events.any(|event| event["reason"] == reason && event["involvedObject"]["name"] == name)
 }
@@ -46,9 +46,9 @@ fn is_gone(seen: &Value) -> bool {
 /// Creates a NodePort Service, and returns its cluster IP and its node port.
 async fn node_port(cluster: &ExternalControllers, name: &str) -> (String, String) {
     let spec = json!({"type": "NodePort", "ports": [{"name": "http", "port": 80}]});
-    let made = cluster.send("POST", SERVICES, &service(name, &spec)).await.unwrap();
-    let ip = made["spec"]["clusterIP"].as_str().unwrap().to_owned();
-    (ip, made["spec"]["ports"][0]["nodePort"].to_string())
+    let created = cluster.send("POST", SERVICES, &service(name, &spec)).await.unwrap();
+    let ip = created["spec"]["clusterIP"].as_str().unwrap().to_owned();
+    (ip, created["spec"]["ports"][0]["nodePort"].to_string())
 }
 
 #[tokio::test]
@@ -57,7 +57,8 @@ async fn records_follow_services_and_are_recreated() {
     let namespace = &cluster.server.namespace;
     let (ip, port) = node_port(&cluster, "web").await;
     let (entry, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
-    let first = cluster.until("the NodePort", &entry, |entry| is_of(entry, namespace, "web")).await.unwrap();
+    let first =
+        cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, namespace, "web")).await.unwrap();
     assert_eq!(first["spec"]["portNames"], json!(["http"]), "{first}");
     let is_new = |old: &Value| {
         let uid = old["metadata"]["uid"].clone();
@@ -67,10 +68,10 @@ async fn records_follow_services_and_are_recreated() {
     cluster.send("DELETE", &entry, &Value::Null).await.unwrap();
     cluster.until("the NodePort again", &entry, is_new(&first)).await.unwrap();
     let held =
-        cluster.until("the IPAddress", &address, |entry| is_of(entry, namespace, "web")).await.unwrap();
+        cluster.until("the IPAddress", &address, |entry| is_owned_by(entry, namespace, "web")).await.unwrap();
     cluster.send("DELETE", &address, &Value::Null).await.unwrap();
     let again = cluster.until("the IPAddress again", &address, is_new(&held)).await.unwrap();
-    assert!(is_of(&again, namespace, "web"), "{again}");
+    assert!(is_owned_by(&again, namespace, "web"), "{again}");
     let path = format!("{SERVICES}/web");
     cluster.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
     cluster.until("no NodePort", &entry, is_gone).await.unwrap();
@@ -94,15 +95,17 @@ async fn ranges_and_pools_report_their_status() {
     let name = cluster.server.namespace.clone();
     let absurd = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": name}, "spec": {"firstPort": 32000, "lastPort": 31000, "role": "Dynamic"}});
-    let (code, said) =
+    let (code, message) =
         cluster.server.client.call("POST", &format!("{OWN}/nodeportranges"), &absurd).await.unwrap();
-    assert_eq!(code, 422, "{said}");
+    assert_eq!(code, 422, "{message}");
     let mut range = absurd;
     range["spec"] = json!({"firstPort": 31990, "lastPort": 31999, "role": "StaticOnly"});
     cluster.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
     let path = format!("{OWN}/nodeportranges/{name}");
-    let ready =
-        cluster.until("the range is ready", &path, |range| says(range, "Ready", "True")).await.unwrap();
+    let ready = cluster
+        .until("the range is ready", &path, |range| has_condition(range, "Ready", "True"))
+        .await
+        .unwrap();
     assert_eq!(ready["metadata"]["finalizers"].is_array(), cluster.server.is_lab(), "{ready}");
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
     cluster.until("the range is gone", &path, is_gone).await.unwrap();
@@ -110,7 +113,7 @@ async fn ranges_and_pools_report_their_status() {
         "spec": {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}, "addresses": ["10.96.16.0/28"]}});
     cluster.send("POST", &format!("{OWN}/servicepools"), &pool).await.unwrap();
     let path = format!("{OWN}/servicepools/{name}");
-    cluster.until("the pool is ready", &path, |pool| says(pool, "Ready", "True")).await.unwrap();
+    cluster.until("the pool is ready", &path, |pool| has_condition(pool, "Ready", "True")).await.unwrap();
     let used = |pool: &Value| {
         let band = |band: &str| pool["status"]["ipv4"][band]["used"].as_i64().unwrap_or_default();
         band("lower") + band("upper")
@@ -119,14 +122,14 @@ async fn ranges_and_pools_report_their_status() {
         let spec = json!({"clusterIP": format!("10.96.16.{number}"), "ports": [{"port": 80}]});
         cluster.send("POST", SERVICES, &service(&format!("s{number}"), &spec)).await.unwrap();
     }
-    let full = |pool: &Value| used(pool) == 13 && says(pool, "Filling", "True");
-    let filled = cluster.until("the pool says how full it is", &path, full).await.unwrap();
+    let full = |pool: &Value| used(pool) == 13 && has_condition(pool, "Filling", "True");
+    let filled = cluster.until("the pool reports its usage", &path, full).await.unwrap();
     assert_eq!(filled["status"]["largestUsers"][0]["namespace"], json!(name), "{filled}");
     for number in 1..=13 {
         cluster.send("DELETE", &format!("{SERVICES}/s{number}"), &Value::Null).await.unwrap();
     }
     cluster
-        .until("the pool is empty", &path, |pool| used(pool) == 0 && says(pool, "Filling", "False"))
+        .until("the pool is empty", &path, |pool| used(pool) == 0 && has_condition(pool, "Filling", "False"))
         .await
         .unwrap();
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
@@ -141,7 +144,7 @@ async fn start_after(services: &[&str], more: &[&str]) -> (ExternalControllers, 
     let mut entries = Vec::new();
     for name in services {
         let entry = format!("{OWN}/nodeports/{}", node_port(&cluster, name).await.1);
-        cluster.until("the NodePort", &entry, |entry| is_of(entry, namespace, name)).await.unwrap();
+        cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, namespace, name)).await.unwrap();
         entries.push(entry);
     }
     let server = cluster.kill().await.unwrap();
@@ -155,18 +158,18 @@ async fn repair_report_emits_events_and_changes_nothing() {
     // By the time the second Service has its Event, a duplicate Event for the first would have appeared.
     for (name, entry) in ["one", "two"].into_iter().zip(&entries) {
         cluster.send("DELETE", entry, &Value::Null).await.unwrap();
-        let told = |list: &Value| tells(list, "PortNotAllocated", name);
-        cluster.until("the Event", EVENTS, told).await.unwrap();
+        let is_reported = |list: &Value| has_event(list, "PortNotAllocated", name);
+        cluster.until("the Event", EVENTS, is_reported).await.unwrap();
     }
     for entry in entries {
         assert_eq!(cluster.server.client.get(&entry).await.unwrap().0, 404, "{entry}");
     }
     let events = cluster.send("GET", EVENTS, &Value::Null).await.unwrap();
-    let of_one = |event: &&Value| tells(&json!({"items": [event]}), "PortNotAllocated", "one");
+    let of_one = |event: &&Value| has_event(&json!({"items": [event]}), "PortNotAllocated", "one");
     assert_eq!(events["items"].as_array().unwrap().iter().filter(of_one).count(), 1, "{events}");
-    let asked = cluster.proxy.asked();
-    let writes = asked.iter().filter(|asked| !["get", "list", "watch"].contains(&asked.verb));
-    let others: Vec<_> = writes.filter(|asked| asked.resource != "events").collect();
+    let requests = cluster.proxy.requests();
+    let writes = requests.iter().filter(|request| !["get", "list", "watch"].contains(&request.verb));
+    let others: Vec<_> = writes.filter(|request| request.resource != "events").collect();
     assert!(others.is_empty(), "{others:?}");
     cluster.stop().await.unwrap();
 }
@@ -180,7 +183,7 @@ async fn repair_off_counts_findings() {
     let scrape = async || cluster.ask_controllers("/metrics", None).await.unwrap().1;
     eventually("the count", async || scrape().await.contains(counted).then_some(())).await;
     assert_eq!(cluster.server.client.get(&entries[0]).await.unwrap().0, 404);
-    assert!(!cluster.proxy.asked().iter().any(|asked| asked.verb == "create"), "no Event either");
+    assert!(!cluster.proxy.requests().iter().any(|request| request.verb == "create"), "no Event either");
     cluster.stop().await.unwrap();
 }
 
@@ -190,7 +193,7 @@ async fn records_that_leaked_during_downtime_are_released() {
     let (ip, port) = node_port(&cluster, "web").await;
     let (entry, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
     let namespace = cluster.server.namespace.clone();
-    cluster.until("the NodePort", &entry, |entry| is_of(entry, &namespace, "web")).await.unwrap();
+    cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, &namespace, "web")).await.unwrap();
     let server = cluster.kill().await.unwrap();
     server.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     let cluster = ExternalControllers::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS])
@@ -214,8 +217,8 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
     assert!(stays["metadata"]["deletionTimestamp"].is_string(), "{stays}");
     let same = service("other", &json!({"clusterIP": ip, "ports": [{"port": 80}]}));
     let services = cluster.server.path("", "services");
-    let (code, said) = cluster.server.client.call("POST", &services, &same).await.unwrap();
-    assert_eq!(code, 422, "{said}");
+    let (code, message) = cluster.server.client.call("POST", &services, &same).await.unwrap();
+    assert_eq!(code, 422, "{message}");
     cluster.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
     // Without the flag, the controller removes the existing finalizers.
@@ -242,27 +245,27 @@ async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
         "metadata": {"name": name}, "spec": {"firstPort": first, "lastPort": first + 1}});
     cluster.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
     let path = format!("{OWN}/nodeportranges/{name}");
-    cluster.until("the range is ready", &path, |range| says(range, "Ready", "True")).await.unwrap();
+    cluster.until("the range is ready", &path, |range| has_condition(range, "Ready", "True")).await.unwrap();
     for number in [0, 1] {
         let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": first + number}]});
         cluster.send("POST", SERVICES, &service(&format!("s{number}"), &spec)).await.unwrap();
     }
-    let full = |list: &Value| tells(list, "PortRangeFull", name);
+    let full = |list: &Value| has_event(list, "PortRangeFull", name);
     cluster.until("the Event", "/api/v1/namespaces/default/events", full).await.unwrap();
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
-    let whose = format!("starting with {first}, to {namespace}/s0");
+    let holders = format!("starting with {first}, to {namespace}/s0");
     let blocked = |range: &Value| {
-        let said = range["status"]["conditions"].to_string();
-        said.contains("2 node ports are still") && said.contains(&whose)
+        let message = range["status"]["conditions"].to_string();
+        message.contains("2 node ports are still") && message.contains(&holders)
     };
     // On kube-apiserver the ports stay valid without the range, so they do not block its deletion.
     if cluster.server.is_lab() {
-        cluster.until("who holds it", &path, blocked).await.unwrap();
+        cluster.until("the condition that blocks the deletion", &path, blocked).await.unwrap();
         for number in [0, 1] {
             cluster.send("DELETE", &format!("{SERVICES}/s{number}"), &Value::Null).await.unwrap();
         }
     }
-    cluster.until("its end", &path, is_gone).await.unwrap();
+    cluster.until("the deletion", &path, is_gone).await.unwrap();
     cluster.stop().await.unwrap();
 }
 
@@ -276,8 +279,10 @@ async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     let cidr = |name: &str, cidr: &str| json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": name}, "spec": {"cidrs": [cidr]}});
     cluster.send("POST", SERVICE_CIDRS, &cidr(&name, "198.18.97.0/24")).await.unwrap();
     let path = format!("{SERVICE_CIDRS}/{name}");
-    let ready =
-        cluster.until("the range is ready", &path, |range| says(range, "Ready", "True")).await.unwrap();
+    let ready = cluster
+        .until("the range is ready", &path, |range| has_condition(range, "Ready", "True"))
+        .await
+        .unwrap();
     assert_eq!(
         ready["metadata"]["finalizers"],
         json!(["networking.k8s.io/service-cidr-finalizer"]),
@@ -296,24 +301,36 @@ async fn a_service_cidr_names_the_services_that_block_its_deletion() {
         .await;
     }
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
-    let blocked = cluster.until("who holds it", &path, |range| says(range, "Ready", "False")).await.unwrap();
-    let said = blocked["status"]["conditions"][0]["message"].as_str().unwrap();
-    assert!(said.contains('2') && said.contains(&format!("{name}/web-1")), "{said}");
-    let told = |list: &Value| tells(list, "ServiceCIDRInUse", &name);
-    cluster.until("the Event", "/api/v1/namespaces/default/events", told).await.unwrap();
+    let blocked = cluster
+        .until("the condition that blocks the deletion", &path, |range| {
+            has_condition(range, "Ready", "False")
+        })
+        .await
+        .unwrap();
+    let message = blocked["status"]["conditions"][0]["message"].as_str().unwrap();
+    assert!(message.contains('2') && message.contains(&format!("{name}/web-1")), "{message}");
+    let is_reported = |list: &Value| has_event(list, "ServiceCIDRInUse", &name);
+    cluster.until("the Event", "/api/v1/namespaces/default/events", is_reported).await.unwrap();
     // A ServiceCIDR that lies within another live one is removed without waiting for any Service.
     let small = format!("{name}-small");
     let whole = cluster.send("GET", &format!("{SERVICE_CIDRS}/kubernetes"), &Value::Null).await.unwrap();
     let (first, _) = whole["spec"]["cidrs"][0].as_str().unwrap().split_once('/').unwrap();
     cluster.send("POST", SERVICE_CIDRS, &cidr(&small, &format!("{first}/28"))).await.unwrap();
     let inside = format!("{SERVICE_CIDRS}/{small}");
-    cluster.until("the small one", &inside, |range| says(range, "Ready", "True")).await.unwrap();
+    cluster
+        .until("the small ServiceCIDR", &inside, |range| has_condition(range, "Ready", "True"))
+        .await
+        .unwrap();
     cluster.send("DELETE", &inside, &Value::Null).await.unwrap();
-    cluster.until("the end of the small one", &inside, is_gone).await.unwrap();
-    assert_eq!(cluster.server.client.get(&path).await.unwrap().0, 200, "Services are in the other");
+    cluster.until("the deletion of the small ServiceCIDR", &inside, is_gone).await.unwrap();
+    assert_eq!(
+        cluster.server.client.get(&path).await.unwrap().0,
+        200,
+        "Services still use the other ServiceCIDR"
+    );
     for number in [1, 2] {
         cluster.send("DELETE", &format!("{SERVICES}/web-{number}"), &Value::Null).await.unwrap();
     }
-    cluster.until("its end", &path, is_gone).await.unwrap();
+    cluster.until("the deletion", &path, is_gone).await.unwrap();
     cluster.stop().await.unwrap();
 }

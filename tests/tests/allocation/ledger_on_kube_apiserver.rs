@@ -45,7 +45,7 @@ async fn audited(ledger: &ExternalControllers, port: u16) -> Value {
 }
 
 fn address_writes(ledger: &ExternalControllers) -> Vec<&'static str> {
-    let requests = ledger.proxy.asked();
+    let requests = ledger.proxy.requests();
     let verbs =
         requests.iter().filter(|request| request.resource == "ipaddresses").map(|request| request.verb);
     verbs.filter(|verb| !["get", "list", "watch"].contains(verb)).collect()
@@ -54,7 +54,7 @@ fn address_writes(ledger: &ExternalControllers) -> Vec<&'static str> {
 /// Replaces an object in etcd, which bypasses kube-apiserver's defaults.
 async fn store(server: &mut ApiServer, key: &str, object: &Value) {
     let url = format!("http://{}", server.real_server().unwrap().etcd_address().unwrap());
-    let etcd = Client::new(Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap());
+    let etcd = Client::new(Target::new(&url, tls::trusting_any_server().unwrap(), None).unwrap());
     let put = json!({"key": STANDARD.encode(server.at(key)), "value": STANDARD.encode(object.to_string())});
     assert_eq!(etcd.call("POST", "/v3/kv/put", &put).await.unwrap().0, 200);
 }

@@ -17,7 +17,7 @@ async fn install(server: &ApiServer, definition: Value) {
     let spec = &definition["spec"];
     let parts = [&spec["group"], &spec["versions"][0]["name"], &spec["names"]["plural"]];
     let path = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
-    server.until("the kind", &path, |list| list["items"].is_array()).await.unwrap();
+    server.until("the CRD", &path, |list| list["items"].is_array()).await.unwrap();
 }
 
 async fn prepared(server: ApiServer) -> ApiServer {
@@ -150,7 +150,7 @@ async fn cases_1_8_19_a_restart_with_a_full_pool_writes_nothing_and_objects_chan
     add_pool(&server, "more", json!({"addresses": ["198.51.100.4/30"]})).await;
     let run = start(server, &[]).await;
     let is_served = |list: &Value| each(&list["items"]).all(|service| summary(service).ends_with("Assigned"));
-    let after = run.until("an address for everyone", SERVICES, is_served).await.unwrap();
+    let after = run.until("an address for every Service", SERVICES, is_served).await.unwrap();
     assert_eq!(each(&after["items"]).map(summary).collect::<std::collections::BTreeSet<_>>().len(), 24);
     let is_old = |service: &&Value| summary(service).ends_with("Assigned") && *service != holder;
     let other = each(&before["items"]).find(is_old).unwrap();
@@ -250,7 +250,10 @@ async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
     until(server, "web", "192.0.2.3 OtherController").await;
     write_ingress(server, "web", Value::Null).await;
     let is_left_alone = |service: &Value| condition(service, ASSIGNED_CONDITION)["status"] == "False";
-    let web = server.until("the truce", &format!("{SERVICES}/web"), is_left_alone).await.unwrap();
+    let web = server
+        .until("the controller to leave the Service alone", &format!("{SERVICES}/web"), is_left_alone)
+        .await
+        .unwrap();
     assert_eq!(summary(&web), "OtherController");
 
     until_event(server, EVENTS, "proxied", "OtherController").await;

@@ -152,13 +152,17 @@ async fn every_type_of_service_gets_and_releases_its_values() {
         services.delete(name, &DeleteParams::default()).await.unwrap();
     }
     let left = settled(&client).await;
-    assert_eq!((left.addresses.len(), left.ports.len()), (1, 0), "that of default/kubernetes");
+    assert_eq!(
+        (left.addresses.len(), left.ports.len()),
+        (1, 0),
+        "only the address of default/kubernetes is left"
+    );
     leader.abort();
 }
 
-async fn until(services: &Api<Service>, name: &str, there: impl Fn(&Service) -> bool) {
+async fn until(services: &Api<Service>, name: &str, is_expected: impl Fn(&Service) -> bool) {
     for _ in 0..2000 {
-        if there(&services.get(name).await.unwrap()) {
+        if is_expected(&services.get(name).await.unwrap()) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -193,7 +197,7 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
     until(&services, "has", |s| s.spec.as_ref().unwrap().ports.as_ref().unwrap()[1].node_port.is_some())
         .await;
     services.create(&PostParams::default(), &service("ports", &node)).await.unwrap();
-    let told = async |name: &str| {
+    let event_about = async |name: &str| {
         let events = Api::<Event>::all(client.clone());
         for _ in 0..2000 {
             let all = events.list(&ListParams::default()).await.unwrap().items;
@@ -203,9 +207,9 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("nobody tells of {name}");
+        panic!("no Event is about {name}");
     };
-    let (reason, message) = told("ports").await;
+    let (reason, message) = event_about("ports").await;
     assert_eq!(reason, "PortRangeFull");
     assert!(message.contains("range is full") && message.contains("30000-30001"), "{message}");
     for name in ["a", "b", "c", "d"] {
@@ -221,7 +225,7 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
         .create(&PostParams::default(), &service("none", &json!({"ports": [{"port": 80}]})))
         .await
         .unwrap();
-    let (reason, message) = told("none").await;
+    let (reason, message) = event_about("none").await;
     assert_eq!(reason, "ServiceCIDRFull");
     assert!(message.contains("10.96.0.0/29 (ServiceCIDR kubernetes) has 6 of 6"), "{message}");
     services.delete("has", &DeleteParams::default()).await.unwrap();
@@ -255,12 +259,12 @@ impl Fuse {
                     fuse.blown.notify_one();
                     std::future::pending::<()>().await;
                 }
-                let answer = router.oneshot(request).await;
+                let response = router.oneshot(request).await;
                 if last {
                     fuse.blown.notify_one();
                     std::future::pending::<()>().await;
                 }
-                answer
+                response
             }
         });
         Client::new(service, "default")
@@ -368,14 +372,14 @@ async fn after_a_hundred_takeovers_no_service_waits_two_seconds_for_its_values()
 }
 
 /// Takes Services through a lifecycle with every kind of write: values are allocated, changed and released.
-async fn life(services: &Api<Service>) {
+async fn run_lifecycle(services: &Api<Service>) {
     let node = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
     let dual = json!({"ports": [{"port": 80}], "ipFamilyPolicy": "RequireDualStack"});
     for (name, spec) in [("node", &node), ("dual", &dual), ("gone", &node)] {
         services.create(&PostParams::default(), &service(name, spec)).await.unwrap();
     }
-    let has = async |name: &str, there: fn(&ServiceSpec) -> bool| {
-        until(services, name, |s| there(s.spec.as_ref().unwrap())).await;
+    let has = async |name: &str, is_expected: fn(&ServiceSpec) -> bool| {
+        until(services, name, |s| is_expected(s.spec.as_ref().unwrap())).await;
     };
     has("node", |s| s.ports.as_ref().unwrap().iter().all(|port| port.node_port.is_some())).await;
     has("dual", |s| s.cluster_ips.as_ref().is_some_and(|ips| ips.len() == 2)).await;
@@ -399,20 +403,20 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
             let lab = lab(&["10.96.0.0/28", "fd00:10:96::/124"], "30000-30009");
             let client = client(&lab);
             let services: Api<Service> = Api::namespaced(client.clone(), "default");
-            let (life, fuse) = (
+            let (lifecycle, fuse) = (
                 {
                     let services = services.clone();
-                    tokio::spawn(async move { life(&services).await })
+                    tokio::spawn(async move { run_lifecycle(&services).await })
                 },
                 Fuse::new(at, sent),
             );
             let first = lead(fuse.client(&lab));
-            let (mut life, settled_first) = (life, async {
+            let (mut lifecycle, settled_first) = (lifecycle, async {
                 settled(&client).await;
             });
             let blown = tokio::select! {
                 () = fuse.blown.notified() => true,
-                lived = &mut life => {
+                lived = &mut lifecycle => {
                     lived.unwrap();
                     tokio::select! {
                         () = fuse.blown.notified() => true,
@@ -428,8 +432,8 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
             writes += 1;
             assert_eq!(Stored::read(&client).await.twice(), [] as [&str; 0], "write {at}");
             let next = lead(client.clone());
-            if !life.is_finished() {
-                life.await.unwrap();
+            if !lifecycle.is_finished() {
+                lifecycle.await.unwrap();
             }
             settled(&client).await;
             next.abort();

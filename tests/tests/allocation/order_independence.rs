@@ -208,7 +208,7 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
 async fn any_order_converges_to_the_state_of_a_fresh_controller() {
     for seed in seeds(8) {
         let lab = deliver(seed, spawn_ledger, &backup(), 1.0).await;
-        assert_eq!(Stored::read(&lab.client()).await.complaints(), [""; 0], "seed {seed}");
+        assert_eq!(Stored::read(&lab.client()).await.violations(), [""; 0], "seed {seed}");
     }
 }
 

@@ -28,28 +28,28 @@ use crate::{lab, lead, service};
 
 /// The point at which the leader is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Held {
+enum PausePoint {
     /// Before the NodePort object is created.
-    BeforeEntry,
+    BeforeRecord,
     /// After the NodePort object is created, but before the response arrives.
-    EntryAnswer,
+    RecordResponse,
     /// Before the patch that writes the values to the Service.
     BeforePatch,
     /// After that patch is stored, but before the response arrives.
-    PatchAnswer,
+    PatchResponse,
 }
 
-impl Held {
+impl PausePoint {
     fn is_about(self, request: &Request<Body>) -> bool {
         let (method, part) = match self {
-            Self::BeforeEntry | Self::EntryAnswer => (Method::POST, "/nodeports"),
-            Self::BeforePatch | Self::PatchAnswer => (Method::PATCH, "/services/web"),
+            Self::BeforeRecord | Self::RecordResponse => (Method::POST, "/nodeports"),
+            Self::BeforePatch | Self::PatchResponse => (Method::PATCH, "/services/web"),
         };
         *request.method() == method && request.uri().path().ends_with(part)
     }
 
     fn is_before(self) -> bool {
-        matches!(self, Self::BeforeEntry | Self::BeforePatch)
+        matches!(self, Self::BeforeRecord | Self::BeforePatch)
     }
 }
 
@@ -64,14 +64,14 @@ enum Change {
 
 /// Intercepts the requests between the leader and the lab.
 struct Gate {
-    held: Held,
+    held: PausePoint,
     used: AtomicBool,
     /// Cancelled when the leader is paused.
     reached: CancellationToken,
     /// Cancelled to let the leader continue.
     open: CancellationToken,
     /// Cancelled to let the watches deliver the events that occurred since the leader was paused.
-    told: CancellationToken,
+    resume_watches: CancellationToken,
 }
 
 impl Gate {
@@ -85,20 +85,20 @@ impl Gate {
                 if holds && gate.held.is_before() {
                     gate.hold().await;
                 }
-                let answer = router.oneshot(request).await.map_err(BoxError::from)?;
+                let response = router.oneshot(request).await.map_err(BoxError::from)?;
                 if holds && !gate.held.is_before() {
                     gate.hold().await;
                 }
-                let answer = answer.map(|body| body.map_err(BoxError::from).boxed_unsync());
-                let late = |body| Late {
+                let response = response.map(|body| body.map_err(BoxError::from).boxed_unsync());
+                let late = |body| DelayedBody {
                     body,
                     reached: gate.reached.clone(),
-                    told: Box::pin(gate.told.clone().cancelled_owned()),
+                    resume_watches: Box::pin(gate.resume_watches.clone().cancelled_owned()),
                 };
                 Ok::<Response<UnsyncBoxBody<Bytes, BoxError>>, BoxError>(if watches {
-                    answer.map(|body| late(body).boxed_unsync())
+                    response.map(|body| late(body).boxed_unsync())
                 } else {
-                    answer
+                    response
                 })
             }
         });
@@ -111,14 +111,14 @@ impl Gate {
     }
 }
 
-/// The body of a watch response, which delivers nothing after `reached` is cancelled and until `told` is.
-struct Late {
+/// The body of a watch response, which delivers nothing after `reached` is cancelled and until `resume_watches` is.
+struct DelayedBody {
     body: UnsyncBoxBody<Bytes, BoxError>,
     reached: CancellationToken,
-    told: Pin<Box<WaitForCancellationFutureOwned>>,
+    resume_watches: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl hyper::body::Body for Late {
+impl hyper::body::Body for DelayedBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -127,7 +127,7 @@ impl hyper::body::Body for Late {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         if self.reached.is_cancelled() {
-            ready!(self.told.as_mut().poll(context));
+            ready!(self.resume_watches.as_mut().poll(context));
         }
         Pin::new(&mut self.body).poll_frame(context)
     }
@@ -149,14 +149,20 @@ async fn change(services: &Api<Service>, change: Change) {
 }
 
 /// Lets all pending work finish. The paused clock advances only while all tasks are idle.
-async fn all_quiet() {
+async fn until_idle() {
     tokio::time::sleep(Duration::from_millis(100)).await;
 }
 
 #[rstest]
 #[tokio::test(start_paused = true)]
 async fn an_unused_value_is_released_immediately(
-    #[values(Held::BeforeEntry, Held::EntryAnswer, Held::BeforePatch, Held::PatchAnswer)] held: Held,
+    #[values(
+        PausePoint::BeforeRecord,
+        PausePoint::RecordResponse,
+        PausePoint::BeforePatch,
+        PausePoint::PatchResponse
+    )]
+    held: PausePoint,
     #[values(Change::Type, Change::Deletion, Change::Replacement)] by_user: Change,
     #[values(false, true)] watch_is_first: bool,
 ) {
@@ -168,16 +174,18 @@ async fn an_unused_value_is_released_immediately(
         used: AtomicBool::new(false),
         reached: CancellationToken::new(),
         open: CancellationToken::new(),
-        told: CancellationToken::new(),
+        resume_watches: CancellationToken::new(),
     });
     let leader = lead(gate.client(&lab));
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     services.create(&PostParams::default(), &web).await.unwrap();
     gate.reached.cancelled().await;
     change(&services, by_user).await;
-    for moment in if watch_is_first { [&gate.told, &gate.open] } else { [&gate.open, &gate.told] } {
+    for moment in
+        if watch_is_first { [&gate.resume_watches, &gate.open] } else { [&gate.open, &gate.resume_watches] }
+    {
         moment.cancel();
-        all_quiet().await;
+        until_idle().await;
     }
     let begun = Instant::now();
     let stored: Stored = settled(&client).await;
@@ -185,6 +193,6 @@ async fn an_unused_value_is_released_immediately(
     assert_eq!(stored.ports.len(), 0);
     // The leader's cache matches the stored state, so it recreates none of the released objects later.
     tokio::time::sleep(Duration::from_mins(2)).await;
-    assert_eq!(Stored::read(&client).await.complaints(), [] as [&str; 0]);
+    assert_eq!(Stored::read(&client).await.violations(), [] as [&str; 0]);
     leader.abort();
 }

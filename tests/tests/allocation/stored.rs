@@ -27,7 +27,7 @@ impl Stored {
     }
 
     /// Returns the addresses and ports that more than one Service has.
-    pub(crate) fn twice(&self) -> Vec<String> {
+    pub(crate) fn duplicates(&self) -> Vec<String> {
         let mut holders: BTreeMap<String, usize> = BTreeMap::new();
         for service in &self.services {
             let claim = Claim::of(service);
@@ -40,20 +40,21 @@ impl Stored {
     }
 
     /// Returns the inconsistencies. They are meaningful only once no request is in flight.
-    pub(crate) fn complaints(&self) -> Vec<String> {
-        let mut complaints: Vec<String> = self.twice().into_iter().map(|v| format!("{v} twice")).collect();
+    pub(crate) fn violations(&self) -> Vec<String> {
+        let mut violations: Vec<String> =
+            self.duplicates().into_iter().map(|v| format!("{v} is allocated twice")).collect();
         let mut wanted: BTreeMap<String, String> = BTreeMap::new();
         for service in &self.services {
             let (name, spec) = (service.name_any(), service.spec.as_ref().unwrap());
             let claim = Claim::of(service);
             let external = spec.type_.as_deref() == Some("ExternalName");
             if claim.addresses.is_empty() && !external && spec.cluster_ip.as_deref() != Some("None") {
-                complaints.push(format!("{name} has no address"));
+                violations.push(format!("{name} has no address"));
             }
             let nodes = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"))
                 && spec.allocate_load_balancer_node_ports != Some(false);
             if nodes && spec.ports.iter().flatten().any(|port| port.node_port.is_none()) {
-                complaints.push(format!("{name} has no port"));
+                violations.push(format!("{name} has no port"));
             }
             let addresses = claim.addresses.iter().map(ToString::to_string);
             for value in addresses.chain(claim.ports.iter().map(|(port, _)| port.to_string())) {
@@ -64,12 +65,12 @@ impl Stored {
         let ports = self.ports.iter().map(|p| (p.name_any(), p.spec.parent_ref.name.clone()));
         let entries: BTreeMap<String, String> = addresses.chain(ports).collect();
         for (value, name) in wanted.iter().filter(|(value, name)| entries.get(*value) != Some(name)) {
-            complaints.push(format!("{value} of {name} is in no entry"));
+            violations.push(format!("{value} of {name} has no record"));
         }
         for (value, name) in entries.iter().filter(|(value, name)| wanted.get(*value) != Some(name)) {
-            complaints.push(format!("the entry {value} of {name} leaked"));
+            violations.push(format!("the record {value} of {name} leaked"));
         }
-        complaints
+        violations
     }
 }
 
@@ -78,11 +79,11 @@ pub(crate) async fn settled(client: &Client) -> Stored {
     let mut last = Vec::new();
     for _ in 0..2000 {
         let stored = Stored::read(client).await;
-        last = stored.complaints();
+        last = stored.violations();
         if last.is_empty() {
             return stored;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("it does not settle: {last:#?}");
+    panic!("the allocations did not become consistent: {last:#?}");
 }

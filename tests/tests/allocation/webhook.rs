@@ -40,34 +40,34 @@ async fn webhook(lab: &Lab, more: &[&str]) -> Webhook {
     let port = output.split_once("the webhook is listening address=127.0.0.1:").unwrap().1;
     let port: String = port.chars().take_while(char::is_ascii_digit).collect();
     let url = format!("https://127.0.0.1:{port}");
-    let target = Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap();
+    let target = Target::new(&url, tls::trusting_any_server().unwrap(), None).unwrap();
     Webhook { process, client: Client::new(target), url, _dir: dir }
 }
 
-async fn ask(webhook: &Webhook, uid: &str) -> Value {
+async fn send_review(webhook: &Webhook, uid: &str) -> Value {
     let object = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web", "namespace": "default"},
         "spec": {"type": "ClusterIP", "ports": [{"port": 80, "protocol": "TCP"}]}});
     let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": {
         "uid": uid, "resource": {"group": "", "version": "v1", "resource": "services"}, "name": "web",
         "namespace": "default", "operation": "CREATE", "object": object, "oldObject": null, "dryRun": false}});
-    let (code, answer) = webhook.client.call("POST", "/mutate", &review).await.unwrap();
-    assert_eq!(code, 200, "{answer}");
-    assert_eq!(answer["response"]["uid"], uid);
-    answer["response"].clone()
+    let (code, response) = webhook.client.call("POST", "/mutate", &review).await.unwrap();
+    assert_eq!(code, 200, "{response}");
+    assert_eq!(response["response"]["uid"], uid);
+    response["response"].clone()
 }
 
 #[tokio::test]
 async fn the_webhook_applies_a_pool_that_is_created_while_it_runs() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
     let webhook = webhook(&lab, &[]).await;
-    assert_eq!(ask(&webhook, "before").await, json!({"uid": "before", "allowed": true}));
+    assert_eq!(send_review(&webhook, "before").await, json!({"uid": "before", "allowed": true}));
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool",
         "metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
     lab.client.call("POST", &format!("{OWN}/servicepools"), &pool).await.unwrap();
     let mut tries = 0;
-    while !ask(&webhook, &format!("uid-{tries}")).await["patch"].is_string() {
+    while !send_review(&webhook, &format!("uid-{tries}")).await["patch"].is_string() {
         tries += 1;
-        assert!(tries < 2000, "the pool is not heeded");
+        assert!(tries < 2000, "the webhook ignores the pool");
         sleep(Duration::from_millis(5)).await;
     }
     let (code, text) = webhook.client.call("POST", "/mutate", &json!({"kind": "Pod"})).await.unwrap();
@@ -86,14 +86,18 @@ async fn a_client_that_distrusts_the_certificate_is_logged_once() {
         let review = json!({"kind": "AdmissionReview"});
         Client::new(target.clone()).call("POST", "/mutate", &review).await.unwrap_err();
     }
-    let told =
+    let logged =
         || webhook.process.output().matches("a client does not trust the webhook's certificate").count();
-    while told() == 0 {
+    while logged() == 0 {
         sleep(Duration::from_millis(5)).await;
     }
-    assert_eq!(ask(&webhook, "others").await["allowed"], true, "whoever trusts it is answered");
+    assert_eq!(
+        send_review(&webhook, "others").await["allowed"],
+        true,
+        "a client that trusts the certificate gets a response"
+    );
     let output = webhook.process.output();
-    assert_eq!(told(), 1, "{output}");
+    assert_eq!(logged(), 1, "{output}");
     assert!(output.contains("alert=UnknownCA") && output.contains("see caBundle"), "{output}");
     webhook.process.terminate().await.unwrap();
     lab.stop().await.unwrap();
@@ -105,7 +109,7 @@ async fn the_webhook_serves_new_connections_during_the_shutdown_delay() {
     let webhook = webhook(&lab, &["--shutdown-delay-duration=1h"]).await;
     webhook.process.signal("TERM").await.unwrap();
     eventually("the signal", async || webhook.process.output().contains("stopping").then_some(())).await;
-    assert_eq!(ask(&webhook, "late").await["allowed"], true);
+    assert_eq!(send_review(&webhook, "late").await["allowed"], true);
     // A second signal ends the delay.
     assert_eq!(webhook.process.terminate().await.unwrap().code(), Some(130));
     lab.stop().await.unwrap();

@@ -14,7 +14,7 @@ use service_tests::{
         external_controllers::{OWN, SERVICES},
         lab::{IP_ADDRESSES, service},
         launch::start_controllers,
-        permissions::{Asked, written},
+        permissions::{RequestAttributes, format_permission},
         process::Process,
         proxy::Proxy,
     },
@@ -30,13 +30,13 @@ const POOL: &str = "10.96.16.0/28";
 /// Starts an API server that can call webhooks on this machine.
 async fn server() -> ApiServer {
     let server = ApiServer::start(BINARY).await.unwrap();
-    assert_eq!(server.asks_no_webhook(), None, "this test needs KUBEBUILDER_ASSETS");
+    assert_eq!(server.cannot_call_webhooks(), None, "this test needs KUBEBUILDER_ASSETS");
     // For an ExternalName Service, the API server takes the host from the Service and the port from the webhook configuration.
     let found = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": "service-webhook", "namespace": "kube-system"},
             "spec": {"type": "ExternalName", "externalName": "localhost"}});
-    let there = |namespace: &Value| namespace["status"]["phase"] == "Active";
-    server.until("kube-system", "/api/v1/namespaces/kube-system", there).await.unwrap();
+    let is_expected = |namespace: &Value| namespace["status"]["phase"] == "Active";
+    server.until("kube-system", "/api/v1/namespaces/kube-system", is_expected).await.unwrap();
     server.apply(&found).await.unwrap();
     server
 }
@@ -70,18 +70,18 @@ impl Webhook {
 async fn configure(server: &ApiServer, webhook: &Webhook) {
     let mut paths = Vec::new();
     for mut object in account::documents(CONFIGURATION).unwrap() {
-        for asked in object["webhooks"].as_array_mut().unwrap() {
-            asked["clientConfig"]["service"]["port"] = json!(webhook.port);
+        for entry in object["webhooks"].as_array_mut().unwrap() {
+            entry["clientConfig"]["service"]["port"] = json!(webhook.port);
         }
         paths.push(server.apply(&object).await.unwrap());
     }
     for path in paths {
         let trusted = |seen: &Value| seen["webhooks"][0]["clientConfig"]["caBundle"].is_string();
-        server.until("the webhook's authority", &path, trusted).await.unwrap();
+        server.until("the webhook's CA bundle", &path, trusted).await.unwrap();
     }
 }
 
-async fn make_pool(server: &ApiServer, spec: &Value) {
+async fn create_pool(server: &ApiServer, spec: &Value) {
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool",
         "metadata": {"name": "gold"}, "spec": spec});
     server.send("POST", &format!("{OWN}/servicepools"), &pool).await.unwrap();
@@ -102,14 +102,14 @@ async fn create(server: &ApiServer, name: &str, spec: &Value, query: &str) -> (u
 
 /// Waits until the API server calls the webhook and the webhook has seen the pool, which shows when a trial Service gets an address from
 /// the pool. Each trial Service is deleted again.
-async fn until_heeded(server: &ApiServer, namespace: &str) {
+async fn until_pool_applies(server: &ApiServer, namespace: &str) {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     let try_it = service("tries", &json!({"ports": [{"port": 80}]}));
     eventually("an address of the pool", async || {
-        let (code, made) = server.client.call("POST", &path, &try_it).await.unwrap();
-        assert_eq!(code, 201, "{made}");
+        let (code, created) = server.client.call("POST", &path, &try_it).await.unwrap();
+        assert_eq!(code, 201, "{created}");
         server.send("DELETE", &format!("{path}/tries"), &Value::Null).await.unwrap();
-        is_in_pool(&made).then_some(())
+        is_in_pool(&created).then_some(())
     })
     .await;
 }
@@ -118,7 +118,7 @@ async fn until_heeded(server: &ApiServer, namespace: &str) {
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
     let server = server().await;
-    make_pool(
+    create_pool(
         &server,
         &json!({"addresses": [POOL], "nodePorts": [{"firstPort": 31000, "lastPort": 31009}], "fallback": "Forbidden",
             "reservations": [{"address": "10.96.16.5", "namespace": "shop", "name": "till"}]}),
@@ -126,7 +126,7 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
     .await;
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
-    until_heeded(&server, &server.namespace).await;
+    until_pool_applies(&server, &server.namespace).await;
     // A dry run shows the address that would be chosen, and stores nothing.
     let plain = json!({"ports": [{"port": 80}]});
     let (code, shown) = create(&server, "web", &plain, "?dryRun=All").await;
@@ -143,34 +143,35 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
     let port = updated["spec"]["ports"][0]["nodePort"].as_i64().unwrap();
     assert!((31000..=31009).contains(&port), "{updated}");
     // The webhook rejects an address that is reserved for another Service, and later a Service for which the pool has no address.
-    let (code, refused) =
+    let (code, rejected) =
         create(&server, "other", &json!({"clusterIP": "10.96.16.5", "ports": [{"port": 80}]}), "").await;
-    assert_eq!(code, 403, "{refused}");
-    let said = refused["message"].as_str().unwrap();
-    assert!(said.contains("denied the request") && said.contains("shop/till"), "{said}");
+    assert_eq!(code, 403, "{rejected}");
+    let message = rejected["message"].as_str().unwrap();
+    assert!(message.contains("denied the request") && message.contains("shop/till"), "{message}");
     // The pool has 16 addresses: `web` has one, and one is reserved. Those from a dry run or a deleted Service stay held for a few seconds,
     // so each create is retried.
     for number in 0..14 {
         eventually("an address", async || {
-            let (code, made) = create(&server, &format!("s{number}"), &plain, "").await;
-            (code == 201).then(|| assert!(is_in_pool(&made), "{made}"))
+            let (code, created) = create(&server, &format!("s{number}"), &plain, "").await;
+            (code == 201).then(|| assert!(is_in_pool(&created), "{created}"))
         })
         .await;
     }
-    let (code, refused) = create(&server, "more", &plain, "").await;
-    assert_eq!(code, 403, "{refused}");
-    let asked = webhook.proxy.asked();
+    let (code, rejected) = create(&server, "more", &plain, "").await;
+    assert_eq!(code, 403, "{rejected}");
+    let requests = webhook.proxy.requests();
     let rules = Account::Webhook.rules().unwrap();
-    let refused: Vec<&Asked> = asked.iter().filter(|asked| !rules.allow(asked)).collect();
-    assert!(refused.is_empty(), "the role does not allow {refused:#?}");
-    let used: BTreeSet<String> = asked.iter().map(|a| written(a.verb, &a.group, &a.resource)).collect();
+    let rejected: Vec<&RequestAttributes> = requests.iter().filter(|request| !rules.allow(request)).collect();
+    assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
+    let used: BTreeSet<String> =
+        requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
     let unused: Vec<String> = rules.all().into_iter().filter(|rule| !used.contains(rule)).collect();
     // The Lease is created by a patch, namespaces are read only for a namespaceSelector, and IPAddresses only without a Service.
     let expected = ["tokenreviews", "subjectaccessreviews", "leases", "namespaces"];
     assert!(
         unused.iter().all(|rule| {
             expected.iter().any(|resource| rule.ends_with(resource))
-                || *rule == written("get", "networking.k8s.io", "ipaddresses")
+                || *rule == format_permission("get", "networking.k8s.io", "ipaddresses")
         }),
         "unused: {unused:?}"
     );
@@ -182,14 +183,14 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted() {
     let server = server().await;
-    make_pool(&server, &json!({"addresses": [POOL]})).await;
+    create_pool(&server, &json!({"addresses": [POOL]})).await;
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
-    until_heeded(&server, &server.namespace).await;
+    until_pool_applies(&server, &server.namespace).await;
     webhook.process.kill().await.unwrap();
     let plain = json!({"ports": [{"port": 80}]});
-    let (code, made) = create(&server, "away", &plain, "").await;
-    assert_eq!((code, is_in_pool(&made)), (201, false), "{made}");
+    let (code, created) = create(&server, "away", &plain, "").await;
+    assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
     // This webhook's certificate comes from a CA that the API server does not trust.
     let dir = tempfile::tempdir().unwrap();
     service_tls::Authority::load_or_generate(dir.path()).unwrap();
@@ -197,13 +198,13 @@ async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted(
     let files = [file("tls-cert-file", "ca.crt"), file("tls-private-key-file", "ca.key")];
     let stranger = Webhook::start(&server, Account::Webhook, &[&files[0], &files[1]]).await;
     configure(&server, &stranger).await;
-    let (code, made) = create(&server, "distrusted", &plain, "").await;
-    assert_eq!((code, is_in_pool(&made)), (201, false), "{made}");
+    let (code, created) = create(&server, "distrusted", &plain, "").await;
+    assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
     stranger.process.terminate().await.unwrap();
     // The webhook returns, with another CA and on another port.
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
-    until_heeded(&server, &server.namespace).await;
+    until_pool_applies(&server, &server.namespace).await;
     // Neither the API server nor the webhook changes an address that was allocated in the meantime.
     let labels = json!({"metadata": {"labels": {"a": "b"}}});
     let kept = server.send("PATCH", &format!("{SERVICES}/away"), &labels).await.unwrap();

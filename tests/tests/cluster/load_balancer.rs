@@ -22,10 +22,10 @@ pub(crate) fn expose(cluster: &Cluster) {
     cluster.until(CREATE_POOL, "loadbalancerpool");
     cluster
         .sh("kubectl expose deployment web --name=public --type=LoadBalancer --port=80 --target-port=8080");
-    await_answer(cluster);
+    await_response(cluster);
 }
 
-pub(crate) fn await_answer(cluster: &Cluster) {
+pub(crate) fn await_response(cluster: &Cluster) {
     cluster.until(&format!(r#"ip=$({ADDRESS}); curl -fsS --max-time 2 "http://${{ip:?}}/hostname""#), "web-");
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn works_alone(cluster: &Cluster) {
     let before = cluster.sh(data);
     cluster.sh("helm uninstall load-balancer --wait --cascade=foreground");
     cluster.sh("kubectl apply -k manifests/load-balancer; ip neighbour flush all");
-    await_answer(cluster);
+    await_response(cluster);
     assert_eq!(cluster.sh(data), before);
 }
 

@@ -213,7 +213,7 @@ fn runs_from_kustomize_and_cleans_up(cluster: &Cluster) {
     cluster.sh("kubectl apply -k manifests/proxy-kubeadm");
     cluster.follow("2. Stop kube-proxy");
     await_every_address(cluster, "web");
-    load_balancer::await_answer(cluster);
+    load_balancer::await_response(cluster);
     cluster.sh("kubectl delete -k manifests/load-balancer; kubectl get loadbalancerpool lan");
 
     cluster.sh("kubectl delete -k manifests/proxy-kubeadm --cascade=foreground");

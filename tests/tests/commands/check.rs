@@ -136,23 +136,23 @@ async fn without_a_server_the_error_says_what_to_do() {
 async fn a_cluster_and_changes_to_it_are_checked() {
     let pod = json!({"metadata": {"name": "p", "labels": {"app": "web"}}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n1"}})), (PODS, pod)];
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false"])
             .await
             .unwrap();
     let status = json!({"status": {"phase": "Running", "podIP": "10.1.0.1", "conditions": [{"type": "Ready", "status": "True"}]}});
-    beside.send("PATCH", &format!("{PODS}/p/status"), &status).await.unwrap();
+    cluster.send("PATCH", &format!("{PODS}/p/status"), &status).await.unwrap();
     let service = |name: &str, app: &str| {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
             "spec": {"type": "NodePort", "selector": {"app": app}, "ports": [{"port": 80, "nodePort": 30081}]}})
     };
-    beside.send("POST", SERVICES, &service("web", "web")).await.unwrap();
+    cluster.send("POST", SERVICES, &service("web", "web")).await.unwrap();
     let ready = |object: &Value| object["subsets"][0]["addresses"].is_array();
-    beside.until("Endpoints", &format!("{ENDPOINTS}/web"), ready).await.unwrap();
+    cluster.until("Endpoints", &format!("{ENDPOINTS}/web"), ready).await.unwrap();
     let broken = json!({"metadata": {"name": "broken"}, "spec": {"selector": {"app": "none"}, "ports": [{"port": 80}]}});
-    beside.send("POST", SERVICES, &broken).await.unwrap();
+    cluster.send("POST", SERVICES, &broken).await.unwrap();
 
-    let (namespace, kubeconfig) = (&beside.server.namespace, beside.server.kubeconfig());
+    let (namespace, kubeconfig) = (&cluster.server.namespace, cluster.server.kubeconfig());
     let change = "check -f web.yaml --from-server";
     let ingress = |port: u16| {
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "edge"},
@@ -180,5 +180,5 @@ async fn a_cluster_and_changes_to_it_are_checked() {
             run(&format!("{command} -n {namespace}"), &manifest.to_string(), &kubeconfig).await;
         assert!(code == status && text.contains(words), "{command}: {code}: {text}");
     }
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }

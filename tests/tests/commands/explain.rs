@@ -52,7 +52,7 @@ async fn start() -> ExternalControllers {
         (PODS, gated),
         (PODS, pod("other", &json!({"app": "shop", "tier": "back"}))),
     ];
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Admin, &objects, &["--leader-elect=false", CONTROLLERS])
             .await
             .unwrap();
@@ -62,30 +62,30 @@ async fn start() -> ExternalControllers {
         let ip = format!("10.1.0.{}", number + 1);
         let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": [
             {"type": "Ready", "status": ready}, {"type": "ContainersReady", "status": "True"}]}});
-        beside.send("PATCH", &format!("{PODS}/{name}/status"), &status).await.unwrap();
+        cluster.send("PATCH", &format!("{PODS}/{name}/status"), &status).await.unwrap();
     }
     let shop = json!({"metadata": {"name": "shop", "labels": {"team": "a"}}, "spec": {"type": "NodePort", "clusterIP": "10.96.0.9", "ports": [
         {"name": "http", "port": 80, "targetPort": "web", "nodePort": 30080}], "selector": {"app": "shop", "tier": "front"}}});
-    beside.send("POST", SERVICES, &shop).await.unwrap();
+    cluster.send("POST", SERVICES, &shop).await.unwrap();
     let has_two = |list: &Value| {
         let slices = list["items"].as_array().into_iter().flatten();
         slices.filter_map(|slice| slice["endpoints"].as_array()).any(|endpoints| endpoints.len() == 2)
     };
-    beside.until("two endpoints", SLICES, has_two).await.unwrap();
-    let made = |object: &Value| object["subsets"][0]["notReadyAddresses"].is_array();
-    beside.until("Endpoints", &format!("{ENDPOINTS}/shop"), made).await.unwrap();
-    let there = |entry: &Value| entry["spec"]["parentRef"]["name"] == "shop";
-    beside.until("the NodePort", &format!("{OWN}/nodeports/30080"), there).await.unwrap();
-    beside
+    cluster.until("two endpoints", SLICES, has_two).await.unwrap();
+    let is_published = |object: &Value| object["subsets"][0]["notReadyAddresses"].is_array();
+    cluster.until("Endpoints", &format!("{ENDPOINTS}/shop"), is_published).await.unwrap();
+    let is_expected = |entry: &Value| entry["spec"]["parentRef"]["name"] == "shop";
+    cluster.until("the NodePort", &format!("{OWN}/nodeports/30080"), is_expected).await.unwrap();
+    cluster
 }
 
-fn kubeconfig(beside: &ExternalControllers, dir: &Path) -> PathBuf {
+fn kubeconfig(cluster: &ExternalControllers, dir: &Path) -> PathBuf {
     let file = dir.join("kubeconfig");
-    std::fs::write(&file, beside.server.kubeconfig()).unwrap();
+    std::fs::write(&file, cluster.server.kubeconfig()).unwrap();
     file
 }
 
-async fn dump(beside: &ExternalControllers, dir: &Path) -> PathBuf {
+async fn dump(cluster: &ExternalControllers, dir: &Path) -> PathBuf {
     let mut text = String::new();
     for path in [
         "/api/v1/services",
@@ -99,7 +99,7 @@ async fn dump(beside: &ExternalControllers, dir: &Path) -> PathBuf {
         "/apis/service-control-plane.io/v1alpha1/nodeports",
         "/apis/service-control-plane.io/v1alpha1/nodeportranges",
     ] {
-        let (code, list) = beside.server.client.get(path).await.unwrap();
+        let (code, list) = cluster.server.client.get(path).await.unwrap();
         assert_eq!(code, 200, "{path}");
         text += &list.to_string();
     }
@@ -110,19 +110,19 @@ async fn dump(beside: &ExternalControllers, dir: &Path) -> PathBuf {
 
 #[tokio::test]
 async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
-    let beside = start().await;
+    let cluster = start().await;
     let dir = tempfile::tempdir().unwrap();
-    let (file, dumped) = (kubeconfig(&beside, dir.path()), dump(&beside, dir.path()).await);
+    let (file, dumped) = (kubeconfig(&cluster, dir.path()), dump(&cluster, dir.path()).await);
     let (shop, live) =
-        (format!("{}/shop", beside.server.namespace), ["--kubeconfig", file.to_str().unwrap()]);
+        (format!("{}/shop", cluster.server.namespace), ["--kubeconfig", file.to_str().unwrap()]);
     let dumped = ["--dump", dumped.to_str().unwrap()];
-    let asked = |more: &[&'static str], place: [&str; 2]| {
+    let run_explain = |more: &[&'static str], place: [&str; 2]| {
         let words: Vec<String> =
             ["svc", &shop].iter().chain(more).chain(&place).map(|word| (*word).to_owned()).collect();
         async move { explain(&words.iter().map(String::as_str).collect::<Vec<_>>()).await }
     };
-    let (said, from_dump) =
-        (asked(&["-o", "json"], live).await.json(), asked(&["-o", "json"], dumped).await.json());
+    let (output, from_dump) =
+        (run_explain(&["-o", "json"], live).await.json(), run_explain(&["-o", "json"], dumped).await.json());
     for part in [
         "service",
         "addresses",
@@ -135,34 +135,34 @@ async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
         "endpoints",
         "changes",
     ] {
-        assert_eq!(said[part], from_dump[part], "{part}");
+        assert_eq!(output[part], from_dump[part], "{part}");
     }
-    assert_eq!(said["apiVersion"], "explain.service-control-plane.io/v1");
-    let reasons: Vec<(&str, &str)> = said["pods"]
+    assert_eq!(output["apiVersion"], "explain.service-control-plane.io/v1");
+    let reasons: Vec<(&str, &str)> = output["pods"]
         .as_array()
         .unwrap()
         .iter()
         .map(|pod| (pod["name"].as_str().unwrap(), pod["reason"].as_str().unwrap()))
         .collect();
     assert_eq!(reasons, [("gated", "ReadinessGate"), ("good", "Ready")]);
-    let near = &said["nearMisses"][0];
+    let near = &output["nearMisses"][0];
     assert_eq!((&near["reason"], &near["pods"]["first"]), (&json!("OneLabelOff"), &json!(["other"])));
-    let (_, slices) = beside.server.client.get(&beside.server.at(SLICES)).await.unwrap();
+    let (_, slices) = cluster.server.client.get(&cluster.server.at(SLICES)).await.unwrap();
     let written = &slices["items"]
         .as_array()
         .unwrap()
         .iter()
         .find(|slice| slice["metadata"]["generateName"] == "shop-");
-    assert_eq!(said["pods"][0]["families"][0]["slice"], written.unwrap()["metadata"]["name"]);
-    assert_eq!(said["slices"][0]["state"], "Right");
-    assert_eq!(said["endpoints"]["state"], "Right");
-    let address = &said["addresses"][0]["origin"];
+    assert_eq!(output["pods"][0]["families"][0]["slice"], written.unwrap()["metadata"]["name"]);
+    assert_eq!(output["slices"][0]["state"], "Right");
+    assert_eq!(output["endpoints"]["state"], "Right");
+    let address = &output["addresses"][0]["origin"];
     assert_eq!(
         (&address["range"], &address["band"], &address["ledger"]["agrees"]),
         (&json!("kubernetes"), &json!("Lower"), &json!(true))
     );
-    assert_eq!(said["ports"][0]["origin"]["ledger"]["name"], "30080");
-    let text = asked(&[], live).await.out;
+    assert_eq!(output["ports"][0]["origin"]["ledger"]["name"], "30080");
+    let text = run_explain(&[], live).await.out;
     for words in [
         &format!("Service {shop}: NodePort, IPv4, selector app=shop,tier=front"),
         "PODS: 2 selected, 1 ready, 1 not ready, 0 excluded",
@@ -173,42 +173,42 @@ async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
         assert!(text.contains(words), "{words:?} is not in\n{text}");
     }
     assert!(!text.contains('\u{1b}'));
-    let yaml = asked(&["-o", "yaml"], dumped).await.out;
+    let yaml = run_explain(&["-o", "yaml"], dumped).await.out;
     assert!(yaml.starts_with("addresses:") && yaml.contains("\nkind: ServiceExplanation\n"), "{yaml}");
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn explain_covers_every_object_that_a_label_selector_matches() {
-    let beside = start().await;
+    let cluster = start().await;
     let dir = tempfile::tempdir().unwrap();
-    let (file, dumped) = (kubeconfig(&beside, dir.path()), dump(&beside, dir.path()).await);
+    let (file, dumped) = (kubeconfig(&cluster, dir.path()), dump(&cluster, dir.path()).await);
     let (live, dumped) = (["--kubeconfig", file.to_str().unwrap()], ["--dump", dumped.to_str().unwrap()]);
-    let namespace = &beside.server.namespace;
-    let asked = |what: &[&'static str], place: [&str; 2]| {
+    let namespace = &cluster.server.namespace;
+    let run_explain = |what: &[&'static str], place: [&str; 2]| {
         let arguments: Vec<String> =
             what.iter().chain(&["-n", namespace]).chain(&place).map(|text| (*text).to_owned()).collect();
         async move { explain(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).await }
     };
     for place in [live, dumped] {
-        let list = asked(&["services", "-l", "team in (a, b)", "-o", "json"], place).await.json();
+        let list = run_explain(&["services", "-l", "team in (a, b)", "-o", "json"], place).await.json();
         assert_eq!(list["kind"], "ServiceExplanationList");
         assert_eq!(list["items"].as_array().unwrap().len(), 1);
-        let one = asked(&["svc/shop", "-o", "json"], place).await.json();
+        let one = run_explain(&["svc/shop", "-o", "json"], place).await.json();
         for part in ["findings", "addresses", "ports", "pods", "slices", "endpoints", "changes"] {
             assert_eq!(list["items"][0][part], one[part], "{part}");
         }
-        let pods = asked(&["pods", "-l", "app=shop,tier=front", "-o", "json"], place).await.json();
+        let pods = run_explain(&["pods", "-l", "app=shop,tier=front", "-o", "json"], place).await.json();
         let names: Vec<&Value> =
             pods["items"].as_array().unwrap().iter().map(|item| &item["pod"]["name"]).collect();
         assert_eq!(names, ["gated", "good"]);
-        let text = asked(&["svc", "-l", "team=a"], place).await.out;
+        let text = run_explain(&["svc", "-l", "team=a"], place).await.out;
         assert!(text.starts_with(&format!("Service {namespace}/shop: NodePort")), "{text}");
-        let none = asked(&["svc", "-l", "team=c"], place).await;
+        let none = run_explain(&["svc", "-l", "team=c"], place).await;
         assert_eq!(none.code, Some(1));
         assert!(none.err.contains("no matching Services found in namespace"), "{}", none.err);
     }
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
@@ -231,9 +231,9 @@ async fn explain_reports_invalid_input_and_missing_objects() {
         ("", "no Kubernetes objects found"),
     ] {
         dump(text);
-        let said = explain(&["service", "demo/helo", "--dump", path]).await;
-        assert_eq!(said.code, Some(1));
-        assert!(said.err.contains(words), "{words:?} is not in {}", said.err);
+        let output = explain(&["service", "demo/helo", "--dump", path]).await;
+        assert_eq!(output.code, Some(1));
+        assert!(output.err.contains(words), "{words:?} is not in {}", output.err);
     }
     dump(service);
     let found = explain(&["service", "demo/hello", "--dump", path, "-o", "json"]).await.json();

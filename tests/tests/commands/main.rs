@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod check;
+mod check_repository;
 mod connection;
 mod crd_reference;
 mod demo;
@@ -14,7 +15,6 @@ mod optional_controllers;
 mod pending;
 mod ranges;
 mod release;
-mod repository;
 mod simulate;
 mod simulate_on_lab;
 mod verify;

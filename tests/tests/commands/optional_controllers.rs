@@ -37,7 +37,7 @@ async fn the_commands_show_what_the_controllers_report() {
 
     let pools = format!("{OWN}/loadbalancerpools");
     server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
-    server.until("the kind", &pools, |list| list["items"].is_array()).await.unwrap();
+    server.until("the CRD", &pools, |list| list["items"].is_array()).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
         "metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.10/32"]}});
     server.send("POST", &pools, &pool).await.unwrap();
@@ -53,7 +53,7 @@ async fn the_commands_show_what_the_controllers_report() {
     }
 
     // No address is allowed, so nothing is probed.
-    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
     // The reason depends on whether the server has Nodes.
     has(
         &until("explain service web", "No node announces").await,
@@ -64,7 +64,7 @@ async fn the_commands_show_what_the_controllers_report() {
         &["Held: the load balancer address of Service", "No node announces"],
     );
     has(&output("check --from-server -f web.yaml").await, &["Problem AddressNotAssigned", "PoolFull"]);
-    beside.send("POST", SERVICES, &service("late", &balancer)).await.unwrap();
+    cluster.send("POST", SERVICES, &service("late", &balancer)).await.unwrap();
     has(&until("check", "PoolFull").await, &["no IPv4 address is free in LoadBalancerPool lan"]);
     // Standard error follows the report.
     let ranges = output("ranges -o json").await;
@@ -72,14 +72,14 @@ async fn the_commands_show_what_the_controllers_report() {
     assert_eq!(ranges["loadBalancerPools"][0]["v4"], json!({"used": 1, "free": 0}));
     has(&output("ranges").await, &["LoadBalancerPool  192.0.2.10  1/1"]);
 
-    beside.send("POST", SERVICES, &service("db", &json!({"ports": [{"port": 5432}]}))).await.unwrap();
+    cluster.send("POST", SERVICES, &service("db", &json!({"ports": [{"port": 5432}]}))).await.unwrap();
     let slice = json!({"addressType": "IPv4", "ports": [{"port": 5432}], "endpoints": [{"addresses": ["198.51.100.7"]}],
         "metadata": {"name": "db-1", "labels": {"kubernetes.io/service-name": "db"},
             "annotations": {"service-control-plane.io/health-check": "tcpSocket: {port: 5432}"}}});
-    beside.send("POST", SLICES, &slice).await.unwrap();
+    cluster.send("POST", SLICES, &slice).await.unwrap();
     for line in ["check", "explain service db", "explain endpointslice db-1"] {
         has(&until(line, "EndpointNotProbed").await, &["198.51.100.7 is outside --health-check-cidrs"]);
     }
-    beside.send("DELETE", &format!("{pools}/lan"), &Value::Null).await.unwrap();
-    beside.stop().await.unwrap();
+    cluster.send("DELETE", &format!("{pools}/lan"), &Value::Null).await.unwrap();
+    cluster.stop().await.unwrap();
 }

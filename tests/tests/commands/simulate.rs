@@ -89,8 +89,8 @@ async fn simulate_reports_invalid_input() {
         ("kind: Service\napiVersion: v1\nmetadata: {name: a}\nspec: 7\n", &["-f", "-"], "Service \"a\": "),
         (MANIFESTS, &["-f", "-", "--set", "pod.a=b"], "is not a known key"),
     ] {
-        let said = simulate(objects, arguments).await.unwrap_err();
-        assert!(said.contains(words), "{words:?} is not in {said}");
+        let stderr = simulate(objects, arguments).await.unwrap_err();
+        assert!(stderr.contains(words), "{words:?} is not in {stderr}");
     }
 }
 
@@ -100,16 +100,16 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
     let pod = json!({"metadata": {"name": "p", "labels": {"app": "shop"}}, "spec": {"nodeName": "n1", "containers": [
         {"name": "c", "image": "i"}]}});
     let objects = [("/api/v1/nodes", node), (PODS, pod)];
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false"])
             .await
             .unwrap();
     let status = json!({"status": {"phase": "Running", "podIP": "10.1.0.1", "podIPs": [{"ip": "10.1.0.1"}], "conditions": [
         {"type": "Ready", "status": "True"}]}});
-    beside.send("PATCH", &format!("{PODS}/p/status"), &status).await.unwrap();
+    cluster.send("PATCH", &format!("{PODS}/p/status"), &status).await.unwrap();
     let shop =
         json!({"metadata": {"name": "shop"}, "spec": {"ports": [{"port": 80}], "selector": {"app": "shop"}}});
-    beside.send("POST", SERVICES, &shop).await.unwrap();
+    cluster.send("POST", SERVICES, &shop).await.unwrap();
     let listed = |list: &Value| {
         let slices = list["items"].as_array().into_iter().flatten();
         slices
@@ -117,16 +117,16 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
             .flatten()
             .any(|e| e["conditions"]["ready"] == true && e["nodeName"] == "n1")
     };
-    beside.until("an endpoint", SLICES, listed).await.unwrap();
-    let made = |object: &Value| object["subsets"][0]["addresses"].is_array();
-    beside.until("Endpoints", &format!("{ENDPOINTS}/shop"), made).await.unwrap();
+    cluster.until("an endpoint", SLICES, listed).await.unwrap();
+    let is_published = |object: &Value| object["subsets"][0]["addresses"].is_array();
+    cluster.until("Endpoints", &format!("{ENDPOINTS}/shop"), is_published).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
-    std::fs::write(&file, beside.server.kubeconfig()).unwrap();
-    let namespace = &beside.server.namespace;
+    std::fs::write(&file, cluster.server.kubeconfig()).unwrap();
+    let namespace = &cluster.server.namespace;
     let shop = format!("{namespace}/shop");
     let arguments = ["--from-server", "--kubeconfig", file.to_str().unwrap(), "-o", "json", "-n", namespace];
-    let before = beside.send("GET", SLICES, &Value::Null).await.unwrap();
+    let before = cluster.send("GET", SLICES, &Value::Null).await.unwrap();
     let edit = format!("service.{shop}=external-name:shop.example");
     let edits = ["--set", &edit];
     let found = simulate("", &[&arguments[..], &edits].concat()).await.unwrap();
@@ -143,6 +143,6 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
     let deleted = |kind: &str| ("Delete".to_owned(), kind.to_owned());
     assert_eq!(of_shop(1), [deleted("EndpointSlice"), deleted("Endpoints")]);
     // The simulation wrote nothing. Only the items are compared, because the list's resource version changes with any write to etcd.
-    assert_eq!(beside.send("GET", SLICES, &Value::Null).await.unwrap()["items"], before["items"]);
-    beside.stop().await.unwrap();
+    assert_eq!(cluster.send("GET", SLICES, &Value::Null).await.unwrap()["items"], before["items"]);
+    cluster.stop().await.unwrap();
 }

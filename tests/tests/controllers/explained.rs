@@ -27,7 +27,7 @@ async fn p12_missing_and_duplicate_target_ports_are_logged() {
         (PODS, pod("without", "n", &json!([container("a", 5001, "http")]))),
         (PODS, pod("lost", "gone", &json!([container("a", 5001, "grpc")]))),
     ];
-    let beside = ExternalControllers::start(
+    let cluster = ExternalControllers::start(
         BINARY,
         Account::Controllers,
         &objects,
@@ -39,28 +39,28 @@ async fn p12_missing_and_duplicate_target_ports_are_logged() {
         let ip = format!("10.1.0.{}", number + 1);
         let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
             "conditions": [{"type": "Ready", "status": "True"}]}});
-        beside.send("PATCH", &format!("{PODS}/{name}/status"), &status).await.unwrap();
+        cluster.send("PATCH", &format!("{PODS}/{name}/status"), &status).await.unwrap();
     }
     let ports = json!([{"port": 80, "targetPort": "grpc"}]);
     let mc = service("mc", &json!({"selector": {"app": "mc"}, "ports": ports}));
-    beside.send("POST", SERVICES, &mc).await.unwrap();
+    cluster.send("POST", SERVICES, &mc).await.unwrap();
     for words in [
         ["twice has grpc/TCP more than once", "using 5001, ignoring 5002"],
         ["without has no port grpc/TCP", "service=\"mc\""],
         ["lost is left out", "its node gone does not exist"],
     ] {
-        beside.until_logged(&words).await.unwrap();
+        cluster.until_logged(&words).await.unwrap();
     }
     // A problem that permanently excludes a pod is also reported as an Event, regardless of the log level.
-    let says = |event: &Value| {
+    let has_all_words = |event: &Value| {
         let message = event["message"].as_str().unwrap_or_default();
         message.contains("skipping Pod lost") && message.contains("Node gone Not Found")
     };
-    beside
+    cluster
         .until("the Event", EVENTS, |list| {
-            list["items"].as_array().is_some_and(|events| events.iter().any(says))
+            list["items"].as_array().is_some_and(|events| events.iter().any(has_all_words))
         })
         .await
         .unwrap();
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }

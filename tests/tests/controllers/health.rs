@@ -179,10 +179,12 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
     );
     apply(&run.server, "db", HTTP, &[11, 12]).await;
     let marked = until(&run.server, "db", "-+").await;
-    let refused = until_event(&run.server, "forbidden", "HealthCheckAddressNotAllowed").await;
+    let rejected = until_event(&run.server, "forbidden", "HealthCheckAddressNotAllowed").await;
     assert!(
-        refused.len() == 1 && refused[0].matches("belongs to").count() == 2 && refused[0].contains("outside"),
-        "{refused:?}"
+        rejected.len() == 1
+            && rejected[0].matches("belongs to").count() == 2
+            && rejected[0].contains("outside"),
+        "{rejected:?}"
     );
     assert_eq!(until_event(&run.server, "invalid", "InvalidHealthCheck").await.len(), 1);
 

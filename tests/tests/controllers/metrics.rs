@@ -16,7 +16,7 @@ use service_tests::{
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const UPSTREAM: &str = include_str!("../../upstream-metrics.tsv");
 /// The prefixes of upstream's metrics that this program cannot have, each with the reason.
-const NOT_HERE: [(&str, &str); 2] = [
+const UNSUPPORTED: [(&str, &str); 2] = [
     ("rest_client_exec_plugin_", "of the Go client's plugin for credentials"),
     ("rest_client_transport_", "of the Go client's connections"),
 ];
@@ -38,7 +38,7 @@ fn upstream() -> BTreeMap<String, Family> {
 }
 
 /// Starts controllers and gives them some of every kind of work, so that their metrics have samples.
-async fn worked() -> ExternalControllers {
+async fn start_with_samples() -> ExternalControllers {
     let hello = json!({"selector": {"app": "hello"}, "type": "NodePort", "trafficDistribution": "PreferSameZone",
         "ports": [{"port": 80}]});
     let bare = json!({"ports": [{"port": 80}]});
@@ -47,40 +47,41 @@ async fn worked() -> ExternalControllers {
     let objects =
         [(SERVICES, service("hello", &hello)), (SERVICES, service("bare", &bare)), (ENDPOINTS, endpoints)];
     let open = "--authorization-always-allow-paths=/metrics,/readyz";
-    let beside = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[open]).await.unwrap();
+    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[open]).await.unwrap();
     // Cause allocation errors by requesting a cluster IP and a node port that are already allocated.
-    let hello = beside.send("GET", &format!("{SERVICES}/hello"), &Value::Null).await.unwrap();
-    let services = beside.server.path("", "services");
+    let hello = cluster.send("GET", &format!("{SERVICES}/hello"), &Value::Null).await.unwrap();
+    let services = cluster.server.path("", "services");
     for spec in [
         json!({"clusterIP": hello["spec"]["clusterIP"], "ports": [{"port": 80}]}),
         json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": hello["spec"]["ports"][0]["nodePort"]}]}),
     ] {
-        let refused = beside.server.client.call("POST", &services, &service("refused", &spec)).await.unwrap();
-        assert_eq!(refused.0, 422, "{}", refused.1);
+        let rejected =
+            cluster.server.client.call("POST", &services, &service("refused", &spec)).await.unwrap();
+        assert_eq!(rejected.0, 422, "{}", rejected.1);
     }
     // The slice of `kubernetes` is the server's own.
     let managed =
         |slice: &&Value| slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"].is_string();
     let two =
         |list: &Value| list["items"].as_array().is_some_and(|all| all.iter().filter(managed).count() == 2);
-    beside.until("two slices", SLICES, two).await.unwrap();
-    beside.until_logged(&["wrote slices", "mirroring"]).await.unwrap();
-    beside
+    cluster.until("two slices", SLICES, two).await.unwrap();
+    cluster.until_logged(&["wrote slices", "mirroring"]).await.unwrap();
+    cluster
 }
 
 #[tokio::test]
 async fn metrics_match_upstream_in_type_labels_and_buckets() {
-    let beside = worked().await;
-    let (code, text) = beside.ask_controllers("/metrics", None).await.unwrap();
+    let cluster = start_with_samples().await;
+    let (code, text) = cluster.ask_controllers("/metrics", None).await.unwrap();
     assert_eq!(code, 200, "{text}");
     let scraped =
-        beside.server.client.send(request("GET", "/metrics", String::new().into()).unwrap()).await.unwrap();
+        cluster.server.client.send(request("GET", "/metrics", String::new().into()).unwrap()).await.unwrap();
     let (controllers, mut all) = (families(&text), families(std::str::from_utf8(&scraped.body).unwrap()));
     all.extend(controllers.clone());
     let mut wrong = Vec::new();
     for (name, theirs) in upstream() {
-        if NOT_HERE.iter().any(|(prefix, _)| name.starts_with(prefix)) {
-            assert!(!controllers.contains_key(&name), "{name} is there after all");
+        if UNSUPPORTED.iter().any(|(prefix, _)| name.starts_with(prefix)) {
+            assert!(!controllers.contains_key(&name), "{name} is exported, but is listed as missing");
             continue;
         }
         // A counter for something that has not happened has no series, so its labels cannot be compared.
@@ -90,5 +91,5 @@ async fn metrics_match_upstream_in_type_labels_and_buckets() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }

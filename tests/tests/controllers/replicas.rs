@@ -84,14 +84,14 @@ async fn a_paused_leader_does_not_write_after_it_resumes() {
     while holder(&server).await == first {
         sleep(POLL).await;
     }
-    let made = slices(&server, POD_COUNT).await;
-    assert_eq!(made.len(), POD_COUNT, "the next leader makes what is missing");
+    let created = slices(&server, POD_COUNT).await;
+    assert_eq!(created.len(), POD_COUNT, "the next leader creates the missing slices");
     stale.signal("CONT").await.unwrap();
-    let (status, said) = stale.ended().await.unwrap();
+    let (status, output) = stale.ended().await.unwrap();
     assert!(!status.success());
-    assert_eq!(slices(&server, POD_COUNT).await, made, "{said}");
-    assert!(said.contains("this process did not run"), "{said}");
-    assert!(said.contains("pending writes are left to the next leader"), "{said}");
+    assert_eq!(slices(&server, POD_COUNT).await, created, "{output}");
+    assert!(output.contains("this process did not run"), "{output}");
+    assert!(output.contains("pending writes are left to the next leader"), "{output}");
     let waits = next.output();
     assert!(waits.contains("another replica leads") && waits.contains(&first), "{waits}");
     next.terminate().await.unwrap();

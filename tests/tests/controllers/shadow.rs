@@ -27,7 +27,7 @@ async fn diff(server: &ApiServer, more: &[&str]) -> (Option<i32>, String) {
 
 #[tokio::test]
 async fn a_lasting_difference_is_reported_and_nothing_is_written() {
-    let beside = ExternalControllers::start(
+    let cluster = ExternalControllers::start(
         BINARY,
         Account::Shadow,
         &[],
@@ -35,30 +35,33 @@ async fn a_lasting_difference_is_reported_and_nothing_is_written() {
     )
     .await
     .unwrap();
-    let namespace = &beside.server.namespace;
+    let namespace = &cluster.server.namespace;
     let slices = format!("{namespace}/endpointslices");
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
-    beside.send("POST", SERVICES, &web).await.unwrap();
-    beside.until_logged(&["would create", &slices]).await.unwrap();
-    let writes: Vec<_> = beside
+    cluster.send("POST", SERVICES, &web).await.unwrap();
+    cluster.until_logged(&["would create", &slices]).await.unwrap();
+    let writes: Vec<_> = cluster
         .proxy
-        .asked()
+        .requests()
         .into_iter()
-        .filter(|asked| !["get", "list", "watch"].contains(&asked.verb))
+        .filter(|request| !["get", "list", "watch"].contains(&request.verb))
         .collect();
     assert!(writes.is_empty(), "{writes:?}");
-    assert!(!beside.output().contains("overloaded"), "{}", beside.output());
+    assert!(!cluster.output().contains("overloaded"), "{}", cluster.output());
 
-    let (code, said) = diff(&beside.server, &["-n", namespace, "-o", "json"]).await;
-    assert_eq!(code, Some(1), "{said}");
-    assert_eq!(serde_json::from_str::<Value>(&said).unwrap()["differences"][0]["method"], "POST");
-    assert!(said.contains(&format!("would create /apis/discovery.k8s.io/v1/namespaces/{slices}")), "{said}");
-    let (code, said) = diff(&beside.server, &["-n", "other"]).await;
-    assert_eq!((code, said.as_str()), (Some(0), ""), "in another namespace there is nothing");
-    beside.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
-    let (code, said) = diff(&beside.server, &[]).await;
-    assert_eq!((code, said.as_str()), (Some(0), ""));
-    beside.stop().await.unwrap();
+    let (code, output) = diff(&cluster.server, &["-n", namespace, "-o", "json"]).await;
+    assert_eq!(code, Some(1), "{output}");
+    assert_eq!(serde_json::from_str::<Value>(&output).unwrap()["differences"][0]["method"], "POST");
+    assert!(
+        output.contains(&format!("would create /apis/discovery.k8s.io/v1/namespaces/{slices}")),
+        "{output}"
+    );
+    let (code, output) = diff(&cluster.server, &["-n", "other"]).await;
+    assert_eq!((code, output.as_str()), (Some(0), ""), "another namespace has no differences");
+    cluster.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
+    let (code, output) = diff(&cluster.server, &[]).await;
+    assert_eq!((code, output.as_str()), (Some(0), ""));
+    cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
@@ -91,13 +94,13 @@ async fn diff_runs_an_optional_controller() {
 #[tokio::test]
 async fn each_missing_slice_is_reported_with_its_service() {
     let flags = [CONTROLLERS, "--shadow", "--shadow-grace=1s"];
-    let beside = ExternalControllers::start(BINARY, Account::Shadow, &[], &flags).await.unwrap();
+    let cluster = ExternalControllers::start(BINARY, Account::Shadow, &[], &flags).await.unwrap();
     for name in ["frontend", "database"] {
         let object = service(name, &json!({"selector": {"app": name}, "ports": [{"port": 80}]}));
-        beside.send("POST", SERVICES, &object).await.unwrap();
-        beside.until_logged(&[name]).await.unwrap();
+        cluster.send("POST", SERVICES, &object).await.unwrap();
+        cluster.until_logged(&[name]).await.unwrap();
     }
-    assert_eq!(beside.output().matches("would create").count(), 2, "{}", beside.output());
-    assert!(!beside.output().contains("protobuf"), "{}", beside.output());
-    beside.stop().await.unwrap();
+    assert_eq!(cluster.output().matches("would create").count(), 2, "{}", cluster.output());
+    assert!(!cluster.output().contains("protobuf"), "{}", cluster.output());
+    cluster.stop().await.unwrap();
 }

@@ -28,7 +28,7 @@ async fn collector() -> (String, mpsc::UnboundedReceiver<ExportTraceServiceReque
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let sender = sender.clone();
-            let answer = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let handler = hyper::service::service_fn(move |request: Request<Incoming>| {
                 let sender = sender.clone();
                 async move {
                     assert_eq!(request.uri().path(), EXPORT);
@@ -45,7 +45,7 @@ async fn collector() -> (String, mpsc::UnboundedReceiver<ExportTraceServiceReque
                 }
             });
             let served = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-            tokio::spawn(served.serve_connection(TokioIo::new(stream), answer));
+            tokio::spawn(served.serve_connection(TokioIo::new(stream), handler));
         }
     });
     (address.to_string(), received)
@@ -80,14 +80,14 @@ async fn trace(rate: u32) -> (String, Vec<Span>) {
     let flag = format!("--tracing-config-file={}", file.display());
     let hello = service("hello", &json!({"selector": {"app": "hello"}, "ports": [{"port": 80}]}));
     let more = ["--leader-elect=false", "--controllers=endpointslice-controller", &flag];
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Controllers, &[(SERVICES, hello)], &more).await.unwrap();
-    let there = |list: &Value| list["items"].as_array().is_some_and(|items| !items.is_empty());
-    beside.until("the slice", SLICES, there).await.unwrap();
-    beside.until_logged(&["wrote slices"]).await.unwrap();
-    let log = beside.output();
+    let is_expected = |list: &Value| list["items"].as_array().is_some_and(|items| !items.is_empty());
+    cluster.until("the slice", SLICES, is_expected).await.unwrap();
+    cluster.until_logged(&["wrote slices"]).await.unwrap();
+    let log = cluster.output();
     // Pending spans are flushed at shutdown.
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
     (log, spans(&mut received))
 }
 
@@ -133,10 +133,10 @@ async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
         &format!("--tracing-config-file={}", file.display()),
     ];
     let web = service("web", &json!({"type": "LoadBalancer", "ports": [{"port": 80}]}));
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Admin, &[(SERVICES, web)], &flags).await.unwrap();
-    beside.until_logged(&["wrote load balancer status"]).await.unwrap();
-    let (_, metrics) = beside.ask_controllers("/metrics", None).await.unwrap();
+    cluster.until_logged(&["wrote load balancer status"]).await.unwrap();
+    let (_, metrics) = cluster.ask_controllers("/metrics", None).await.unwrap();
     for series in [
         r#"load_balancer_controller_syncs{result="success"}"#,
         r#"load_balancer_controller_changes{operation="patch"}"#,
@@ -150,9 +150,9 @@ async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
             "{series} is not in {metrics}"
         );
     }
-    let (_, levels) = beside.ask_controllers("/debug/levels", None).await.unwrap();
+    let (_, levels) = cluster.ask_controllers("/debug/levels", None).await.unwrap();
     assert_eq!(serde_json::from_str::<Value>(&levels).unwrap()["controllers"], json!({NAME: 4}));
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
     assert!(format!("{:?}", spans(&mut received)).contains(NAME));
 }
 
@@ -175,11 +175,11 @@ async fn an_invalid_or_missing_tracing_file_is_rejected_in_one_line() {
         command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display()));
         command.arg("--secure-port=0").arg(format!("--tracing-config-file={}", file.display()));
         let output = command.output().await.unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
         assert!(
-            said.lines().last().is_some_and(|line| line.starts_with("error: ") && line.contains(part)),
-            "{said}"
+            stderr.lines().last().is_some_and(|line| line.starts_with("error: ") && line.contains(part)),
+            "{stderr}"
         );
     }
 }

@@ -32,7 +32,7 @@ async fn run(program: &Path, arguments: &[&str], dir: &Path) -> Result<String, S
     command.env("KUBECONFIG", dir.join("kubeconfig"));
     let output = timeout(PATIENCE, command.output())
         .await
-        .map_err(|_| format!("{} did not end within {PATIENCE:?}", program.display()))?
+        .map_err(|_| format!("{} did not exit within {PATIENCE:?}", program.display()))?
         .map_err(|error| format!("{}: {error}", program.display()))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
@@ -59,7 +59,7 @@ async fn python_clients_work_with_the_lab() {
     let server = lab(&dir).await;
     for (name, script) in [("kubernetes", KUBERNETES), ("kr8s", KR8S)] {
         let printed = run(&programs.join("python"), &["-c", script], dir.path()).await;
-        let printed = printed.unwrap_or_else(|complaint| panic!("{name}\n{complaint}"));
+        let printed = printed.unwrap_or_else(|error| panic!("{name}\n{error}"));
         assert!(printed.trim_end().ends_with("done"), "{name}: {printed}");
     }
     server.stop().await.unwrap();
@@ -88,7 +88,7 @@ async fn helm_keeps_its_releases_in_the_lab() {
         let arguments: Vec<&str> = line.split_whitespace().collect();
         run(Path::new("helm"), &arguments, dir.path())
             .await
-            .unwrap_or_else(|complaint| panic!("helm {line}\n{complaint}"))
+            .unwrap_or_else(|error| panic!("helm {line}\n{error}"))
     };
     helm("create chart").await;
     helm("install web chart --wait --timeout 60s").await;

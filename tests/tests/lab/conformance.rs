@@ -61,7 +61,7 @@ fn selected(folder: &str) -> Vec<Case> {
     cases
 }
 
-async fn assert_pass(mut cases: Vec<Case>, at_once: usize, assets: Option<&Path>, encoding: ContentType) {
+async fn assert_pass(mut cases: Vec<Case>, concurrency: usize, assets: Option<&Path>, encoding: ContentType) {
     if assets.is_some() {
         let collects = |case: &Case| case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
         for case in cases.extract_if(.., |case| collects(case)) {
@@ -78,8 +78,8 @@ async fn assert_pass(mut cases: Vec<Case>, at_once: usize, assets: Option<&Path>
     };
     let started = Instant::now();
     let reports = match assets {
-        Some(assets) => suite::run_on_real(cases, &options, assets, at_once).await.unwrap(),
-        None => suite::run(cases, &options, at_once).await,
+        Some(assets) => suite::run_on_real(cases, &options, assets, concurrency).await.unwrap(),
+        None => suite::run(cases, &options, concurrency).await,
     };
     println!("{}", suite::summary(&reports, started));
     let failed: Vec<_> =

@@ -13,5 +13,5 @@ async fn acknowledged_writes_survive_a_kill() {
     let tally = crash::run(&launcher, dir.path(), ROUNDS, 1).await.unwrap_or_else(|error| panic!("{error}"));
     println!("{tally:?}");
     assert_eq!(tally.kills, ROUNDS);
-    assert!(tally.answered > ROUNDS, "hardly anything was written: {tally:?}");
+    assert!(tally.acknowledged > ROUNDS, "hardly anything was written: {tally:?}");
 }

@@ -53,7 +53,7 @@ async fn format_1_keeps_its_services_allocations_and_pools() {
     let lab = lab.restart().await.unwrap();
     assert_eq!(lab.service("web").await.unwrap().1, web);
     assert_eq!(lab.service("reserved").await.unwrap().1, reserved);
-    assert_eq!(lab.complaints().await.unwrap(), [] as [&str; 0]);
+    assert_eq!(lab.violations().await.unwrap(), [] as [&str; 0]);
     lab.stop().await.unwrap();
 }
 

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use service_tests::case::ServerOptions;
-use service_tests::servers::http::{Answer, Client, request};
+use service_tests::servers::http::{Client, HttpResponse, request};
 use service_tests::servers::launch::{Launcher, Server};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -44,11 +44,11 @@ impl Mount {
     ///
     /// # Errors
     /// A message that explains why it cannot be mounted here.
-    fn of_a_file() -> Result<Self, String> {
+    fn from_image() -> Result<Self, String> {
         let image = TempDir::new().map_err(|error| error.to_string())?;
         let file = image.path().join("image");
-        let made = std::fs::File::create(&file).and_then(|file| file.set_len(64 << 20));
-        made.map_err(|error| error.to_string())?;
+        let created = std::fs::File::create(&file).and_then(|file| file.set_len(64 << 20));
+        created.map_err(|error| error.to_string())?;
         run("mkfs.ext4", &["-q", &file.to_string_lossy()])?;
         let dir = TempDir::new().map_err(|error| error.to_string())?;
         let mount = Self { dir, _image: Some(image) };
@@ -94,7 +94,7 @@ async fn start(data: &Path) -> Server {
     Launcher::Binary(BINARY.into()).start(&options, &more).await.unwrap()
 }
 
-async fn write(client: &Client, name: &str, size: usize) -> Answer {
+async fn write(client: &Client, name: &str, size: usize) -> HttpResponse {
     // The text is random, so that compression does not shrink it much on disk.
     let text: String =
         StdRng::from_rng(&mut rand::rng()).sample_iter(Alphanumeric).take(size).map(char::from).collect();
@@ -112,9 +112,9 @@ async fn names(client: &Client) -> Vec<String> {
 }
 
 /// Asserts that the write got a 503, and that the server is live but not ready.
-async fn only_writes_are_refused(client: &Client, refused: &Answer) {
-    assert_eq!(refused.code, 503, "{}", refused.json());
-    assert_eq!(refused.headers.get(header::RETRY_AFTER).unwrap(), "1");
+async fn assert_only_writes_fail(client: &Client, rejected: &HttpResponse) {
+    assert_eq!(rejected.code, 503, "{}", rejected.json());
+    assert_eq!(rejected.headers.get(header::RETRY_AFTER).unwrap(), "1");
     let (code, text) = client.get("/readyz").await.unwrap();
     assert_eq!(code, 500, "{text}");
     assert!(text.as_str().is_some_and(|text| text.contains("[-]store failed: ")), "{text}");
@@ -129,32 +129,32 @@ async fn a_full_disk() {
     let server = start(&mount.data()).await;
     let client = Client::new(server.target.clone());
     assert_eq!(write(&client, "before", 10).await.code, 201);
-    let mut answered = vec!["before".to_owned()];
-    let refused = loop {
-        let name = format!("fill-{:03}", answered.len());
-        let answer = write(&client, &name, 700_000).await;
-        if answer.code != 201 {
-            break answer;
+    let mut acknowledged = vec!["before".to_owned()];
+    let rejected = loop {
+        let name = format!("fill-{:03}", acknowledged.len());
+        let response = write(&client, &name, 700_000).await;
+        if response.code != 201 {
+            break response;
         }
-        answered.push(name);
-        assert!(answered.len() < 1000, "the disk takes everything");
+        acknowledged.push(name);
+        assert!(acknowledged.len() < 1000, "the disk never fills up");
     };
-    only_writes_are_refused(&client, &refused).await;
-    assert_eq!(names(&client).await, answered);
+    assert_only_writes_fail(&client, &rejected).await;
+    assert_eq!(names(&client).await, acknowledged);
 
     run("mount", &["-o", "remount,size=512m", &mount.path()]).unwrap();
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while write(&client, "after", 10).await.code != 201 {
-        assert!(tokio::time::Instant::now() < deadline, "there is room, and nothing is written");
+        assert!(tokio::time::Instant::now() < deadline, "writes still fail after space was freed");
         sleep(Duration::from_millis(100)).await;
     }
     assert_eq!(client.get("/readyz").await.unwrap().0, 200);
-    answered.insert(0, "after".to_owned());
-    assert_eq!(names(&client).await, answered);
+    acknowledged.insert(0, "after".to_owned());
+    assert_eq!(names(&client).await, acknowledged);
 
     server.process.kill().await.unwrap();
     let server = start(&mount.data()).await;
-    assert_eq!(names(&Client::new(server.target.clone())).await, answered);
+    assert_eq!(names(&Client::new(server.target.clone())).await, acknowledged);
     server.stop().await.unwrap();
 }
 
@@ -162,15 +162,15 @@ async fn a_full_disk() {
 #[ignore = "needs root, mkfs.ext4 and a loop device"]
 async fn a_disk_that_becomes_read_only_rejects_only_writes() {
     service_tests::require::private_namespaces();
-    let mount = Mount::of_a_file().unwrap();
+    let mount = Mount::from_image().unwrap();
     let trigger = mount.trigger().unwrap();
     let server = start(&mount.data()).await;
     let client = Client::new(server.target.clone());
     assert_eq!(write(&client, "before", 10).await.code, 201);
     std::fs::write(&trigger, "1").unwrap();
-    let refused = write(&client, "refused", 10).await;
-    only_writes_are_refused(&client, &refused).await;
-    let message = refused.json()["message"].as_str().unwrap().to_owned();
+    let rejected = write(&client, "refused", 10).await;
+    assert_only_writes_fail(&client, &rejected).await;
+    let message = rejected.json()["message"].as_str().unwrap().to_owned();
     assert!(message.contains("Read-only file system"), "{message}");
     assert_eq!(names(&client).await, ["before"]);
     assert_eq!(write(&client, "again", 10).await.code, 503);

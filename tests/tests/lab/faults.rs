@@ -25,10 +25,10 @@ async fn fails(arguments: &[&str]) -> String {
     command.args(arguments).args(["--v", "0"]).stdin(Stdio::null()).kill_on_drop(true);
     let output = command.output().await.unwrap();
     let err = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success(), "{arguments:?} went well");
-    let said: Vec<&str> = err.lines().filter(|line| line.starts_with("error: ")).collect();
-    assert_eq!((said.len(), err.lines().last()), (1, said.first().copied()), "{err}");
-    said[0].to_owned()
+    assert!(!output.status.success(), "{arguments:?} succeeded unexpectedly");
+    let stderr: Vec<&str> = err.lines().filter(|line| line.starts_with("error: ")).collect();
+    assert_eq!((stderr.len(), err.lines().last()), (1, stderr.first().copied()), "{err}");
+    stderr[0].to_owned()
 }
 
 #[tokio::test]
@@ -46,35 +46,35 @@ async fn the_final_error_is_json_with_the_json_log_format() {
     ]);
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await.unwrap();
     assert!(!output.status.success());
-    let said = String::from_utf8(output.stderr).unwrap();
-    let lines: Vec<Value> = said.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    let lines: Vec<Value> = stderr.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let last = lines.last().unwrap();
-    assert_eq!(last["level"], "ERROR", "{said}");
-    assert!(last["fields"]["message"].as_str().unwrap().contains("/nowhere/kubeconfig"), "{said}");
+    assert_eq!(last["level"], "ERROR", "{stderr}");
+    assert!(last["fields"]["message"].as_str().unwrap().contains("/nowhere/kubeconfig"), "{stderr}");
 }
 
 #[tokio::test]
 async fn startup_fails_if_the_port_is_in_use() {
     let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
-    let said = fails(&["lab", "--secure-port", &port, "--controllers", "none"]).await;
-    assert!(said.contains(&port) && said.contains("--secure-port"), "{said}");
+    let stderr = fails(&["lab", "--secure-port", &port, "--controllers", "none"]).await;
+    assert!(stderr.contains(&port) && stderr.contains("--secure-port"), "{stderr}");
 }
 
 #[tokio::test]
 async fn startup_fails_with_a_missing_token_file_or_an_invalid_token() {
-    let said = fails(&["lab", "--secure-port", "0", "--token-file", "/nowhere/token"]).await;
-    assert!(said.contains("--token-file /nowhere/token"), "{said}");
-    let said = fails(&["lab", "--secure-port", "0", "--token", "a b c d"]).await;
-    assert!(said.contains("token"), "{said}");
+    let stderr = fails(&["lab", "--secure-port", "0", "--token-file", "/nowhere/token"]).await;
+    assert!(stderr.contains("--token-file /nowhere/token"), "{stderr}");
+    let stderr = fails(&["lab", "--secure-port", "0", "--token", "a b c d"]).await;
+    assert!(stderr.contains("token"), "{stderr}");
 }
 
 #[tokio::test]
 async fn startup_fails_if_the_data_directory_is_in_use() {
     let lab = Lab::start_on_disk(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     let dir = lab.data_dir().unwrap().to_str().unwrap().to_owned();
-    let said = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", &dir]).await;
-    assert!(said.contains(&dir), "{said}");
+    let stderr = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", &dir]).await;
+    assert!(stderr.contains(&dir), "{stderr}");
     assert_eq!(lab.create("still", &json!({"ports": [{"port": 80}]})).await.unwrap().0, 201);
     lab.stop().await.unwrap();
 }
@@ -83,8 +83,8 @@ async fn startup_fails_if_the_data_directory_is_in_use() {
 async fn startup_fails_if_the_data_directory_is_not_a_directory() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for path in [file.path().to_str().unwrap(), "/dev/null/nothing"] {
-        let said = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
-        assert!(said.contains(path), "{said}");
+        let stderr = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
+        assert!(stderr.contains(path), "{stderr}");
     }
 }
 
@@ -129,8 +129,8 @@ async fn startup_fails_on_a_corrupt_data_directory_and_leaves_it_unchanged() {
     }
     let before = content(&damaged);
     let path = damaged.to_str().unwrap();
-    let said = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
-    assert!(said.contains(path), "{said}");
+    let stderr = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
+    assert!(stderr.contains(path), "{stderr}");
     let (before, after): (Vec<_>, Vec<_>) = (before, content(&damaged));
     for file in before.iter().filter(|(path, _)| !path.ends_with("/lock")) {
         assert!(after.contains(file), "{} was changed by a start that failed", file.0);
@@ -139,17 +139,17 @@ async fn startup_fails_on_a_corrupt_data_directory_and_leaves_it_unchanged() {
 
 #[tokio::test]
 async fn run_fails_with_a_missing_kubeconfig_or_rejected_credentials() {
-    let said = fails(&["run", "--secure-port", "0", "--kubeconfig", "/nowhere/kubeconfig"]).await;
-    assert!(said.contains("kubeconfig /nowhere/kubeconfig"), "{said}");
+    let stderr = fails(&["run", "--secure-port", "0", "--kubeconfig", "/nowhere/kubeconfig"]).await;
+    assert!(stderr.contains("kubeconfig /nowhere/kubeconfig"), "{stderr}");
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     let wrong = kubeconfig_text(&lab.server.target.url()).replace(TOKEN, "another-token");
     std::fs::write(&file, wrong).unwrap();
-    let said =
+    let stderr =
         fails(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", file.to_str().unwrap()])
             .await;
-    assert!(said.contains("rejected the credentials"), "{said}");
+    assert!(stderr.contains("rejected the credentials"), "{stderr}");
     lab.stop().await.unwrap();
 }
 
@@ -191,8 +191,9 @@ async fn run_fails_with_an_invalid_kubeconfig() {
         (kubeconfig_text("apiserver"), "\"apiserver\" is not a valid http or https URL".to_owned()),
     ] {
         std::fs::write(&file, text).unwrap();
-        let said = fails(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", path]).await;
-        assert!(said.contains(&part), "{said}");
+        let stderr =
+            fails(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", path]).await;
+        assert!(stderr.contains(&part), "{stderr}");
     }
 }
 
@@ -239,13 +240,13 @@ async fn rejected_requests_change_nothing() {
     for (method, path, kind, body, code) in requests {
         let mut sent = request(method, &path, body.clone().into()).unwrap();
         sent.headers_mut().insert("content-type", kind.parse().unwrap());
-        let answer = lab.client.send(sent).await.unwrap();
+        let response = lab.client.send(sent).await.unwrap();
         let shown: String = body.chars().take(80).collect();
-        let status = answer.json();
-        assert_eq!(answer.code, code, "{method} {path} {shown}: {status}");
+        let status = response.json();
+        assert_eq!(response.code, code, "{method} {path} {shown}: {status}");
         if path.contains("none.example.com") {
             // A path outside the known API groups gets a plain-text 404 instead of a Status.
-            assert_eq!(&answer.body[..], b"404 page not found\n");
+            assert_eq!(&response.body[..], b"404 page not found\n");
             continue;
         }
         let short: String = status.to_string().chars().take(300).collect();

@@ -150,7 +150,7 @@ async fn load_balancer_pools_are_validated_as_their_definition_says() {
     let server = ApiServer::start(BINARY).await.unwrap();
     server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
     let pools = format!("{OWN}/loadbalancerpools");
-    server.until("the kind", &pools, |list| list["items"].is_array()).await.unwrap();
+    server.until("the CRD", &pools, |list| list["items"].is_array()).await.unwrap();
     let path = format!("{pools}?fieldValidation=Strict&dryRun=All");
     for (field, value, message) in [
         ("autoassign", json!(false), r#"unknown field "spec.autoassign""#),

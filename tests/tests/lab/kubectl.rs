@@ -300,7 +300,7 @@ async fn single_pods(lab: &Lab) {
 }
 
 /// Tests the commands that query permissions, identity, cluster health and Events.
-async fn questions(lab: &Lab) {
+async fn query_commands(lab: &Lab) {
     assert_eq!(lab.ok("auth can-i create services").await, "yes\n");
     has(&lab.ok("auth can-i --list").await, &["Resources", "*.*", "[*]"]);
     has(&lab.ok("auth whoami").await, &["Username", "system:masters"]);
@@ -342,7 +342,7 @@ async fn common_kubectl_commands_work() {
     wait_and_watch(&lab).await;
     workloads(&lab).await;
     single_pods(&lab).await;
-    questions(&lab).await;
+    query_commands(&lab).await;
     namespaces_and_deletion(&lab).await;
     lab.server.stop().await.unwrap();
 }

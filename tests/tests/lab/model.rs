@@ -19,7 +19,7 @@ async fn the_server_matches_a_simple_model() {
         assert!(seen.written > 80 && seen.deleted > 30, "{seen:?}");
         assert!(
             seen.taken > 5 && seen.full > 5 && seen.restarts > 4,
-            "a run that never runs full shows little: {seen:?}"
+            "the run never filled a range: {seen:?}"
         );
     }
 }

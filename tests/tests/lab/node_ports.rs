@@ -89,8 +89,8 @@ async fn a_user_created_node_port_blocks_allocation() {
     });
     let (code, created) = lab.client.call("POST", &format!("{OWN}/nodeports"), &gateway).await.unwrap();
     assert_eq!(code, 201, "{created}");
-    let (code, refused) = lab.create("asks", &node_port(&json!({"nodePort": 30000}))).await.unwrap();
-    assert_eq!(code, 422, "{refused}");
+    let (code, rejected) = lab.create("asks", &node_port(&json!({"nodePort": 30000}))).await.unwrap();
+    assert_eq!(code, 422, "{rejected}");
     assert_eq!(
         lab.create("any", &node_port(&json!({}))).await.unwrap().1["spec"]["ports"][0]["nodePort"],
         30001
@@ -121,12 +121,12 @@ async fn ranges_are_added_while_the_server_runs() {
     assert_eq!(
         lab.create("c", &node_port(&json!({}))).await.unwrap().0,
         500,
-        "the rest is not for automatic choice"
+        "the other ports are not allocated automatically"
     );
     assert_eq!(lab.create("c", &node_port(&json!({"nodePort": 31002}))).await.unwrap().0, 201);
-    let (code, refused) = lab.create("d", &node_port(&json!({"nodePort": 31005}))).await.unwrap();
+    let (code, rejected) = lab.create("d", &node_port(&json!({"nodePort": 31005}))).await.unwrap();
     assert_eq!(code, 422);
-    let message = refused["message"].as_str().unwrap();
+    let message = rejected["message"].as_str().unwrap();
     assert!(message.contains("is excluded by NodePortRange mine"), "{message}");
     lab.stop().await.unwrap();
 }
@@ -135,12 +135,12 @@ async fn ranges_are_added_while_the_server_runs() {
 async fn invalid_ranges_are_rejected() {
     let lab = lab("30000-30009").await;
     for (first, last) in [(0, 10), (31000, 30000)] {
-        let (code, refused) = range(&lab, "bad", first, last, "Dynamic").await;
-        assert_eq!(code, 422, "{refused}");
+        let (code, rejected) = range(&lab, "bad", first, last, "Dynamic").await;
+        assert_eq!(code, 422, "{rejected}");
     }
-    let (code, refused) = range(&lab, "bad", 31000, 31001, "Sometimes").await;
-    assert_eq!(code, 422, "{refused}");
-    assert!(refused["message"].as_str().unwrap().contains("StaticOnly"), "{refused}");
+    let (code, rejected) = range(&lab, "bad", 31000, 31001, "Sometimes").await;
+    assert_eq!(code, 422, "{rejected}");
+    assert!(rejected["message"].as_str().unwrap().contains("StaticOnly"), "{rejected}");
     lab.stop().await.unwrap();
 }
 
@@ -170,19 +170,19 @@ async fn a_pool_allocates_its_values_to_matching_services() {
     }
     given.sort();
     assert_eq!(given, ["10.96.0.128", "10.96.0.130", "10.96.0.131"]);
-    let (code, refused) = create("d", json!({"ports": [{"port": 80}]})).await;
+    let (code, rejected) = create("d", json!({"ports": [{"port": 80}]})).await;
     assert!(
-        code == 500 && refused["message"].as_str().unwrap().contains("3 used, 1 reserved, 0 cooling down"),
-        "{refused}"
+        code == 500 && rejected["message"].as_str().unwrap().contains("3 used, 1 reserved, 0 cooling down"),
+        "{rejected}"
     );
     let (_, till) = create("till", node_port(&json!({}))).await;
     assert_eq!(till["spec"]["clusterIP"], "10.96.0.129");
     assert!([30050, 30051].contains(&till["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
-    let asked = json!({"clusterIP": "10.96.0.130", "ports": [{"port": 80}]});
+    let requested = json!({"clusterIP": "10.96.0.130", "ports": [{"port": 80}]});
     lab.delete("a").await.unwrap();
-    let (code, refused) =
+    let (code, rejected) =
         lab.create("other", &json!({"clusterIP": given[0], "ports": [{"port": 80}]})).await.unwrap();
-    assert_eq!(code, 422, "{asked} {refused}");
+    assert_eq!(code, 422, "{requested} {rejected}");
     lab.stop().await.unwrap();
 }
 

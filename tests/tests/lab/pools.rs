@@ -9,10 +9,10 @@ use tokio::time::sleep;
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/servicepools";
 
-async fn until(lab: &Lab, path: &str, there: impl Fn(&Value) -> bool) -> Value {
+async fn until(lab: &Lab, path: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
     for _ in 0..2000 {
         let (_, object) = lab.client.get(path).await.unwrap();
-        if there(&object) {
+        if is_expected(&object) {
             return object;
         }
         sleep(Duration::from_millis(10)).await;
@@ -33,27 +33,30 @@ async fn cool_downs_survive_a_restart() {
     let lab = Lab::start_with(BINARY, &["10.96.0.0/24"], "30000-30099", &more).await.unwrap();
     let spec = json!({"addresses": ["10.96.0.128/28"], "coolDownSeconds": 3600,
         "nodePorts": [{"firstPort": 30050, "lastPort": 30059}]});
-    let (code, answer) = lab.client.call("POST", POOLS, &pool("gold", &spec)).await.unwrap();
-    assert_eq!(code, 201, "{answer}");
+    let (code, response) = lab.client.call("POST", POOLS, &pool("gold", &spec)).await.unwrap();
+    assert_eq!(code, 201, "{response}");
     // Watches of different kinds have no common order, so the controller must know the pool before a value is released.
     until(&lab, &format!("{POOLS}/gold"), |pool| pool["status"]["conditions"].is_array()).await;
-    let asks =
+    let requesting =
         json!({"type": "NodePort", "clusterIP": "10.96.0.130", "ports": [{"port": 80, "nodePort": 30055}]});
-    assert_eq!(lab.create("web", &asks).await.unwrap().0, 201);
+    assert_eq!(lab.create("web", &requesting).await.unwrap().0, 201);
     assert_eq!(lab.delete("web").await.unwrap().0, 200);
     let pool = until(&lab, &format!("{POOLS}/gold"), |pool| {
         pool["status"]["coolingDown"].as_array().is_some_and(|all| all.len() == 2)
     })
     .await;
-    let said = pool["status"]["coolingDown"].as_array().unwrap();
-    assert!(said.iter().all(|cooling| cooling["service"] == "default/web"), "{said:?}");
+    let cooling_entries = pool["status"]["coolingDown"].as_array().unwrap();
+    assert!(cooling_entries.iter().all(|cooling| cooling["service"] == "default/web"), "{cooling_entries:?}");
 
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     assert_eq!(lab.client.call("PATCH", &format!("{POOLS}/gold"), &label).await.unwrap().0, 200);
     let lab = lab.restart().await.unwrap();
-    let (code, answer) = lab.create("api", &asks).await.unwrap();
-    assert_eq!(code, 422, "{answer}");
-    assert!(answer["message"].as_str().unwrap().contains("was released by Service default/web"), "{answer}");
+    let (code, response) = lab.create("api", &requesting).await.unwrap();
+    assert_eq!(code, 422, "{response}");
+    assert!(
+        response["message"].as_str().unwrap().contains("was released by Service default/web"),
+        "{response}"
+    );
     let ports = json!([{"name": "new", "port": 1}, {"name": "http", "port": 80}]);
     let (_, web) = lab.create("web", &json!({"type": "NodePort", "ports": ports})).await.unwrap();
     assert_eq!(web["spec"]["clusterIP"], "10.96.0.130", "{web}");
@@ -65,7 +68,7 @@ async fn cool_downs_survive_a_restart() {
 #[tokio::test]
 async fn overlapping_and_out_of_range_pools_report_a_condition() {
     let more = ["--leader-elect=false", "--controllers=service-pool-controller"];
-    let beside = ExternalControllers::start(BINARY, Account::Ledger, &[], &more).await.unwrap();
+    let cluster = ExternalControllers::start(BINARY, Account::Ledger, &[], &more).await.unwrap();
     let outside =
         json!({"addresses": ["198.18.99.0/28"], "nodePorts": [{"firstPort": 20000, "lastPort": 20009}]});
     let partly =
@@ -81,13 +84,13 @@ async fn overlapping_and_out_of_range_pools_report_a_condition() {
         ("c", &outside, "OutsideOfRanges", "198.18.99.0/28 is in no ServiceCIDR"),
         ("d", &partly, "OutsideOfRanges", "21000-21009 is in no usable node port range"),
     ] {
-        beside.send("POST", POOLS, &pool(name, spec)).await.unwrap();
+        cluster.send("POST", POOLS, &pool(name, spec)).await.unwrap();
         let ready = |pool: &Value| {
             let mut conditions = pool["status"]["conditions"].as_array().into_iter().flatten();
             conditions.any(|c| c["type"] == "Ready" && c["reason"] == reason)
         };
-        let seen = beside.until(reason, &format!("{POOLS}/{name}"), ready).await.unwrap();
+        let seen = cluster.until(reason, &format!("{POOLS}/{name}"), ready).await.unwrap();
         assert!(seen["status"].to_string().contains(words), "{seen}");
     }
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }

@@ -73,7 +73,7 @@ fn every_case_is_read_and_named_like_its_file() {
 #[derive(Default)]
 struct Instances {
     bindings: Bindings,
-    made: u32,
+    generated: u32,
 }
 
 impl Instances {
@@ -103,8 +103,8 @@ impl Instances {
     }
 
     fn fresh(&mut self, kind: &Kind, ports: PortRange) -> Value {
-        self.made += 1;
-        let number = self.made;
+        self.generated += 1;
+        let number = self.generated;
         match kind {
             Kind::Any => json!({"any": number}),
             Kind::Prefix(prefix) => json!(format!("{prefix} {number}")),
@@ -140,7 +140,7 @@ impl Instances {
     }
 }
 
-fn expected_answers(case: &Case) -> Vec<Value> {
+fn expected_responses(case: &Case) -> Vec<Value> {
     case.steps
         .iter()
         .filter_map(|step| match step {
@@ -152,28 +152,28 @@ fn expected_answers(case: &Case) -> Vec<Value> {
 
 #[test]
 fn every_expected_response_matches_only_an_instance_of_itself() {
-    let mut answers = 0;
+    let mut responses = 0;
     for case in all_cases() {
         let ports = PortRange::parse(&case.server.node_port_range).unwrap();
         let mut instances = Instances::default();
         let mut bindings = Bindings::default();
-        for (index, expected) in expected_answers(&case).iter().enumerate() {
+        for (index, expected) in expected_responses(&case).iter().enumerate() {
             let instance = instances.of(expected, ports);
             let got = instances.bindings.in_body(&instance).unwrap_or(instance);
             let mut matcher = Matcher::new(bindings.clone(), ports);
             matcher.value("", expected, &got);
             let (bound, mismatches) = matcher.finish();
-            assert_eq!(mismatches, [], "{} answer {index}", case.name);
+            assert_eq!(mismatches, [], "{} response {index}", case.name);
             for changed in changes(&got, expected) {
                 let mut matcher = Matcher::new(bindings.clone(), ports);
                 matcher.value("", expected, &changed);
-                assert!(!matcher.finish().1.is_empty(), "{} answer {index} takes {changed}", case.name);
+                assert!(!matcher.finish().1.is_empty(), "{} response {index} accepts {changed}", case.name);
             }
             bindings = bound;
-            answers += 1;
+            responses += 1;
         }
     }
-    assert!(answers > 1500, "{answers}");
+    assert!(responses > 1500, "{responses}");
 }
 
 /// Returns copies of a response with one difference each: a changed leaf, a missing key, an extra key or a truncated list.

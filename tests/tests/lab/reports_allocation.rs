@@ -68,7 +68,7 @@ async fn p01_a_rejected_upgrade_changes_nothing() {
     let (code, status) = lab.patch("a", &patch).await.unwrap();
     assert_eq!(code, 422, "{status}");
     assert_eq!(lab.service("a").await.unwrap().1, before);
-    assert_eq!(lab.complaints().await.unwrap(), Vec::<String>::new());
+    assert_eq!(lab.violations().await.unwrap(), Vec::<String>::new());
     lab.stop().await.unwrap();
 }
 
@@ -131,13 +131,13 @@ async fn p09_values_are_released_when_the_last_finalizer_is_removed(
     } else {
         json!({"metadata": {"finalizers": null}})
     };
-    let (code, answer) =
+    let (code, response) =
         lab.client.call(method, &format!("{SERVICES}/fin{subresource}"), &body).await.unwrap();
-    assert_eq!(code, 200, "{answer}");
+    assert_eq!(code, 200, "{response}");
     assert_eq!(lab.create("x", &same_address).await.unwrap().0, 201);
     assert_eq!(lab.create("y", &same_port).await.unwrap().0, 201);
     assert_eq!(lab.service("fin").await.unwrap().0, 404);
-    assert_eq!(lab.complaints().await.unwrap(), Vec::<String>::new());
+    assert_eq!(lab.violations().await.unwrap(), Vec::<String>::new());
     lab.stop().await.unwrap();
 }
 
@@ -157,10 +157,10 @@ async fn p13_every_usable_address_is_allocated_once(#[case] cidr: &str, #[case] 
     let lab = lab(&[cidr]).await;
     let mut number = 0;
     let (code, status) = loop {
-        let (code, answer) =
+        let (code, response) =
             lab.create(&format!("s{number}"), &json!({"ports": [{"port": 80}]})).await.unwrap();
         if code != 201 {
-            break (code, answer);
+            break (code, response);
         }
         number += 1;
     };
@@ -186,9 +186,9 @@ async fn p13_the_lower_band_is_used_last() {
         let (code, service) = lab.create(&format!("s{number}"), &plain).await.unwrap();
         assert!(code == 201 && !low(&service), "{service}");
     }
-    let (code, answer) =
+    let (code, response) =
         lab.create("static", &json!({"clusterIP": "10.96.4.10", "ports": [{"port": 80}]})).await.unwrap();
-    assert_eq!(code, 201, "{answer}");
+    assert_eq!(code, 201, "{response}");
     let exposed = json!({"type": "NodePort", "ports": [{"port": 80}]});
     for number in 0..60 {
         let (code, service) = lab.create(&format!("n{number}"), &exposed).await.unwrap();

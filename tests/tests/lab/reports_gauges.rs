@@ -21,10 +21,10 @@ struct Gauges {
 
 impl Gauges {
     async fn scrape(lab: &Lab) -> Self {
-        let answer =
+        let response =
             lab.client.send(request("GET", "/metrics", String::new().into()).unwrap()).await.unwrap();
-        assert_eq!(answer.code, 200);
-        let text = String::from_utf8(answer.body.to_vec()).unwrap();
+        assert_eq!(response.code, 200);
+        let text = String::from_utf8(response.body.to_vec()).unwrap();
         let value = |line: &str| line.rsplit(' ').next().unwrap().parse().unwrap();
         let mut gauges = Self { ranges: BTreeMap::new(), ports: [u64::MAX; 2] };
         for (at, which) in ["allocated", "available"].into_iter().enumerate() {
@@ -54,21 +54,21 @@ async fn p04_gauges_are_correct_at_every_scrape() {
 
     let range = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": "extra"},
         "spec": {"cidrs": [EXTRA]}, });
-    let (code, answer) = lab.client.call("POST", SERVICE_CIDRS, &range).await.unwrap();
-    assert_eq!(code, 201, "{answer}");
+    let (code, response) = lab.client.call("POST", SERVICE_CIDRS, &range).await.unwrap();
+    assert_eq!(code, 201, "{response}");
     assert_eq!(
         Gauges::scrape(&lab).await,
         Gauges::expect(Some([0, 14]), [1, 65533], [0, 2768]),
         "an empty range"
     );
 
-    let (code, answer) =
+    let (code, response) =
         lab.create("one", &json!({"clusterIP": "10.99.0.5", "ports": [{"port": 80}]})).await.unwrap();
-    assert_eq!(code, 201, "{answer}");
+    assert_eq!(code, 201, "{response}");
     let spec = json!({"type": "NodePort", "clusterIP": "10.96.0.9", "ports": [{"port": 80}]});
     assert_eq!(lab.create("two", &spec).await.unwrap().0, 201);
     let used = Gauges::expect(Some([1, 13]), [2, 65532], [1, 2767]);
-    assert_eq!(Gauges::scrape(&lab).await, used, "at once");
+    assert_eq!(Gauges::scrape(&lab).await, used, "immediately after the allocation");
 
     // A start runs the repair pass: two restarts run it twice.
     let lab = lab.restart().await.unwrap();

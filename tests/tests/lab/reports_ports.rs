@@ -23,8 +23,8 @@ fn node_port(service: &Value, index: usize) -> u64 {
 async fn send(lab: &Lab, method: &str, path: &str, kind: &str, body: &Value) -> (u16, Value) {
     let mut request = request(method, path, body.to_string().into()).unwrap();
     request.headers_mut().insert("content-type", kind.parse().unwrap());
-    let answer = lab.client.send(request).await.unwrap();
-    (answer.code, answer.json())
+    let response = lab.client.send(request).await.unwrap();
+    (response.code, response.json())
 }
 
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
@@ -56,7 +56,7 @@ async fn p05_one_number_for_two_protocols() {
     }
     let patch = json!({"spec": {"ports": [{"name": "t", "port": 53, "protocol": "TCP", "nodePort": 30053}]}});
     assert_eq!(lab.patch("d2", &patch).await.unwrap().0, 200);
-    assert_eq!(lab.create("d3", &single).await.unwrap().0, 422, "its last user is not gone");
+    assert_eq!(lab.create("d3", &single).await.unwrap().0, 422, "a Service port still uses the node port");
     assert_eq!(lab.delete("d2").await.unwrap().0, 200);
     assert_eq!(lab.create("d3", &single).await.unwrap().0, 201);
     let twice = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80, "nodePort": 30060}, {"name": "b", "port": 80, "nodePort": 30060}]});
@@ -99,15 +99,15 @@ async fn p06_a_second_protocol_is_not_lost() {
         "$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"name": "t", "port": 80, "protocol": "TCP"}, {"name": "u", "port": 80, "protocol": "UDP"}],
     }});
-    let (code, answer) = send(&lab, "PATCH", &format!("{SERVICES}/ap"), STRATEGIC, &patch).await;
-    let (_, there) = lab.service("ap").await.unwrap();
-    let protocols: Vec<String> = there["spec"]["ports"]
+    let (code, response) = send(&lab, "PATCH", &format!("{SERVICES}/ap"), STRATEGIC, &patch).await;
+    let (_, stored) = lab.service("ap").await.unwrap();
+    let protocols: Vec<String> = stored["spec"]["ports"]
         .as_array()
         .unwrap()
         .iter()
         .map(|port| invariants::text(port, "protocol"))
         .collect();
-    assert!(code >= 400 || protocols == ["TCP", "UDP"], "{code} {answer}, there is {there}");
+    assert!(code >= 400 || protocols == ["TCP", "UDP"], "{code} {response}; stored: {stored}");
     lab.stop().await.unwrap();
 }
 
@@ -210,15 +210,15 @@ async fn p14_an_omitted_node_port_is_kept() {
     let mut admin = None;
     for ports in [one("web", 8080), one("http", 8080), two.clone(), zero] {
         np["spec"]["ports"] = ports.clone();
-        let (code, answer) = lab.client.call("PUT", &path, &np).await.unwrap();
-        assert_eq!(code, 200, "{answer}");
-        assert_eq!(node_port(&answer, 0), number, "{ports}");
+        let (code, response) = lab.client.call("PUT", &path, &np).await.unwrap();
+        assert_eq!(code, 200, "{response}");
+        assert_eq!(node_port(&response, 0), number, "{ports}");
         if ports.as_array().unwrap().len() == 2 {
-            let second = node_port(&answer, 1);
+            let second = node_port(&response, 1);
             assert_eq!(*admin.get_or_insert(second), second);
             assert!(second >= 30000 && second != number);
         }
-        np = answer;
+        np = response;
     }
     let before = np.clone();
     let bare = service("np", &json!({"type": "NodePort", "ports": two}));

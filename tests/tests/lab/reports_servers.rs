@@ -64,27 +64,27 @@ fn target(bound: &Bound) -> Target {
 /// twice, and of two concurrent requests for one port, one succeeds and the other leaks nothing.
 async fn agree(left: &Target, right: &Target) {
     let (a, b) = (Client::new(left.clone()), Client::new(right.clone()));
-    given_back_is_free(&a, &b).await;
-    many_at_once(left, right).await;
-    assert_eq!(complaints(&a).await, Vec::<String>::new());
+    released_values_are_reusable(&a, &b).await;
+    concurrent_creates(left, right).await;
+    assert_eq!(violations(&a).await, Vec::<String>::new());
     Box::pin(one_of_two_wins(&a, &b)).await;
-    assert_eq!(complaints(&b).await, Vec::<String>::new());
+    assert_eq!(violations(&b).await, Vec::<String>::new());
 }
 
-async fn given_back_is_free(a: &Client, b: &Client) {
+async fn released_values_are_reusable(a: &Client, b: &Client) {
     let spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30777}]});
     let same = service("same", &spec);
     for round in 0..50 {
         for client in [a, b] {
-            let (code, answer) = client.call("POST", SERVICES, &same).await.unwrap();
-            assert_eq!(code, 201, "round {round}: {answer}");
+            let (code, response) = client.call("POST", SERVICES, &same).await.unwrap();
+            assert_eq!(code, 201, "round {round}: {response}");
             assert_eq!(delete(client, "same").await, 200);
         }
     }
 }
 
-async fn many_at_once(left: &Target, right: &Target) {
+async fn concurrent_creates(left: &Target, right: &Target) {
     let mut creating = JoinSet::new();
     for (number, target) in [left, right].into_iter().cycle().take(24).enumerate() {
         let client = Client::new(target.clone());
@@ -119,11 +119,11 @@ async fn delete(client: &Client, name: &str) -> u16 {
 }
 
 /// Returns the inconsistencies between the Services and the IPAddresses that one server lists.
-async fn complaints(client: &Client) -> Vec<String> {
+async fn violations(client: &Client) -> Vec<String> {
     let mut lists = Vec::new();
     for path in ["/api/v1/services", IP_ADDRESSES] {
         let list = client.get(path).await.unwrap().1;
         lists.push(list["items"].as_array().cloned().unwrap_or_default());
     }
-    invariants::complaints(&lists[0], &lists[1])
+    invariants::violations(&lists[0], &lists[1])
 }

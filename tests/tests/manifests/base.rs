@@ -36,12 +36,12 @@ const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 const PAGE: &str = include_str!("../../../docs/on-a-cluster.md");
 /// kubeadm's default `--controllers` for kube-controller-manager, which an extra argument of the same name replaces (see kubeadm's
 /// `controlplane/manifests.go`).
-const OF_KUBEADM: [&str; 3] = ["*", "bootstrapsigner", "tokencleaner"];
+const KUBEADM_CONTROLLERS: [&str; 3] = ["*", "bootstrapsigner", "tokencleaner"];
 
 /// Decodes a manifest, and asserts that it has no unknown fields. Those would be missing when the object is encoded again.
 fn strict<T: DeserializeOwned + Serialize>(object: &Value) -> T {
     let typed: T = serde_json::from_value(object.clone()).unwrap();
-    assert_eq!(&serde_json::to_value(&typed).unwrap(), object, "a field is unknown or not in its form");
+    assert_eq!(&serde_json::to_value(&typed).unwrap(), object, "a field is unknown or not in canonical form");
     typed
 }
 
@@ -195,7 +195,7 @@ async fn the_process_serves_the_paths_that_the_kubelet_probes() {
         assert_eq!(probe.port, IntOrString::String(port.name.clone().unwrap()));
         let scheme = probe.scheme.unwrap().to_lowercase();
         let target =
-            Target::new(&format!("{scheme}://{address}"), tls::trusting_anyone().unwrap(), None).unwrap();
+            Target::new(&format!("{scheme}://{address}"), tls::trusting_any_server().unwrap(), None).unwrap();
         let path = probe.path.unwrap();
         assert_eq!(Client::new(target).get(&path).await.unwrap().0, 200, "{path}");
     }
@@ -322,7 +322,7 @@ struct Argument {
 }
 
 /// Returns the API version and the `--controllers` list of a kubeadm configuration, whose format depends on that version.
-fn of_kubeadm(text: &str) -> (String, String) {
+fn parse_kubeadm_config(text: &str) -> (String, String) {
     let (version, kind, list) = if text.contains("kubeadm.k8s.io/v1beta3") {
         let patch: ClusterConfiguration<MapOfArguments> = serde_saphyr::from_str(text).unwrap();
         (patch.api_version, patch.kind, patch.controller_manager.extra_args.controllers)
@@ -338,9 +338,9 @@ fn of_kubeadm(text: &str) -> (String, String) {
 
 /// Asserts that a `--controllers` list for kube-controller-manager keeps kubeadm's defaults, and disables exactly the controllers that the
 /// Deployment runs.
-fn switches_off_what_runs_here(list: &str) {
+fn assert_disables_replaced_controllers(list: &str) {
     let (off, on): (Vec<&str>, Vec<&str>) = list.split(',').partition(|name| name.starts_with('-'));
-    assert_eq!(on, OF_KUBEADM);
+    assert_eq!(on, KUBEADM_CONTROLLERS);
     assert_eq!(off.iter().map(|name| name[1..].to_owned()).collect::<BTreeSet<_>>(), ours());
 }
 
@@ -351,11 +351,12 @@ fn kind_disables_the_controllers_that_the_deployment_runs() {
     assert!(cluster.nodes.iter().all(|node| ["control-plane", "worker"].contains(&node.role.as_str())));
     let mut workers = cluster.nodes.iter().filter(|node| node.role == "worker");
     assert!(workers.all(|node| node.labels["topology.kubernetes.io/zone"].is_string()));
-    let patches: Vec<_> = cluster.kubeadm_config_patches.iter().map(|patch| of_kubeadm(patch)).collect();
+    let patches: Vec<_> =
+        cluster.kubeadm_config_patches.iter().map(|patch| parse_kubeadm_config(patch)).collect();
     let versions: Vec<&str> = patches.iter().map(|(version, _)| version.as_str()).collect();
     assert_eq!(versions, ["kubeadm.k8s.io/v1beta3", "kubeadm.k8s.io/v1beta4"]);
     for (_, list) in patches {
-        switches_off_what_runs_here(&list);
+        assert_disables_replaced_controllers(&list);
     }
 }
 
@@ -372,8 +373,8 @@ fn the_cluster_guide_matches_the_manifests() {
     let versions: Vec<String> = configurations
         .into_iter()
         .map(|block| {
-            let (version, list) = of_kubeadm(block);
-            switches_off_what_runs_here(&list);
+            let (version, list) = parse_kubeadm_config(block);
+            assert_disables_replaced_controllers(&list);
             version
         })
         .collect();

@@ -11,8 +11,8 @@ use service_controller_manager::args::{Cli, Command, RunArgs};
 use service_tests::servers::{
     account::Account,
     external_controllers::{ExternalControllers, OWN, SERVICES},
-    lab::{IP_ADDRESSES, service},
-    permissions::{Asked, written},
+    lab::service,
+    permissions::{RequestAttributes, format_permission},
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
@@ -38,7 +38,7 @@ fn the_arguments_parse_and_the_port_selectors_and_lease_match() {
     let Command::Run(RunArgs { serving, lease, controllers, .. }) =
         Cli::try_parse_from(words).unwrap().command
     else {
-        panic!("it runs controllers");
+        panic!("expected the run command");
     };
     assert_eq!(controllers.selection.enabled().count(), 4);
     let deployment: Deployment = object("Deployment");
@@ -54,7 +54,7 @@ fn the_arguments_parse_and_the_port_selectors_and_lease_match() {
         (labels.clone(), labels)
     );
     let rules = Account::Ledger.rules().unwrap();
-    let lease = Asked {
+    let lease = RequestAttributes {
         verb: "update",
         group: "coordination.k8s.io".into(),
         resource: "leases".into(),
@@ -65,49 +65,49 @@ fn the_arguments_parse_and_the_port_selectors_and_lease_match() {
 }
 
 /// Triggers the controllers' work: it creates a NodePort Service, renames its port, and creates a NodePortRange and a ServicePool.
-async fn live(beside: &ExternalControllers) {
+async fn exercise_controllers(cluster: &ExternalControllers) {
     let web =
         service("web", &json!({"type": "NodePort", "ports": [{"name": "a", "port": 80, "nodePort": 30080}]}));
-    beside.send("POST", SERVICES, &web).await.unwrap();
+    cluster.send("POST", SERVICES, &web).await.unwrap();
     let renamed = json!({"spec": {"ports": [{"name": "b", "port": 80, "nodePort": 30080}]}});
-    beside.send("PATCH", &format!("{SERVICES}/web"), &renamed).await.unwrap();
+    cluster.send("PATCH", &format!("{SERVICES}/web"), &renamed).await.unwrap();
     // The ledger adds the finalizer on the lab, and removes that of an older release on kube-apiserver.
-    let finalizers = (!beside.server.is_lab()).then_some([service_api::crds::nodeportrange::FINALIZER]);
+    let finalizers = (!cluster.server.is_lab()).then_some([service_api::crds::nodeportrange::FINALIZER]);
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": "more", "finalizers": finalizers}, "spec": {"firstPort": 31000, "lastPort": 31009}});
-    beside.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
+    cluster.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool",
         "metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
-    beside.send("POST", &format!("{OWN}/servicepools"), &pool).await.unwrap();
-    beside.until_asked("patch", "nodeportranges/status").await.unwrap();
-    beside.until_asked("patch", "nodeportranges").await.unwrap();
-    beside.until_asked("patch", "servicepools/status").await.unwrap();
+    cluster.send("POST", &format!("{OWN}/servicepools"), &pool).await.unwrap();
+    cluster.until_requested("patch", "nodeportranges/status").await.unwrap();
+    cluster.until_requested("patch", "nodeportranges").await.unwrap();
+    cluster.until_requested("patch", "servicepools/status").await.unwrap();
 }
 
 #[tokio::test]
 async fn the_role_matches_the_requests_of_the_controllers() {
     let controllers = arguments().into_iter().find(|argument| argument.starts_with("--controllers")).unwrap();
     let lease = "--leader-elect-resource-name=service-ledger";
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Ledger, &[], &[&controllers, lease]).await.unwrap();
-    live(&beside).await;
-    beside.until_asked("update", "leases").await.unwrap();
+    exercise_controllers(&cluster).await;
+    cluster.until_requested("update", "leases").await.unwrap();
     for token in [None, Some("a token")] {
-        beside.ask_controllers("/metrics", token).await.unwrap();
+        cluster.ask_controllers("/metrics", token).await.unwrap();
     }
-    let _ = IP_ADDRESSES;
-    let asked = beside.proxy.asked();
-    beside.stop().await.unwrap();
+    let requests = cluster.proxy.requests();
+    cluster.stop().await.unwrap();
     let rules = Account::Ledger.rules().unwrap();
-    let refused: Vec<&Asked> = asked.iter().filter(|asked| !rules.allow(asked)).collect();
-    assert!(refused.is_empty(), "the role does not allow {refused:#?}");
+    let rejected: Vec<&RequestAttributes> = requests.iter().filter(|request| !rules.allow(request)).collect();
+    assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
     // The lab handles these resources itself, in the transaction that writes a Service, so the controllers need not request them here.
     let of_the_server = ["ipaddresses", "nodeports", "services", "events"];
-    let used: BTreeSet<String> = asked.iter().map(|a| written(a.verb, &a.group, &a.resource)).collect();
+    let used: BTreeSet<String> =
+        requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
     let unused: Vec<String> = rules
         .all()
         .into_iter()
         .filter(|rule| !used.contains(rule) && !of_the_server.iter().any(|name| rule.ends_with(name)))
         .collect();
-    assert_eq!(unused, [] as [&str; 0], "allowed and never asked for");
+    assert_eq!(unused, [] as [&str; 0], "permissions that no request used");
 }

@@ -17,7 +17,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ALERTS: &str = include_str!("../../../manifests/monitoring/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../manifests/monitoring/dashboard.json");
 const KUSTOMIZATION: &str = include_str!("../../../manifests/monitoring/kustomization.yaml");
-const OF_THE_LEDGER: &str = "--controllers=*,service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
+const LEDGER_CONTROLLERS: &str = "--controllers=*,service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,\
+    node-port-range-controller,service-pool-controller";
 
 /// Returns each alerting rule with the name of its alert.
 fn rules() -> Vec<(String, Value)> {
@@ -42,15 +43,15 @@ fn panels() -> Vec<(String, String)> {
     expressions
 }
 
-fn parsed(whose: &str, expression: &str) -> Expr {
-    parse(expression).unwrap_or_else(|error| panic!("{whose}: {expression}: {error}"))
+fn parsed(source: &str, expression: &str) -> Expr {
+    parse(expression).unwrap_or_else(|error| panic!("{source}: {expression}: {error}"))
 }
 
 /// Collects the metrics that an expression queries.
 #[derive(Default)]
-struct Asked(BTreeSet<String>);
+struct QueriedMetrics(BTreeSet<String>);
 
-impl ExprVisitor for Asked {
+impl ExprVisitor for QueriedMetrics {
     type Error = ();
 
     fn pre_visit(&mut self, expression: &Expr) -> Result<bool, ()> {
@@ -95,10 +96,10 @@ fn the_kustomization_has_all_files_of_its_folder() {
 #[tokio::test]
 async fn every_queried_metric_exists() {
     let open = "--authorization-always-allow-paths=/metrics,/readyz";
-    let beside =
-        ExternalControllers::start(BINARY, Account::Admin, &[], &[open, OF_THE_LEDGER]).await.unwrap();
-    beside.until_logged(&["leading"]).await.unwrap();
-    let (code, text) = beside.ask_controllers("/metrics", None).await.unwrap();
+    let cluster =
+        ExternalControllers::start(BINARY, Account::Admin, &[], &[open, LEDGER_CONTROLLERS]).await.unwrap();
+    cluster.until_logged(&["leading"]).await.unwrap();
+    let (code, text) = cluster.ask_controllers("/metrics", None).await.unwrap();
     assert_eq!(code, 200, "{text}");
     // Nothing has failed, but `rate` needs a sample from before the first failure.
     for series in [
@@ -113,18 +114,18 @@ async fn every_queried_metric_exists() {
     let known = families(&text);
     let rules = rules().into_iter().map(|(name, rule)| (name, rule["expr"].as_str().unwrap().to_owned()));
     let mut missing = Vec::new();
-    for (whose, expression) in rules.chain(panels()) {
-        let mut asked = Asked::default();
-        walk_expr(&mut asked, &parsed(&whose, &expression)).unwrap();
-        assert!(!asked.0.is_empty(), "{whose}: {expression} asks for nothing");
-        for name in asked.0 {
+    for (source, expression) in rules.chain(panels()) {
+        let mut queried = QueriedMetrics::default();
+        walk_expr(&mut queried, &parsed(&source, &expression)).unwrap();
+        assert!(!queried.0.is_empty(), "{source}: {expression} queries no metric");
+        for name in queried.0 {
             let of_histogram = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end));
             let is_histogram = |name: &str| known.get(name).is_some_and(|family| family.kind == "histogram");
             if !known.contains_key(&name) && !of_histogram.is_some_and(is_histogram) {
-                missing.push(format!("{whose}: {name}"));
+                missing.push(format!("{source}: {name}"));
             }
         }
     }
     assert!(missing.is_empty(), "a healthy process does not export these:\n{}", missing.join("\n"));
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }

@@ -19,7 +19,7 @@ use service_tests::{
         api_server::ApiServer,
         external_controllers::{ExternalControllers, SERVICES},
         lab::service,
-        permissions::{Asked, Rules, written},
+        permissions::{RequestAttributes, Rules, format_permission},
     },
 };
 
@@ -80,7 +80,7 @@ async fn every_folder_renders_unique_objects_and_its_service_account() {
             .iter()
             .map(|object| (object["kind"].to_string(), object["metadata"]["name"].to_string()))
             .collect();
-        assert_eq!(names.len(), objects.len(), "{folder}: an object stands there twice");
+        assert_eq!(names.len(), objects.len(), "{folder}: duplicate object");
         let accounts: Vec<&Value> = objects.iter().filter(|o| o["kind"] == "ServiceAccount").collect();
         if folder != "crds" {
             let pods = pods(&objects).spec.unwrap();
@@ -115,7 +115,7 @@ fn policies_select_the_pods_and_open_the_served_ports() {
         let pods = pods(&workload);
         let labels = pods.metadata.unwrap().labels.unwrap();
         let policy = all::<NetworkPolicy>(&policies, "NetworkPolicy").remove(0).spec.unwrap();
-        assert_eq!(policy.policy_types.unwrap(), ["Ingress"], "what goes out is not limited");
+        assert_eq!(policy.policy_types.unwrap(), ["Ingress"], "egress is not restricted");
         let budgets = all::<PodDisruptionBudget>(&policies, "PodDisruptionBudget");
         let of_budgets = budgets.into_iter().map(|budget| budget.spec.unwrap());
         let mut selectors = vec![policy.pod_selector.unwrap()];
@@ -174,10 +174,11 @@ fn service_monitors_select_the_metrics_port_of_their_pods() {
 }
 
 /// Returns the requests that the rules do not allow, and the permissions that no request used.
-fn compare(rules: &Rules, asked: &BTreeSet<Asked>) -> (Vec<Asked>, Vec<String>) {
-    let refused = asked.iter().filter(|asked| !rules.allow(asked)).cloned().collect();
-    let used: BTreeSet<String> = asked.iter().map(|a| written(a.verb, &a.group, &a.resource)).collect();
-    (refused, rules.all().into_iter().filter(|rule| !used.contains(rule)).collect())
+fn compare(rules: &Rules, requests: &BTreeSet<RequestAttributes>) -> (Vec<RequestAttributes>, Vec<String>) {
+    let rejected = requests.iter().filter(|request| !rules.allow(request)).cloned().collect();
+    let used: BTreeSet<String> =
+        requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
+    (rejected, rules.all().into_iter().filter(|rule| !used.contains(rule)).collect())
 }
 
 #[tokio::test]
@@ -186,7 +187,7 @@ async fn the_shadow_role_is_read_only_and_allows_its_requests() {
     let args = run_args(&objects);
     assert!(args.shadow);
     let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
-    let beside = ExternalControllers::start(
+    let cluster = ExternalControllers::start(
         BINARY,
         Account::Shadow,
         &[],
@@ -195,22 +196,22 @@ async fn the_shadow_role_is_read_only_and_allows_its_requests() {
     .await
     .unwrap();
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
-    beside.send("POST", SERVICES, &web).await.unwrap();
-    beside
-        .until_logged(&["would create", &format!("{}/endpointslices", beside.server.namespace)])
+    cluster.send("POST", SERVICES, &web).await.unwrap();
+    cluster
+        .until_logged(&["would create", &format!("{}/endpointslices", cluster.server.namespace)])
         .await
         .unwrap();
     for token in [None, Some("a token")] {
-        beside.ask_controllers("/metrics", token).await.unwrap();
+        cluster.ask_controllers("/metrics", token).await.unwrap();
     }
-    let asked = beside.proxy.asked();
-    beside.stop().await.unwrap();
+    let requests = cluster.proxy.requests();
+    cluster.stop().await.unwrap();
     let rules = Rules::read(objects).unwrap();
-    let (refused, unused) = compare(&rules, &asked);
-    assert!(refused.is_empty(), "the role does not allow {refused:#?}");
+    let (rejected, unused) = compare(&rules, &requests);
+    assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
     // Shadow mode gets objects only to report a difference, so which `get` permissions it uses depends on the differences.
     let writes: Vec<&String> = unused.iter().filter(|rule| !rule.starts_with("get ")).collect();
-    assert!(writes.is_empty(), "allowed and never asked for: {writes:?}");
+    assert!(writes.is_empty(), "permissions that no request used: {writes:?}");
     let verbs = ["create", "update", "patch", "delete", "deletecollection"];
     let writes = rules.all().into_iter().filter(|rule| verbs.iter().any(|verb| rule.starts_with(verb)));
     let harmless = ["tokenreviews", "subjectaccessreviews"];
@@ -224,17 +225,17 @@ async fn the_allocation_role_allows_writing_services() {
     let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
     let server = ApiServer::lab(BINARY, &["--controllers=none", "--allocation=reconcile"]).await.unwrap();
     let lease = "--leader-elect-resource-name=service-ledger";
-    let beside =
+    let cluster =
         ExternalControllers::on(server, BINARY, Account::Admin, &[&controllers, lease]).await.unwrap();
     let spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
-    beside.send("POST", SERVICES, &service("web", &spec)).await.unwrap();
+    cluster.send("POST", SERVICES, &service("web", &spec)).await.unwrap();
     let path = format!("{SERVICES}/web");
-    beside.until("its values", &path, |s| s["spec"]["ports"][0]["nodePort"].is_number()).await.unwrap();
-    beside.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
-    beside.until_asked("delete", "nodeports").await.unwrap();
-    let asked = beside.proxy.asked();
-    beside.stop().await.unwrap();
-    let (refused, _) = compare(&Rules::read(objects).unwrap(), &asked);
-    assert!(refused.is_empty(), "the roles do not allow {refused:#?}");
-    assert!(asked.iter().any(|asked| asked.verb == "patch" && asked.resource == "services"));
+    cluster.until("the node port", &path, |s| s["spec"]["ports"][0]["nodePort"].is_number()).await.unwrap();
+    cluster.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
+    cluster.until_requested("delete", "nodeports").await.unwrap();
+    let requests = cluster.proxy.requests();
+    cluster.stop().await.unwrap();
+    let (rejected, _) = compare(&Rules::read(objects).unwrap(), &requests);
+    assert!(rejected.is_empty(), "the roles do not allow {rejected:#?}");
+    assert!(requests.iter().any(|request| request.verb == "patch" && request.resource == "services"));
 }

@@ -6,7 +6,7 @@ use clap::Parser as _;
 use k8s_openapi::api::{apps::v1::DaemonSet, core::v1::Container};
 use serde_json::Value;
 use service_controller_manager::args::{Cli, Command, ProxyArgs};
-use service_tests::servers::permissions::{Rules, written};
+use service_tests::servers::permissions::{Rules, format_permission};
 
 const DAEMON_SET: &str = include_str!("../../../manifests/proxy/daemonset.yaml");
 const RBAC: &str = include_str!("../../../manifests/proxy/rbac.yaml");
@@ -15,7 +15,7 @@ const KUSTOMIZATION: &str = include_str!("../../../manifests/proxy/kustomization
 fn daemon_set() -> DaemonSet {
     let value: Value = serde_saphyr::from_str(DAEMON_SET).unwrap();
     let typed: DaemonSet = serde_json::from_value(value.clone()).unwrap();
-    assert_eq!(serde_json::to_value(&typed).unwrap(), value, "a field is unknown or not in its form");
+    assert_eq!(serde_json::to_value(&typed).unwrap(), value, "a field is unknown or not in canonical form");
     typed
 }
 
@@ -95,9 +95,10 @@ fn the_role_matches_the_requests_of_the_proxy() {
     ];
     let mut wanted: BTreeSet<String> = watched
         .iter()
-        .flat_map(|(group, resource)| ["list", "watch"].map(|verb| written(verb, group, resource)))
+        .flat_map(|(group, resource)| ["list", "watch"].map(|verb| format_permission(verb, group, resource)))
         .collect();
-    wanted.extend(["create", "patch", "update"].map(|verb| written(verb, "events.k8s.io", "events")));
+    wanted
+        .extend(["create", "patch", "update"].map(|verb| format_permission(verb, "events.k8s.io", "events")));
     assert_eq!(Rules::read(objects).unwrap().all(), wanted);
     let kustomization: Value = serde_saphyr::from_str(KUSTOMIZATION).unwrap();
     assert_eq!(kustomization["images"][0]["name"], Value::from(container().image.unwrap()));

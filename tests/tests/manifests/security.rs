@@ -38,8 +38,8 @@ fn rules(shell: &Shell, account: &str) -> Vec<Value> {
     let script = format!(
         "echo '{review}' | kubectl create --validate=false -o json -f - --as=system:serviceaccount:kube-system:{account}"
     );
-    let answer: Value = serde_json::from_str(&shell.run(&script).unwrap()).unwrap();
-    answer["status"]["resourceRules"].as_array().unwrap().clone()
+    let response: Value = serde_json::from_str(&shell.run(&script).unwrap()).unwrap();
+    response["status"]["resourceRules"].as_array().unwrap().clone()
 }
 
 fn resources(rules: &[Value], has_verb: impl Fn(&str) -> bool) -> BTreeSet<String> {

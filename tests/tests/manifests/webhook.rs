@@ -21,7 +21,7 @@ fn object<T: DeserializeOwned + Serialize>(file: &str, kind: &str) -> T {
     let all = file.split("\n---\n").map(|text| serde_saphyr::from_str::<Value>(text).unwrap());
     let object = all.into_iter().find(|object| object["kind"] == kind).unwrap();
     let typed: T = serde_json::from_value(object.clone()).unwrap();
-    assert_eq!(serde_json::to_value(&typed).unwrap(), object, "a field is unknown or not in its form");
+    assert_eq!(serde_json::to_value(&typed).unwrap(), object, "a field is unknown or not in canonical form");
     typed
 }
 

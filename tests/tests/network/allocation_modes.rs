@@ -10,7 +10,7 @@ use service_tests::require;
 use service_tests::servers::launch::start_controllers;
 use tokio::process::Command;
 
-use crate::networked::{curl, prepare, until_answers, until_prints};
+use crate::networked::{curl, prepare, until_prints, until_responses};
 
 const SERVICES: usize = 20;
 /// The node of the only pod.
@@ -84,10 +84,10 @@ async fn new_services_that_select_a_ready_pod_respond(
     for spec in &specs {
         for address in spec["clusterIPs"].as_array().unwrap().iter().filter_map(Value::as_str) {
             let url = format!("http://{}/", std::net::SocketAddr::new(address.parse().unwrap(), 80));
-            until_answers(&url, &["hello from one"]).await;
+            until_responses(&url, &["hello from one"]).await;
         }
         if spec["type"] != "ClusterIP" {
-            until_answers(&format!("http://{NODE}:{}/", spec["ports"][0]["nodePort"]), &["hello from one"])
+            until_responses(&format!("http://{NODE}:{}/", spec["ports"][0]["nodePort"]), &["hello from one"])
                 .await;
         }
         if spec["type"] == "LoadBalancer" {

@@ -68,26 +68,27 @@ pub(crate) async fn curl(url: &str) -> (String, Option<i32>) {
 }
 
 /// Repeats a request until it has had each of the `wanted` responses.
-pub(crate) async fn until_answers(url: &str, wanted: &[&str]) {
+pub(crate) async fn until_responses(url: &str, wanted: &[&str]) {
     let deadline = Instant::now() + PATIENCE;
     let mut missing: Vec<&str> = wanted.to_vec();
     while !missing.is_empty() {
-        let (answer, code) = curl(url).await;
-        missing.retain(|wanted| answer.trim() != *wanted);
+        let (response, code) = curl(url).await;
+        missing.retain(|wanted| response.trim() != *wanted);
         assert!(
             Instant::now() < deadline,
-            "{url}: {answer:?}, curl ends with {code:?}; {missing:?} never answer"
+            "{url}: {response:?}, curl exited with {code:?}; missing responses: {missing:?}"
         );
     }
 }
 
-async fn made(id: u32) -> Vec<String> {
+async fn network_resources(id: u32) -> Vec<String> {
     let names = std::fs::read_dir("/run/netns").into_iter().flatten().flatten();
     let names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let mut made: Vec<String> = names.filter(|name| name.starts_with(&format!("scm-lab-{id}-"))).collect();
+    let mut resources: Vec<String> =
+        names.filter(|name| name.starts_with(&format!("scm-lab-{id}-"))).collect();
     let (links, _) = run("ip", &["-o", "link", "show", "type", "bridge"]).await;
-    made.extend(links.lines().filter(|line| line.contains(&format!("scm{id}:"))).map(str::to_owned));
-    made
+    resources.extend(links.lines().filter(|line| line.contains(&format!("scm{id}:"))).map(str::to_owned));
+    resources
 }
 
 /// Isolates the test from the host and returns kubectl.
@@ -105,45 +106,45 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     let id = lab.server.process.id().unwrap();
     lab.ok_with("apply -f -", PODS).await;
     // The host is not a pod: its requests to the cluster IP reach both pods, which see a node's address as the source.
-    until_answers("http://10.96.0.77/", &["hello from one", "hello from two"]).await;
+    until_responses("http://10.96.0.77/", &["hello from one", "hello from two"]).await;
     // A pod's requests keep their source address, and it can resolve Services by name.
     let own = lab.ok("get pod client -o jsonpath={.status.podIP}").await;
-    let asked = lab.ok("exec client -- curl -s -m 5 http://web/").await;
-    has(&asked, &["hello from"]);
+    let body = lab.ok("exec client -- curl -s -m 5 http://web/").await;
+    has(&body, &["hello from"]);
     let logs = lab.ok("logs one").await + &lab.ok("logs two").await;
     has(&logs, &["GET /", &own, "192.168.10.2"]);
     // With the policy Local, a node that has a pod responds, and the pod sees the host's own address.
     lab.ok(r#"patch service web -p '{"spec":{"externalTrafficPolicy":"Local"}}'"#).await;
-    until_answers("http://192.168.10.21:30077/", &["hello from two"]).await;
+    until_responses("http://192.168.10.21:30077/", &["hello from two"]).await;
     let deadline = Instant::now() + PATIENCE;
     while !lab.ok("logs two --tail=1").await.contains("192.168.10.50") {
-        assert!(Instant::now() < deadline, "the machine's address is never seen");
+        assert!(Instant::now() < deadline, "the pod never saw the host's address");
         curl("http://192.168.10.21:30077/").await;
     }
     // The demo's last suggestion works, and so does a pool of the user's own.
     let suggestion = "curl http://192.168.10.200:80/";
     eventually(suggestion, async || lab.server.process.output().contains(suggestion).then_some(())).await;
-    let answers =
+    let responses =
         async || curl("http://192.168.10.200:80/").await.0.starts_with("hello from hello-").then_some(());
-    eventually("an answer from the demo's load balancer", answers).await;
+    eventually("a response from the demo's load balancer", responses).await;
     lab.ok_with("apply -f -", LOAD_BALANCER).await;
-    until_answers("http://192.168.10.100/", &["hello from two"]).await;
-    until_answers("http://[fd00:192:168:10::100]/", &["hello from two"]).await;
+    until_responses("http://192.168.10.100/", &["hello from two"]).await;
+    until_responses("http://[fd00:192:168:10::100]/", &["hello from two"]).await;
     // `exec` passes on a command's exit status and standard input.
     has(&lab.refused("exec client -- sh -c 'exit 7'", "").await, &["exit code 7"]);
     assert_eq!(lab.ok_with("exec -i client -- cat", "as it came").await, "as it came");
     assert_eq!(lab.ok("exec client -- hostname").await.trim(), "client");
-    assert!(!made(id).await.is_empty());
+    assert!(!network_resources(id).await.is_empty());
     lab.server.stop().await.unwrap();
-    assert_eq!(made(id).await, Vec::<String>::new());
+    assert_eq!(network_resources(id).await, Vec::<String>::new());
 
     // After a lab is killed, the next one removes its leftovers.
     let killed = Lab::start(BINARY, program.clone(), &["--nodes", "1", "--network"]).await;
     let id = killed.server.process.id().unwrap();
     killed.server.process.kill().await.unwrap();
-    assert!(!made(id).await.is_empty());
+    assert!(!network_resources(id).await.is_empty());
     let next = Lab::start(BINARY, program, &["--nodes", "1", "--network"]).await;
-    assert_eq!(made(id).await, Vec::<String>::new());
+    assert_eq!(network_resources(id).await, Vec::<String>::new());
     next.server.stop().await.unwrap();
 }
 
@@ -173,10 +174,10 @@ async fn a_lab_that_cannot_create_its_network_exits_with_an_error() {
         && ip(&format!("-n {name} link add home type veth peer name other")).await
         && ip(&format!("-n {name} address add 192.168.10.7/24 dev home")).await
         && ip(&format!("-n {name} link set home up")).await;
-    let said = if linked { refused(&["ip", "netns", "exec", &name]).await } else { String::new() };
+    let output = if linked { refused(&["ip", "netns", "exec", &name]).await } else { String::new() };
     ip(&format!("netns del {name}")).await;
     has(
-        &said,
+        &output,
         &["error: --network needs 192.168.10.0/24, but the host already has a route to 192.168.10.0/24"],
     );
 }
@@ -228,11 +229,11 @@ spec:
 pub(crate) async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let said = lab.ok(line).await;
-        if said.trim() == wanted {
+        let output = lab.ok(line).await;
+        if output.trim() == wanted {
             return;
         }
-        assert!(Instant::now() < deadline, "kubectl {line}\n{said}\nnot {wanted}");
+        assert!(Instant::now() < deadline, "kubectl {line}\n{output}\nnot {wanted}");
     }
 }
 
@@ -254,7 +255,7 @@ async fn pods_run_the_commands_in_their_spec() {
     until_prints(&lab, code, "3").await;
     until_prints(&lab, "get pod greedy -o jsonpath={.status.phase}/{.status.reason}", "Failed/Evicted").await;
     let left = run("pgrep", &["-f", "sleep 10077"]).await.0;
-    assert_eq!(left, "", "what the evicted pod had started is gone");
+    assert_eq!(left, "", "the evicted pod's processes have exited");
 
     // A pod serves TLS to clients that do not verify its name, both directly and through the API server's proxy.
     let ready = "get pod probed -o jsonpath={.status.containerStatuses[0].ready}";

@@ -95,7 +95,7 @@ async fn run(program: &str, arguments: &[&str]) -> (String, bool) {
 }
 
 /// Relays connections from the namespace to the API server, until the result is dropped.
-fn passage(namespace: &Namespace, port: u16) -> JoinSet<()> {
+fn start_relay(namespace: &Namespace, port: u16) -> JoinSet<()> {
     let listener = namespace.listen(port);
     listener.set_nonblocking(true).unwrap();
     let listener = TcpListener::from_std(listener).unwrap();
@@ -129,7 +129,7 @@ fn proxy(namespace: &Namespace, kubeconfig: &Path, node: &str, more: &[&str], lo
     Process::start(command, log).unwrap()
 }
 
-async fn until_says(process: &mut Process, words: &str) {
+async fn until_logged(process: &mut Process, words: &str) {
     let deadline = Instant::now() + PATIENCE;
     while !process.output().contains(words) {
         process.check_running().unwrap();
@@ -155,7 +155,7 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
     let url = lab.ok("config view -o jsonpath={.clusters[0].cluster.server}").await;
     let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let open = passage(&namespace, port);
+    let open = start_relay(&namespace, port);
     // A hundredth of the default sync period, so that many resyncs happen while the API server is unreachable.
     let flags = ["--cluster-cidr", "10.244.0.0/16", "--sync-period", "300ms"];
     let mut ours = proxy(&namespace, &kubeconfig, "k8s-node-1", &flags, &dir.path().join("ours"));
@@ -166,23 +166,23 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
 
     // The API server stays unreachable for many resyncs. Each repairs what another program has changed, and keeps the other rules.
     drop(open);
-    until_says(&mut ours, "cannot be reached").await;
+    until_logged(&mut ours, "cannot be reached").await;
     for _ in 0..3 {
         namespace.nft(&["flush", "map", "ip", "kube-proxy", "service-ips"]).await;
         namespace.until(&table, &both, &[]).await;
     }
-    until_says(&mut ours, "repaired rules that another program changed").await;
+    until_logged(&mut ours, "repaired rules that another program changed").await;
 
     // When the API server is reachable again, the proxy applies the changes that it missed.
     lab.ok(r#"patch endpointslice web-1 --type=json -p='[{"op":"remove","path":"/endpoints/1"}]'"#).await;
-    let _open = passage(&namespace, port);
+    let _open = start_relay(&namespace, port);
     namespace.until(&table, &["10.244.1.2 . 8080"], &["10.244.2.2 . 8080"]).await;
 
     // A second proxy, of a Node without an address, reports that and leaves the table alone.
     let other = ["--cluster-cidr", "10.245.0.0/16"];
     let mut other = proxy(&namespace, &kubeconfig, "bare", &other, &dir.path().join("other"));
-    until_says(&mut other, "the Node has no address; node ports are unreachable until it has one").await;
-    until_says(&mut other, crate::node::WAITING).await;
+    until_logged(&mut other, "the Node has no address; node ports are unreachable until it has one").await;
+    until_logged(&mut other, crate::node::WAITING).await;
     other.terminate().await.unwrap();
 
     // The rules stay after the proxy exits, until `--cleanup` removes them.
@@ -214,6 +214,6 @@ async fn the_proxy_exits_with_an_error_without_root() {
     command.args(nobody).args(flags).kill_on_drop(true);
     let ended = tokio::time::timeout(PATIENCE, command.output()).await.unwrap().unwrap();
     assert!(!ended.status.success());
-    let said = String::from_utf8_lossy(&ended.stderr);
-    assert!(said.contains("requires root or CAP_NET_ADMIN"), "{said}");
+    let stderr = String::from_utf8_lossy(&ended.stderr);
+    assert!(stderr.contains("requires root or CAP_NET_ADMIN"), "{stderr}");
 }

@@ -54,7 +54,7 @@ async fn a_proxy_is_ready_only_once_it_knows_its_node() {
     has(&get(HEALTH), &["# 503"]);
 
     node.lab.ok_with("create -f -", "apiVersion: v1\nkind: Node\nmetadata: {name: n2}").await;
-    until("the address is missed", || get(READY).contains("has no address")).await;
+    until("the report of the missing address", || get(READY).contains("has no address")).await;
     set_addresses(r#"{"type":"InternalIP","address":"192.0.2.1"}"#).await;
     until_status(READY, "200").await;
     until("the node port opens", || from_client(NODE_PORT).is_some()).await;

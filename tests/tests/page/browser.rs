@@ -18,7 +18,7 @@ const PANEL: &str = "document.querySelector('.panel').textContent";
 #[ignore = "needs chromedriver"]
 async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     let viewer = Viewer::start(&[]).await;
-    viewer.browser.look(1400, 1000, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
     viewer.create("web", &json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30080}]})).await;
     viewer.open().await;
     assert_eq!(viewer.value("location.hash").await, "", "the key does not stay in the address");
@@ -30,7 +30,7 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     viewer.browser.run("document.querySelector('#find-addresses').focus()").await.unwrap();
     viewer.browser.press(&["1", "0", ".", "9", "6", ".", "0", ".", "7", "7", "Enter"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.0.77') && {PANEL}.includes('default/web')")).await;
-    viewer.picture("address-light").await;
+    viewer.screenshot("address-light").await;
     // The keyboard moves to the next address, back to the allocated one, and up one level.
     viewer.browser.run("document.querySelector('.cells').focus()").await.unwrap();
     viewer.browser.press(&["ArrowRight"]).await.unwrap();
@@ -51,8 +51,8 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     // An address that is allocated while the view is open appears in it.
     viewer.create("late", &json!({"clusterIP": "10.96.0.99", "ports": [{"port": 80}]})).await;
     viewer.until("document.querySelector('main p').textContent.startsWith('3 addresses allocated')").await;
-    viewer.browser.look(1400, 1000, true).await.unwrap();
-    viewer.picture("addresses-dark").await;
+    viewer.browser.set_viewport(1400, 1000, true).await.unwrap();
+    viewer.screenshot("addresses-dark").await;
     viewer.go("#/find/port/30080").await;
     viewer
         .until(&format!(
@@ -60,15 +60,15 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
         ))
         .await;
     viewer.until("document.querySelector('.holders-list').getAttribute('aria-rowcount') === '2'").await;
-    viewer.picture("ports-dark").await;
+    viewer.screenshot("ports-dark").await;
     // One click opens the explanation in a drawer, which keeps the keyboard focus until it is closed.
     viewer.browser.run("document.querySelector('.panel .why').click()").await.unwrap();
     viewer.until("document.querySelector('dialog').open && document.querySelector('.explained').textContent.includes('web')").await;
-    viewer.picture("why-dark").await;
+    viewer.screenshot("why-dark").await;
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until("!document.querySelector('dialog').open").await;
     let elsewhere = "performance.getEntriesByType('resource').filter((one) => !one.name.startsWith(location.origin)).map((one) => one.name)";
-    assert_eq!(viewer.value(elsewhere).await, json!([]), "nothing is asked of anybody else");
+    assert_eq!(viewer.value(elsewhere).await, json!([]), "the web UI sends no request to another origin");
     viewer.end().await;
 }
 
@@ -76,14 +76,14 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
 #[ignore = "needs chromedriver"]
 async fn the_service_and_reconcile_views_show_live_changes() {
     let viewer = Viewer::start(&["--nodes=3", "--zones=a,b,c"]).await;
-    viewer.browser.look(1400, 1100, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 1100, false).await.unwrap();
     let spec = json!({"selector": {"app": "web"}, "trafficDistribution": "PreferSameZone", "ports": [{"name": "http", "port": 80}]});
     viewer.create("web", &spec).await;
     for n in 0..6 {
         let pod = json!({"metadata": {"name": format!("web-{n}"), "labels": {"app": "web"}}, "spec": {"nodeName": format!("k8s-node-{}", n % 3 + 1), "containers": [{"name": "c", "image": "x"}]}});
-        let (code, said) =
+        let (code, response) =
             viewer.lab.client.call("POST", "/api/v1/namespaces/default/pods", &pod).await.unwrap();
-        assert_eq!(code, 201, "{said}");
+        assert_eq!(code, 201, "{response}");
     }
     viewer.open().await;
     viewer.create("alias", &json!({"type": "ExternalName", "externalName": "db.example"})).await;
@@ -95,16 +95,16 @@ async fn the_service_and_reconcile_views_show_live_changes() {
         async || viewer.lab.client.get(pod).await.unwrap().1["status"]["podIP"].as_str().map(str::to_owned);
     viewer.go(&format!("#/find/address/{}", eventually("a pod address", address).await)).await;
     viewer.until("document.querySelector('.services-list .list-body').textContent.includes('6/6')").await;
-    viewer.picture("services-light").await;
+    viewer.screenshot("services-light").await;
     viewer.browser.run("document.querySelector('.services-list .object').click()").await.unwrap();
     viewer.until("document.querySelectorAll('.zone-card .hint').length === 3").await;
     viewer.until_text(".slice", "6 of 100 endpoints").await;
-    viewer.picture("service-light").await;
-    viewer.browser.look(390, 844, true).await.unwrap();
-    viewer.picture("service-narrow-dark").await;
+    viewer.screenshot("service-light").await;
+    viewer.browser.set_viewport(390, 844, true).await.unwrap();
+    viewer.screenshot("service-narrow-dark").await;
     let wide = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
     assert_eq!(viewer.value(wide).await, true, "a narrow window needs no scrolling sideways");
-    viewer.browser.look(1400, 1100, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 1100, false).await.unwrap();
     // The view shows the deletion of a pod without a reload.
     viewer
         .lab
@@ -115,7 +115,7 @@ async fn the_service_and_reconcile_views_show_live_changes() {
     viewer.until("document.querySelector('.slice').textContent.includes('5 of 100 endpoints')").await;
     viewer.go("#/reconciles?search=default%2Fweb+endpointslice").await;
     viewer.until("document.querySelectorAll('.lines-list .list-body .list-row').length > 0").await;
-    viewer.picture("reconciles-light").await;
+    viewer.screenshot("reconciles-light").await;
     viewer.browser.run("document.querySelector('.lines-list .list-body button').click()").await.unwrap();
     viewer
         .until(
@@ -129,21 +129,21 @@ async fn the_service_and_reconcile_views_show_live_changes() {
 #[ignore = "needs chromedriver"]
 async fn the_maps_show_reserved_and_cooling_values() {
     let viewer = Viewer::start(&[]).await;
-    viewer.browser.look(1400, 1000, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "banks"}, "spec": {
         "addresses": ["10.96.4.0/24"], "nodePorts": [{"firstPort": 30100, "lastPort": 30199}], "reservations": [
             {"address": "10.96.4.9", "namespace": "default", "name": "bank"},
             {"address": "10.96.4.10", "namespace": "default", "name": "gone", "until": "2020-01-01T00:00:00Z"},
             {"nodePort": 30111, "namespace": "default", "name": "bank"}]}});
-    let (code, said) = viewer.lab.client.call("POST", POOLS, &pool).await.unwrap();
-    assert_eq!(code, 201, "{said}");
+    let (code, response) = viewer.lab.client.call("POST", POOLS, &pool).await.unwrap();
+    assert_eq!(code, 201, "{response}");
     viewer.open().await;
     viewer.go("#/find/address/10.96.4.9").await;
     viewer
         .until(&format!("{PANEL}.includes('reserved for default/bank') && {PANEL}.includes('by pool banks')"))
         .await;
     viewer.until("document.querySelector('.legend').textContent.includes('reserved for a Service')").await;
-    viewer.picture("kept-light").await;
+    viewer.screenshot("kept-light").await;
     // An expired reservation is not shown.
     viewer.browser.run("document.querySelector('.cells').focus()").await.unwrap();
     viewer.browser.press(&["ArrowRight"]).await.unwrap();
@@ -154,8 +154,8 @@ async fn the_maps_show_reserved_and_cooling_values() {
     viewer
         .until(&format!("{PANEL}.includes('30111') && {PANEL}.includes('reserved for default/bank')"))
         .await;
-    viewer.browser.look(1400, 1000, true).await.unwrap();
-    viewer.picture("kept-dark").await;
+    viewer.browser.set_viewport(1400, 1000, true).await.unwrap();
+    viewer.screenshot("kept-dark").await;
 
     let pools = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
@@ -182,7 +182,7 @@ async fn full_ranges_and_pools_are_shown_as_full() {
     const STATES: &str =
         "[...document.querySelectorAll('.cards .tag:first-child')].map((tag) => tag.textContent).join()";
     let viewer = Viewer::start(&[]).await;
-    viewer.browser.look(1400, 1000, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
     let object = |kind: &str, name: &str, spec: Value| json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
     let ranges = POOLS.replace("servicepools", "nodeportranges");
     for (name, first, role) in [("small", 28000, "Dynamic"), ("closed", 28002, "Excluded")] {
@@ -206,7 +206,7 @@ async fn full_ranges_and_pools_are_shown_as_full() {
         .until(&format!("{STATES} === 'full,ready,ready' && {SUMMARY}.includes('28000–28002 is full')"))
         .await;
     viewer.until("document.querySelector('.cards .fill').textContent === '2 of 2 allocated'").await;
-    viewer.picture("full-range").await;
+    viewer.screenshot("full-range").await;
     viewer.end().await;
 }
 
@@ -222,7 +222,7 @@ async fn a_user_without_a_session_is_asked_for_a_token() {
         .unwrap();
     viewer.until("document.querySelector('h1')?.textContent === 'Sign in'").await;
     viewer.until_text(".sign-in", "kubectl get --raw /page/link").await;
-    viewer.picture("sign-in-light").await;
+    viewer.screenshot("sign-in-light").await;
     viewer.browser.run("document.querySelector('#token').focus()").await.unwrap();
     let token = viewer.lab.server.target.token.clone().unwrap();
     let keys: Vec<String> = token.chars().map(String::from).collect();
@@ -231,9 +231,8 @@ async fn a_user_without_a_session_is_asked_for_a_token() {
     viewer.until("document.querySelector('#state').textContent === 'live'").await;
     viewer.until_text("h1", "default/web%2").await;
     // The server rejects the requests before the sign-in, and the invalid name. That response may arrive at any time.
-    let is_invalid_name =
-        |complaint: &str| complaint.contains("/web%252") && complaint.contains("status of 400");
-    viewer.end_despite(|complaint| complaint.contains("status of 401") || is_invalid_name(complaint)).await;
+    let is_invalid_name = |error: &str| error.contains("/web%252") && error.contains("status of 400");
+    viewer.end_despite(|error| error.contains("status of 401") || is_invalid_name(error)).await;
 }
 
 #[rstest::rstest]
@@ -243,7 +242,7 @@ async fn a_user_without_a_session_is_asked_for_a_token() {
 #[ignore = "needs chromedriver"]
 async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[case] host: Host) {
     let viewer = Viewer::start_on(host, &["--nodes=1"]).await;
-    viewer.browser.look(1400, 1000, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
     let ports = json!([{"port": 80, "nodePort": 30080}]);
     let spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.77", "selector": {"app": "none"}, "ports": ports});
@@ -350,17 +349,17 @@ async fn a_service_with_ready_pods_and_no_target_port_is_flagged_until_it_is_fix
 async fn the_first_view_shows_a_broken_service_and_explains_in_plain_terms() {
     const DRAWER: &str = "document.querySelector('.explained')";
     let viewer = Viewer::start(&[]).await;
-    viewer.browser.look(1400, 900, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 900, false).await.unwrap();
     viewer.create("web", &json!({"selector": {"app": "none"}, "ports": [{"port": 80}]})).await;
     viewer.open().await;
     viewer.until("document.querySelector('main').textContent.includes('NoPods')").await;
-    viewer.picture("first-light").await;
+    viewer.screenshot("first-light").await;
     let why = "document.querySelector('[aria-label=\"Explain Service default/kubernetes\"]').click()";
     viewer.browser.run(why).await.unwrap();
     viewer
         .until(&format!("{DRAWER}.textContent.includes('Custom') && !{DRAWER}.querySelector('.problem')"))
         .await;
     viewer.until(&format!("{DRAWER}.querySelectorAll('[aria-label=Changes] th').length === 4")).await;
-    viewer.picture("why-light").await;
+    viewer.screenshot("why-light").await;
     viewer.end().await;
 }

@@ -20,9 +20,9 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 async fn a_service_is_shown_and_explained_with_the_default_role() {
     let web = service("web", &json!({"selector": {"app": "none"}, "ports": [{"port": 80}]}));
     let objects = [("/api/v1/namespaces/{namespace}/services", web)];
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Controllers, &objects, &["--page"]).await.unwrap();
-    let token = beside.server.target.token.clone();
+    let token = cluster.server.target.token.clone();
     for (path, expected) in [
         ("service/{namespace}/web", r#""app":"none""#),
         ("object/services/{namespace}/web", r#""app":"none""#),
@@ -30,12 +30,12 @@ async fn a_service_is_shown_and_explained_with_the_default_role() {
         ("explain/service/{namespace}/web", "NoPods"),
         ("findings", "NoPods"),
     ] {
-        let path = format!("/page/{}", beside.server.at(path));
-        let (code, body) = beside.ask_controllers(&path, token.as_deref()).await.unwrap();
+        let path = format!("/page/{}", cluster.server.at(path));
+        let (code, body) = cluster.ask_controllers(&path, token.as_deref()).await.unwrap();
         assert_eq!(code, 200, "{path}: {body}");
         has(&body, &[expected]);
     }
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,9 +45,9 @@ async fn the_guide_admits_a_viewer_who_cannot_see_the_variables_of_a_pod() {
     let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
-    let beside = ExternalControllers::on(server, BINARY, Account::Controllers, &["--page"]).await.unwrap();
-    beside.until_logged(&["serving the web UI"]).await.unwrap();
-    let log = beside.output();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Controllers, &["--page"]).await.unwrap();
+    cluster.until_logged(&["serving the web UI"]).await.unwrap();
+    let log = cluster.output();
     let url =
         log.split_whitespace().find_map(|word| word.strip_prefix("url=")?.strip_suffix("/page/")).unwrap();
 
@@ -64,10 +64,10 @@ async fn the_guide_admits_a_viewer_who_cannot_see_the_variables_of_a_pod() {
     // This role cannot get pods, so the UI lists them, and the items of a list have no kind.
     let container = json!({"name": "app", "image": "app", "env": [{"name": "PASSWORD", "value": "hunter2"}]});
     let pod = json!({"metadata": {"name": "web-1"}, "spec": {"containers": [container]}});
-    beside.send("POST", PODS, &pod).await.unwrap();
+    cluster.send("POST", PODS, &pod).await.unwrap();
     let (_, token) = run("kubectl -n default create token viewer");
-    let path = beside.server.at("/page/object/pods/{namespace}/web-1");
-    let (code, body) = beside.ask_controllers(&path, Some(token.trim())).await.unwrap();
+    let path = cluster.server.at("/page/object/pods/{namespace}/web-1");
+    let (code, body) = cluster.ask_controllers(&path, Some(token.trim())).await.unwrap();
     assert!(code == 200 && body.contains("web-1") && !body.contains("hunter2"), "{code}: {body}");
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }

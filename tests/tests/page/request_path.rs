@@ -34,7 +34,7 @@ async fn announce(viewer: &Viewer, status: &str, message: &str) {
 /// A browser on a lab with a LoadBalancer Service `web` of four pods in two zones.
 async fn viewer_with_load_balancer(host: Host) -> Viewer {
     let viewer = Viewer::start_on(host, &["--nodes=2", "--zones=a,b"]).await;
-    viewer.browser.look(1400, 900, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 900, false).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
         "metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.10-192.0.2.29"]}});
     viewer.send("POST", POOLS, &pool).await;
@@ -71,7 +71,7 @@ async fn the_path_follows_a_rollout_and_breaks_where_the_fault_is(#[case] host: 
     ] {
         viewer.until_text(selector, text).await;
     }
-    viewer.picture("path-light").await;
+    viewer.screenshot("path-light").await;
 
     // The arrow keys move within a zone, and the focus survives a redraw.
     viewer.value("document.querySelector('.zone-card button').focus()").await;
@@ -95,8 +95,8 @@ async fn the_path_follows_a_rollout_and_breaks_where_the_fault_is(#[case] host: 
     viewer.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"selector": {"app": "wbe"}}})).await;
     viewer.until_text("[data-step=slices].broken", "app=wbe matches no pods").await;
     viewer.until_text(".fixes", "Fix: ").await;
-    viewer.browser.look(390, 844, true).await.unwrap();
-    viewer.picture("path-broken-narrow-dark").await;
+    viewer.browser.set_viewport(390, 844, true).await.unwrap();
+    viewer.screenshot("path-broken-narrow-dark").await;
     assert_eq!(viewer.value(FITS_WINDOW).await, true);
     viewer.end().await;
 }
@@ -105,7 +105,7 @@ async fn the_path_follows_a_rollout_and_breaks_where_the_fault_is(#[case] host: 
 #[ignore = "needs chromedriver"]
 async fn slices_are_drawn_to_their_limit_and_no_finding_contradicts_the_pods() {
     let viewer = Viewer::start(&["--nodes=1", "--max-endpoints-per-slice=4"]).await;
-    viewer.browser.look(1400, 900, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 900, false).await.unwrap();
     viewer.create("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
     viewer.create_pod("web-0", &json!({"lab.service-controller-manager.io/never-ready": "true"})).await;
     viewer.open().await;
@@ -132,7 +132,7 @@ async fn slices_are_drawn_to_their_limit_and_no_finding_contradicts_the_pods() {
 #[ignore = "needs chromedriver"]
 async fn five_thousand_endpoints_fit_a_screen_and_one_bad_one_stands_out() {
     let viewer = Viewer::start(&[]).await;
-    viewer.browser.look(1400, 900, true).await.unwrap();
+    viewer.browser.set_viewport(1400, 900, true).await.unwrap();
     viewer.create("big", &json!({"ports": [{"port": 80}]})).await;
     for slice in 0..50 {
         let endpoint = |index: usize| {
@@ -150,13 +150,13 @@ async fn five_thousand_endpoints_fit_a_screen_and_one_bad_one_stands_out() {
     viewer.go("#/service/default/big").await;
     viewer.until_text(".slice", "50 slices4,999/5,000 ready").await;
     viewer.until_text(".slice", "5,000 of 50,000 endpoints").await;
-    viewer.picture("path-large-dark").await;
+    viewer.screenshot("path-large-dark").await;
     let height = viewer.value("document.querySelector('.stages').offsetHeight").await;
     assert!(height.as_u64().unwrap() < 900, "{height}");
     viewer.click("button.tile.condition-unready").await;
     viewer.until("document.querySelector('.endpoints-list').getAttribute('aria-rowcount') === '6'").await;
     viewer.until_text(".endpoints-list", "10.1.49.99not ready").await;
-    viewer.browser.look(390, 844, true).await.unwrap();
+    viewer.browser.set_viewport(390, 844, true).await.unwrap();
     assert_eq!(viewer.value(FITS_WINDOW).await, true);
     viewer.end().await;
 }

@@ -8,7 +8,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use service_tests::servers::{
-    http::{Answer, Client, Target},
+    http::{Client, HttpResponse, Target},
     lab::{Lab, SERVICES, service},
     launch::{kubeconfig_text, secure_port, start_controllers},
 };
@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 /// The prefix of the link in the lab's output.
 const LINK: &str = "Web UI: ";
 
-async fn send(client: &Client, method: &str, path: &str, shown: &[(&str, &str)]) -> Answer {
+async fn send(client: &Client, method: &str, path: &str, shown: &[(&str, &str)]) -> HttpResponse {
     let mut request = Request::builder().method(method).uri(path);
     for (name, value) in shown {
         request = request.header(*name, *value);
@@ -33,7 +33,7 @@ async fn send(client: &Client, method: &str, path: &str, shown: &[(&str, &str)])
 }
 
 /// A client without a token.
-fn stranger(target: &Target) -> Client {
+fn anonymous_client(target: &Target) -> Client {
     Client::new(Target { token: None, ..target.clone() })
 }
 
@@ -61,9 +61,9 @@ impl Events {
                 return self.kept.remove(at).1;
             }
             let Ok(frame) = timeout_at(deadline, self.body.frame()).await else {
-                panic!("no {name} of the kind came, but {:#?}", self.kept);
+                panic!("no matching {name} event arrived; got {:#?}", self.kept);
             };
-            let frame = frame.expect("the page ends its events").unwrap();
+            let frame = frame.expect("the web UI closed its event stream").unwrap();
             self.text += &String::from_utf8_lossy(frame.data_ref().unwrap());
             while let Some((event, rest)) = self.text.split_once("\n\n") {
                 let line = |start: &str| event.lines().find_map(|line| line.strip_prefix(start));
@@ -96,12 +96,12 @@ pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -
 #[tokio::test]
 async fn the_printed_link_works_once_and_grants_access_only_to_the_web_ui() {
     let lab = Lab::start(BINARY, RANGES, "30000-32767").await.unwrap();
-    let said = lab.server.process.output();
-    let link = said.lines().find_map(|line| line.strip_prefix(LINK)).unwrap().to_owned();
+    let output = lab.server.process.output();
+    let link = output.lines().find_map(|line| line.strip_prefix(LINK)).unwrap().to_owned();
     let (page, key) = link.split_once("#key=").unwrap();
     assert_eq!(page, format!("{}/page/", lab.server.target.url()));
-    assert!(!said.contains(lab.server.target.token.as_deref().unwrap()), "the token is not told");
-    let client = stranger(&lab.server.target);
+    assert!(!output.contains(lab.server.target.token.as_deref().unwrap()), "the token is not logged");
+    let client = anonymous_client(&lab.server.target);
     let index = send(&client, "GET", "/page/", &[]).await;
     assert_eq!(index.code, 200);
     assert!(index.headers["content-security-policy"].to_str().unwrap().starts_with("default-src 'none'"));
@@ -114,14 +114,14 @@ async fn the_printed_link_works_once_and_grants_access_only_to_the_web_ui() {
     assert_eq!(
         send(&client, "GET", "/api/v1/services", &[cookie]).await.code,
         401,
-        "the API wants the token"
+        "the API requires the token"
     );
     assert_eq!(send(&client, "POST", "/page/data", &[cookie]).await.code, 405);
     assert_eq!(send(&client, "GET", "/page/session", &[("page-key", key)]).await.code, 401);
     // A client with the token can get a new link, as `kubectl get --raw /page/link` does.
     let another = send(&lab.client, "GET", "/page/link", &[]).await;
     assert!(String::from_utf8_lossy(&another.body).starts_with(page), "{another:?}");
-    assert_eq!(send(&lab.client, "GET", "/pages", &[]).await.code, 404, "the rest is the API's");
+    assert_eq!(send(&lab.client, "GET", "/pages", &[]).await.code, 404, "the API server handles other paths");
     lab.stop().await.unwrap();
 }
 
@@ -140,7 +140,7 @@ async fn changes_and_reconciles_are_streamed_as_they_happen() {
     assert_eq!(all["rows"]["nodeportranges"][0]["first"], 30000);
     let spec = json!({"type": "NodePort", "clusterIP": "10.96.0.77", "selector": {"app": "web"}, "ports": [{"port": 80, "nodePort": 30080}]});
     lab.client.call("POST", SERVICES, &service("web", &spec)).await.unwrap();
-    let change = events.until("changes", |told| told["set"]["services"][0]["name"] == "web").await;
+    let change = events.until("changes", |payload| payload["set"]["services"][0]["name"] == "web").await;
     assert_eq!(change["set"]["services"][0]["ips"], json!(["10.96.0.77"]));
     let (_, address) = lab.client.get("/page/object/ipaddresses/10.96.0.77").await.unwrap();
     assert_eq!(address["spec"]["parentRef"]["name"], "web");
@@ -154,8 +154,8 @@ async fn changes_and_reconciles_are_streamed_as_they_happen() {
     let is_reconcile =
         |line: &Value| line["fields"]["service"] == "web" && line["fields"]["controller"].is_string();
     events.until("reconciles", |lines| lines.as_array().unwrap().iter().any(is_reconcile)).await;
-    let ready = |told: &Value| {
-        told["set"]["endpointslices"]
+    let ready = |payload: &Value| {
+        payload["set"]["endpointslices"]
             .as_array()
             .is_some_and(|rows| rows.iter().any(|row| row["service"] == "web" && row["counts"][0] == 1))
     };
@@ -179,7 +179,7 @@ async fn changes_and_reconciles_are_streamed_as_they_happen() {
     assert!(why["error"].as_str().unwrap().contains("did you mean web?"), "{why}");
 
     lab.client.call("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
-    events.until("changes", |told| told["gone"]["services"] == json!(["default/web"])).await;
+    events.until("changes", |payload| payload["gone"]["services"] == json!(["default/web"])).await;
     lab.stop().await.unwrap();
 }
 
@@ -218,11 +218,15 @@ async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
                 let response = send(&holder, "GET", &format!("/page/{path}"), &[]).await;
                 assert_eq!(response.code, 200, "{path}: {response:?}");
             }
-            let client = stranger(&target);
+            let client = anonymous_client(&target);
             assert_eq!(send(&client, "GET", "/page/data", &[]).await.code, 401);
             let wrong = send(&client, "GET", "/page/data", &[("authorization", "Bearer wrong")]).await;
             assert_eq!(wrong.code, 401, "{wrong:?}");
-            assert_eq!(send(&client, "GET", "/other", &[]).await.code, 403, "the rest is guarded as before");
+            assert_eq!(
+                send(&client, "GET", "/other", &[]).await.code,
+                403,
+                "other paths still require authorization"
+            );
             let token = format!("Bearer {}", lab.server.target.token.as_deref().unwrap());
             let begun = send(&client, "GET", "/page/session", &[("authorization", &token)]).await;
             let cookie = begun.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
@@ -230,7 +234,7 @@ async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
             assert_eq!(
                 send(&client, "GET", "/metrics", &[("cookie", cookie)]).await.code,
                 403,
-                "a session is for the page alone"
+                "a session is valid only for the web UI"
             );
         }
         process.terminate().await.unwrap();

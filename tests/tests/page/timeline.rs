@@ -26,7 +26,7 @@ async fn point_at(viewer: &Viewer, selector: &str) {
 #[ignore = "needs chromedriver"]
 async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case] host: Host) {
     let viewer = Viewer::start_on(host, &["--nodes=1"]).await;
-    viewer.browser.look(1400, 1100, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 1100, false).await.unwrap();
     viewer.open().await;
     viewer.go("#/service/default/web").await;
     viewer.until_text(".timeline-note", "its history is unknown").await;
@@ -44,7 +44,7 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
     point_at(&viewer, ".mark.endpoints:last-child").await;
     viewer.until_text(".timeline-log h3", " at ").await;
     viewer.until_text(".log-lines", "joined web-2").await;
-    viewer.picture("timeline-light").await;
+    viewer.screenshot("timeline-light").await;
     viewer.browser.press(&["Home"]).await.unwrap();
     viewer.until("!document.querySelector('.log-lines').textContent.includes('web-2')").await;
     assert_eq!(viewer.value("document.activeElement.ariaPressed").await, "true");
@@ -53,8 +53,8 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
 
     viewer.click(".outages button").await;
     viewer.until("!document.querySelector('.timeline [aria-disabled=true]')").await;
-    viewer.browser.look(390, 844, true).await.unwrap();
-    viewer.picture("timeline-narrow-dark").await;
+    viewer.browser.set_viewport(390, 844, true).await.unwrap();
+    viewer.screenshot("timeline-narrow-dark").await;
     assert_eq!(viewer.value(FITS_WINDOW).await, true);
     viewer.end().await;
 }
@@ -85,7 +85,7 @@ async fn the_chart_keeps_a_short_outage_visible_and_names_as_text() {
 #[ignore = "needs chromedriver"]
 async fn the_demo_shows_allocations_releases_and_rejections_despite_its_log_level() {
     let viewer = Viewer::start(&["--demo", "--nodes=1"]).await;
-    viewer.browser.look(1400, 900, false).await.unwrap();
+    viewer.browser.set_viewport(1400, 900, false).await.unwrap();
     let spec = json!({"clusterIP": "10.96.0.77", "ports": [{"port": 80}]});
     viewer.create("web-old", &spec).await;
     let (code, response) = viewer.lab.client.call("POST", SERVICES, &service("web", &spec)).await.unwrap();

@@ -39,7 +39,7 @@ impl Viewer {
     }
 
     pub(crate) async fn start_on(host: Host, lab_flags: &[&str]) -> Self {
-        assert!(browser::is_there().await, "this test needs chromedriver on PATH");
+        assert!(browser::is_installed().await, "this test needs chromedriver on PATH");
         let mut flags = lab_flags.to_vec();
         if host == Host::Run {
             flags.push("--controllers=*,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller");
@@ -97,10 +97,10 @@ impl Viewer {
     }
 
     /// Saves a screenshot if `PAGE_PICTURES` names a directory.
-    pub(crate) async fn picture(&self, name: &str) {
+    pub(crate) async fn screenshot(&self, name: &str) {
         if let Some(dir) = std::env::var_os("PAGE_PICTURES") {
             std::fs::create_dir_all(&dir).unwrap();
-            self.browser.picture(&PathBuf::from(dir).join(format!("{name}.png"))).await.unwrap();
+            self.browser.screenshot(&PathBuf::from(dir).join(format!("{name}.png"))).await.unwrap();
         }
     }
 
@@ -128,9 +128,9 @@ impl Viewer {
 
     /// Like [`end`](Self::end), for a test that causes errors on purpose.
     pub(crate) async fn end_despite(self, is_expected: impl Fn(&str) -> bool) {
-        let mut complaints = self.browser.complaints().await.unwrap();
-        complaints.retain(|complaint| !is_expected(complaint));
-        assert!(complaints.is_empty(), "{complaints:#?}");
+        let mut console_errors = self.browser.console_errors().await.unwrap();
+        console_errors.retain(|error| !is_expected(error));
+        assert!(console_errors.is_empty(), "{console_errors:#?}");
         self.browser.end().await.unwrap();
         if let Some(run) = self.run {
             run.terminate().await.unwrap();

@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 use serde_json::Value;
 use service_tests::{
     measure::{
-        load::{Gun, Shot, creations, fire_all, percentile},
+        load::{LoadConnection, LoadRequest, creations, percentile, send_all},
         usage,
     },
     servers::{
@@ -63,22 +63,22 @@ async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outco
 }
 
 /// Sends requests at a fixed rate, or without `rate` as fast as the server responds. Returns the time at which each was sent.
-async fn send(target: &Target, shots: Vec<Shot>, rate: Option<u32>) -> Outcome<Vec<Instant>> {
+async fn send(target: &Target, requests: Vec<LoadRequest>, rate: Option<u32>) -> Outcome<Vec<Instant>> {
     let begun = Instant::now();
-    let share = shots.len().div_ceil(CONNECTIONS);
+    let share = requests.len().div_ceil(CONNECTIONS);
     let mut running = JoinSet::new();
-    for (c, own) in shots.chunks(share).enumerate() {
-        let (own, mut gun) = (own.to_vec(), Gun::connect(target).await?);
+    for (c, own) in requests.chunks(share).enumerate() {
+        let (own, mut connection) = (own.to_vec(), LoadConnection::connect(target).await?);
         running.spawn(async move {
             let mut sent = Vec::new();
-            for (i, shot) in own.iter().enumerate() {
+            for (i, request) in own.iter().enumerate() {
                 if let Some(rate) = rate {
                     let turn = u32::try_from(i * CONNECTIONS + c).unwrap_or(u32::MAX);
                     let due = begun + Duration::from_secs(1) * turn / rate;
                     sleep(due.saturating_duration_since(Instant::now())).await;
                 }
                 sent.push(Instant::now());
-                gun.fire(shot).await?;
+                connection.send(request).await?;
             }
             Ok::<_, service_tests::measure::load::LoadError>((c, sent))
         });
@@ -102,9 +102,9 @@ async fn create(binary: &str, mode: &str, count: usize, rate: Option<u32>) -> Ou
     let observer = tokio::spawn(observe(target.clone(), count, ready));
     is_ready.recv().await;
     let before = usage::cpu(pid)?;
-    let shots = creations(NAMESPACE, "s", 0..count);
+    let requests = creations(NAMESPACE, "s", 0..count);
     let begun = Instant::now();
-    let sent = send(&target, shots, rate).await?;
+    let sent = send(&target, requests, rate).await?;
     let seen = observer.await??;
     let last = seen.values().max().copied().unwrap_or(begun);
     let cpu = usage::cpu(pid)?.saturating_sub(before);
@@ -118,7 +118,7 @@ async fn create(binary: &str, mode: &str, count: usize, rate: Option<u32>) -> Ou
     println!(
         "| {} | {} | {:.0} | {:.1} | {:.1} | {:.3} |",
         mode.trim_start_matches("--allocation="),
-        rate.map_or("as fast as answered".to_owned(), |rate| format!("{rate}/s")),
+        rate.map_or("unthrottled".to_owned(), |rate| format!("{rate}/s")),
         count as f64 / last.duration_since(begun).as_secs_f64(),
         millis(percentile(&times, 0.5)),
         millis(percentile(&times, 0.99)),
@@ -139,7 +139,7 @@ async fn start(binary: &str, lab: &Lab, dir: &Path, controllers: &str) -> Outcom
 }
 
 /// Waits until a process is idle, which means that it uses almost no CPU time for a second. Returns its total CPU time.
-async fn rest(pid: u32) -> Outcome<Duration> {
+async fn cpu_until_idle(pid: u32) -> Outcome<Duration> {
     let mut used = usage::cpu(pid)?;
     loop {
         sleep(Duration::from_secs(1)).await;
@@ -151,12 +151,12 @@ async fn rest(pid: u32) -> Outcome<Duration> {
     }
 }
 
-async fn stand(binary: &str, lab: &Lab, services: usize) -> Outcome<()> {
+async fn measure_startup(binary: &str, lab: &Lab, services: usize) -> Outcome<()> {
     for (what, controllers) in [("both audits", AUDITS), ("all controllers of the ledger", ALL)] {
         let dir = tempfile::tempdir()?;
         let process = start(binary, lab, dir.path(), controllers).await?;
         let pid = process.id().unwrap_or_default();
-        let cpu = rest(pid).await?;
+        let cpu = cpu_until_idle(pid).await?;
         let memory = usage::memory(pid)?;
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         println!(
@@ -175,7 +175,7 @@ fn load() -> String {
 }
 
 async fn measure(binary: &str) -> Outcome<()> {
-    println!("load of the machine before: {}\n", load());
+    println!("load average before: {}\n", load());
     println!(
         "| allocation | created | Services/s until each has its address | p50, ms | p99, ms | CPU of the lab, ms each |"
     );
@@ -188,16 +188,16 @@ async fn measure(binary: &str) -> Outcome<()> {
         create(binary, mode, 5_000, rate).await?;
     }
     println!(
-        "\n| beside a lab that allocates | Services | CPU from start to rest, s | memory, MiB | peak, MiB |"
+        "\n| against a lab that allocates | Services | CPU from start until idle, s | memory, MiB | peak, MiB |"
     );
     println!("| --- | --- | --- | --- | --- |");
     let lab = Lab::start(binary, &["10.96.0.0/12"], "30000-32767").await?;
     for services in [0, 50_000] {
-        fire_all(&lab.server.target, creations(NAMESPACE, "f", 0..services), CONNECTIONS).await?;
-        stand(binary, &lab, services).await?;
+        send_all(&lab.server.target, creations(NAMESPACE, "f", 0..services), CONNECTIONS).await?;
+        measure_startup(binary, &lab, services).await?;
     }
     lab.stop().await?;
-    println!("\nload of the machine after: {}", load());
+    println!("\nload average after: {}", load());
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use http::Method;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use service_tests::case::ServerOptions;
-use service_tests::measure::load::{Gun, Shot, deletions, fire_all, percentile};
+use service_tests::measure::load::{LoadConnection, LoadRequest, deletions, percentile, send_all};
 use service_tests::measure::usage;
 use service_tests::servers::http::{Client, Target, request};
 use service_tests::servers::lab::{Lab, SERVICES, service};
@@ -18,7 +18,7 @@ use service_tests::servers::real_server::RealServer;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{CONNECTIONS, NAMESPACE, Outcome, load, rest, start};
+use super::{CONNECTIONS, NAMESPACE, Outcome, cpu_until_idle, load, start};
 
 const ROUNDS: usize = 5;
 const SERVICES_PER_ROUND: usize = 200;
@@ -68,7 +68,7 @@ struct Cost {
 /// Prints one table for kube-apiserver and each of `binaries`.
 pub(super) async fn compare(binaries: &[String]) -> Outcome<()> {
     let assets = std::env::var("KUBEBUILDER_ASSETS").map_err(|_| "KUBEBUILDER_ASSETS is not set")?;
-    println!("load of the machine before: {}\n", load());
+    println!("load average before: {}\n", load());
     println!(
         "| Case | Stack | CPU, ms | Ratio | The controller's CPU, ms | p50, ms | p99, ms | Ratio at p99 |"
     );
@@ -163,13 +163,13 @@ impl Stack {
     /// Adds Services that are not measured, and waits until the processes are idle again.
     async fn fill(&mut self, numbers: std::ops::Range<usize>) -> Outcome<()> {
         let names: Vec<String> = numbers.map(|number| format!("existing-{number}")).collect();
-        fire_all(&self.target, names.iter().map(|name| creation(name)).collect(), CONNECTIONS).await?;
+        send_all(&self.target, names.iter().map(|name| creation(name)).collect(), CONNECTIONS).await?;
         for _ in &names {
             self.allocated.recv().await.ok_or("the watch closed")?;
         }
         for pid in self.pids() {
             // kube-apiserver is never quite idle in a large cluster.
-            if let Ok(result) = tokio::time::timeout(Duration::from_secs(10), rest(pid)).await {
+            if let Ok(result) = tokio::time::timeout(Duration::from_secs(10), cpu_until_idle(pid)).await {
                 result?;
             }
         }
@@ -177,13 +177,13 @@ impl Stack {
     }
 
     async fn take_turn(&mut self, prefix: &str, cost: &mut Cost) -> Outcome<()> {
-        let mut connection = Gun::connect(&self.target).await?;
+        let mut connection = LoadConnection::connect(&self.target).await?;
         let before = self.cpu()?;
         for (number, deletion) in deletions(NAMESPACE, prefix, 0..SERVICES_PER_ROUND).iter().enumerate() {
             let name = format!("{prefix}-{number}");
             let creation = creation(&name);
             let sent = Instant::now();
-            connection.fire(&creation).await?;
+            connection.send(&creation).await?;
             let seen = loop {
                 let (allocated, seen) = self.allocated.recv().await.ok_or("the watch closed")?;
                 if allocated == name {
@@ -191,7 +191,7 @@ impl Stack {
                 }
             };
             cost.latencies.push(seen - sent);
-            connection.fire(deletion).await?;
+            connection.send(deletion).await?;
         }
         let after = self.cpu()?;
         cost.cpu += after.0.saturating_sub(before.0);
@@ -200,8 +200,12 @@ impl Stack {
     }
 }
 
-fn creation(name: &str) -> Shot {
-    Shot::json(Method::POST, SERVICES, &service(name, &json!({"type": "NodePort", "ports": [{"port": 80}]})))
+fn creation(name: &str) -> LoadRequest {
+    LoadRequest::json(
+        Method::POST,
+        SERVICES,
+        &service(name, &json!({"type": "NodePort", "ports": [{"port": 80}]})),
+    )
 }
 
 /// Reports each event that shows a Service with a cluster IP and a node port.

@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::json;
 use service_tests::{
     measure::{
-        load::{Gun, Shot, fire_all},
+        load::{LoadConnection, LoadRequest, send_all},
         readiness::EndpointsSeen,
         workload::Workload,
     },
@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_mins(5);
 
 struct Backlog {
     client: Client,
-    gun: Gun,
+    connection: LoadConnection,
     seen: EndpointsSeen,
     changes: usize,
 }
@@ -58,21 +58,22 @@ impl Backlog {
     async fn create(server: &RealServer) -> Outcome<Self> {
         let (target, labels) = (&server.target, json!({"app": "shared"}));
         let namespace =
-            Shot::json(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": "backlog"}}));
+            LoadRequest::json(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": "backlog"}}));
         let pod = json!({"metadata": {"name": "shared", "labels": labels},
             "spec": {"nodeName": "node-0", "containers": [{"name": "c", "image": "x"}]}});
         let services = (0..QUEUED).map(|number| {
             let service = json!({"metadata": {"name": format!("s{number}")},
                 "spec": {"selector": labels, "ports": [{"port": 80}]}});
-            Shot::json(Method::POST, &format!("{NAMESPACE}/services"), &service)
+            LoadRequest::json(Method::POST, &format!("{NAMESPACE}/services"), &service)
         });
         let objects =
-            services.chain([Shot::json(Method::POST, &format!("{NAMESPACE}/pods"), &pod)]).collect();
-        for shots in VICTIM.setup().into_iter().chain([vec![namespace], objects]) {
-            fire_all(target, shots, CONNECTIONS).await?;
+            services.chain([LoadRequest::json(Method::POST, &format!("{NAMESPACE}/pods"), &pod)]).collect();
+        for requests in VICTIM.setup().into_iter().chain([vec![namespace], objects]) {
+            send_all(target, requests, CONNECTIONS).await?;
         }
-        let (gun, seen) = (Gun::connect(target).await?, EndpointsSeen::follow(target).await?);
-        let mut backlog = Self { client: Client::new(target.clone()), gun, seen, changes: 0 };
+        let (connection, seen) =
+            (LoadConnection::connect(target).await?, EndpointsSeen::follow(target).await?);
+        let mut backlog = Self { client: Client::new(target.clone()), connection, seen, changes: 0 };
         backlog.change_shared_pod().await?;
         Ok(backlog)
     }
@@ -106,15 +107,15 @@ impl Backlog {
         let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
             "conditions": [{"type": "Ready", "status": "True"}]}});
         Ok(self
-            .gun
-            .fire(&Shot::json(Method::PATCH, &format!("{NAMESPACE}/pods/shared/status"), &status))
+            .connection
+            .send(&LoadRequest::json(Method::PATCH, &format!("{NAMESPACE}/pods/shared/status"), &status))
             .await?)
     }
 
     /// Returns the time from sending the pod's status until its slice shows it.
     async fn set_ready(&mut self, ready: bool) -> Outcome<Duration> {
         let sent = Instant::now();
-        self.gun.fire(&VICTIM.status(0, ready)).await?;
+        self.connection.send(&VICTIM.status(0, ready)).await?;
         Ok(self.seen.until(0, ready, PATIENCE).await.ok_or("the slice did not follow its pod")? - sent)
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use service_tests::measure::load::fire_all;
+use service_tests::measure::load::send_all;
 use service_tests::measure::ready_addresses::Published;
 use service_tests::measure::usage;
 use service_tests::measure::workload::{self, Workload};
@@ -37,7 +37,7 @@ type Turn = [f64; MEASURES.len()];
 struct Cluster<'a> {
     server: &'a RealServer,
     client: Client,
-    crowd: Workload,
+    workload: Workload,
     slices: Published,
     /// How many pods have been made unready.
     unready: usize,
@@ -45,14 +45,14 @@ struct Cluster<'a> {
 
 pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
     let pods = std::env::var("PODS").map_or(Ok(5000), |pods| pods.parse())?;
-    let crowd = Workload { name: "large", services: 1, pods, namespaces: 1 };
+    let workload = Workload { name: "large", services: 1, pods, namespaces: 1 };
     let server = RealServer::start(assets, &ranges()).await?;
-    for shots in crowd.setup() {
-        fire_all(&server.target, shots, CONNECTIONS).await?;
+    for requests in workload.setup() {
+        send_all(&server.target, requests, CONNECTIONS).await?;
     }
     let [slices, _] = Published::follow_both(&server.target, NAMESPACE).await?;
     let mut cluster =
-        Cluster { server: &server, client: Client::new(server.target.clone()), crowd, slices, unready: 0 };
+        Cluster { server: &server, client: Client::new(server.target.clone()), workload, slices, unready: 0 };
     let mut results: Vec<(String, Vec<Turn>)> = Vec::new();
     for line in std::io::stdin().lines() {
         let line = line?;
@@ -94,7 +94,7 @@ impl Cluster<'_> {
     /// Creates the slices, so that every cold start finds them.
     async fn publish(&self, command: &str) -> Outcome<()> {
         let (process, _dir) = self.spawn(command)?;
-        for pod in (0..self.crowd.pods).step_by(50) {
+        for pod in (0..self.workload.pods).step_by(50) {
             self.slices.until_ready_in(&self.address(pod).await?, 1).await?;
         }
         sleep(QUIET).await;
@@ -159,7 +159,7 @@ impl Cluster<'_> {
     async fn make_a_pod_unready(&mut self) -> Outcome<String> {
         let address = self.address(self.unready).await?;
         self.slices.until_ready_in(&address, 1).await?;
-        fire_all(&self.server.target, vec![self.crowd.status(self.unready, false)], 1).await?;
+        send_all(&self.server.target, vec![self.workload.status(self.unready, false)], 1).await?;
         self.unready += 1;
         Ok(address)
     }

@@ -14,7 +14,7 @@ mod takeover;
 
 use std::{error::Error, process::ExitCode, time::Duration};
 
-use scenario::{CROWD, Cost, MEASURES, PER_SECOND, PHASES, Scenario, UPDATES};
+use scenario::{Cost, MEASURES, PER_SECOND, PHASES, Scenario, UPDATES, WORKLOAD};
 use service_tests::servers::api_server::ASSETS;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -84,8 +84,8 @@ fn print_table(results: &[(String, Turns)]) {
     let Some(((_, reference), others)) = results.split_first() else { return };
     println!(
         "{} Services, {} pods; {UPDATES} pod updates a phase, {PER_SECOND} a second\n",
-        CROWD.services,
-        CROWD.all_pods()
+        WORKLOAD.services,
+        WORKLOAD.all_pods()
     );
     let names: Vec<&str> = results.iter().map(|(name, _)| name.as_str()).collect();
     println!("| Phase | Measure | {} |\n|{}", names.join(" | "), " --- |".repeat(names.len() + 2));

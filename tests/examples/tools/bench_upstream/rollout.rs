@@ -14,7 +14,7 @@ use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::Value;
 use service_tests::{
     measure::{
-        load::{Shot, fire_all, percentile},
+        load::{LoadRequest, percentile, send_all},
         readiness::EndpointsSeen,
         usage,
         workload::Workload,
@@ -43,7 +43,7 @@ const MEASURES: [&str; 5] =
     ["kB for each watcher", "Slice writes", "Removal p99, ms", "Addition p99, ms", "Own CPU, ms"];
 
 struct Rollout {
-    crowd: Workload,
+    workload: Workload,
     client: Client,
     seen: EndpointsSeen,
     per_second: u32,
@@ -56,27 +56,27 @@ fn setting<T: FromStr>(name: &str, default: T) -> Outcome<T> {
 }
 
 pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
-    let crowd = Workload { name: "rollout", services: 1, pods: setting("PODS", 5000)?, namespaces: 1 };
-    let replaced = setting("REPLACED", 300_usize)?.min(crowd.pods);
+    let workload = Workload { name: "rollout", services: 1, pods: setting("PODS", 5000)?, namespaces: 1 };
+    let replaced = setting("REPLACED", 300_usize)?.min(workload.pods);
     let per_second = setting("RATE", 14_u32)?.max(1);
     let is_graceful = setting("GRACEFUL", true)?;
     let (server, dir) = (RealServer::start(assets, &ranges()).await?, tempfile::tempdir()?);
     std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&server.target.url()))?;
-    for shots in crowd.setup() {
-        fire_all(&server.target, shots, CONNECTIONS).await?;
+    for requests in workload.setup() {
+        send_all(&server.target, requests, CONNECTIONS).await?;
     }
     let seen = EndpointsSeen::follow(&server.target).await?;
     let rollout =
-        Rollout { crowd, client: Client::new(server.target.clone()), seen, per_second, is_graceful };
+        Rollout { workload, client: Client::new(server.target.clone()), seen, per_second, is_graceful };
 
     println!(
         "\n| {replaced} of {} pods replaced, {per_second} a second | {} |",
-        crowd.pods,
+        workload.pods,
         MEASURES.join(" | ")
     );
     println!("|{}", " --- |".repeat(MEASURES.len() + 1));
-    let mut pods: Vec<usize> = (0..crowd.pods).collect();
-    let mut new_pods = crowd.pods..;
+    let mut pods: Vec<usize> = (0..workload.pods).collect();
+    let mut new_pods = workload.pods..;
     let mut rng = StdRng::seed_from_u64(1);
     let mut reference = None;
     for line in std::io::stdin().lines() {
@@ -108,7 +108,9 @@ impl Rollout {
         self.client.call("DELETE", SLICES, &Value::Null).await?;
         self.until_ready(0).await?;
         let process = spawn(command, dir)?;
-        self.until_ready(self.crowd.pods).await.map_err(|error| format!("{error}\n{}", process.output()))?;
+        self.until_ready(self.workload.pods)
+            .await
+            .map_err(|error| format!("{error}\n{}", process.output()))?;
         let cpu = || usage::cpu(process.id().unwrap_or_default());
         let (writes_before, cpu_before) = (self.seen.events(), cpu()?);
 
@@ -130,7 +132,7 @@ impl Rollout {
             delays = replace_all => delays?.into_iter().unzip(),
             () = count_bytes => return Err("the watch of the slices was closed".into()),
         };
-        self.until_ready(self.crowd.pods).await?;
+        self.until_ready(self.workload.pods).await?;
         let cpu = cpu()?.saturating_sub(cpu_before);
         process.kill().await?;
         let writes = self.seen.events() - writes_before;
@@ -151,11 +153,11 @@ impl Rollout {
         sleep(Duration::from_secs(number) / self.per_second).await;
         // A client sends one request at a time.
         let client = &Client::new(self.client.target().clone());
-        send(client, self.crowd.creation(new)).await?;
-        send(client, self.crowd.status(new, false)).await?;
+        send(client, self.workload.creation(new)).await?;
+        send(client, self.workload.status(new, false)).await?;
         sleep(STARTUP).await;
         let ready_at = Instant::now();
-        send(client, self.crowd.status(new, true)).await?;
+        send(client, self.workload.status(new, true)).await?;
         let deleted_at = Instant::now();
         let (deleted, removed, added) = tokio::join!(
             self.delete(client, old),
@@ -169,12 +171,12 @@ impl Rollout {
 
     async fn delete(&self, client: &Client, pod: usize) -> Outcome<()> {
         if self.is_graceful {
-            send(client, self.crowd.termination(pod)).await?;
+            send(client, self.workload.termination(pod)).await?;
             sleep(SHUTDOWN).await;
-            send(client, self.crowd.status(pod, false)).await?;
+            send(client, self.workload.status(pod, false)).await?;
             sleep(CLEANUP).await;
         }
-        send(client, self.crowd.deletion(pod)).await
+        send(client, self.workload.deletion(pod)).await
     }
 
     async fn until_ready(&self, pods: usize) -> Outcome<()> {
@@ -195,7 +197,7 @@ impl Rollout {
     }
 }
 
-async fn send(client: &Client, Shot { method, path, body }: Shot) -> Outcome<()> {
+async fn send(client: &Client, LoadRequest { method, path, body }: LoadRequest) -> Outcome<()> {
     let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body)? };
     match client.call(method.as_str(), &path, &body).await? {
         (200..300, _) => Ok(()),

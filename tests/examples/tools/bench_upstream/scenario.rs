@@ -9,10 +9,10 @@ use std::{
 use serde_json::Value;
 use service_tests::{
     measure::{
-        load::{Shot, fire_all, fire_paced},
+        load::{LoadRequest, send_all, send_paced},
         readiness::EndpointsSeen,
         usage,
-        workload::{CROWDS, Workload},
+        workload::{WORKLOADS, Workload},
     },
     servers::{
         api_server::ranges, http::Client, launch::kubeconfig_text, process::Process, real_server::RealServer,
@@ -23,7 +23,7 @@ use tokio::{process::Command, time::sleep};
 
 use super::{Outcome, relay::Relay};
 
-pub(crate) const CROWD: Workload = CROWDS[0];
+pub(crate) const WORKLOAD: Workload = WORKLOADS[0];
 pub(crate) const CONNECTIONS: usize = 8;
 /// Pod updates in each phase, and their rate.
 pub(crate) const UPDATES: usize = 500;
@@ -70,8 +70,8 @@ pub(crate) async fn revision(client: &Client) -> Outcome<u32> {
 impl Scenario {
     pub(crate) async fn start(assets: &Path) -> Outcome<Self> {
         let server = RealServer::start(assets, &ranges()).await?;
-        for shots in CROWD.setup() {
-            fire_all(&server.target, shots, CONNECTIONS).await?;
+        for requests in WORKLOAD.setup() {
+            send_all(&server.target, requests, CONNECTIONS).await?;
         }
         let (relay, dir) = (Relay::start(server.target.authority.clone()).await?, tempfile::tempdir()?);
         std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&relay.url))?;
@@ -80,7 +80,7 @@ impl Scenario {
 
     /// Runs the shell command through the [`PHASES`].
     pub(crate) async fn turn(&mut self, command: &str) -> Outcome<[Cost; PHASES.len()]> {
-        for namespace in 0..CROWD.namespaces {
+        for namespace in 0..WORKLOAD.namespaces {
             for (group, resource) in [("apis/discovery.k8s.io", "endpointslices"), ("api", "endpoints")] {
                 let path = format!("/{group}/v1/namespaces/crowd-{namespace}/{resource}");
                 self.client.call("DELETE", &path, &Value::Null).await?;
@@ -89,7 +89,7 @@ impl Scenario {
         let (process, cold) = self.launch(command).await?;
         process.kill().await?;
         let seen = EndpointsSeen::follow(&self.server.target).await?;
-        if !seen.until_ready(CROWD.all_pods(), Duration::from_mins(1)).await {
+        if !seen.until_ready(WORKLOAD.all_pods(), Duration::from_mins(1)).await {
             return Err(format!("`{command}` published only {} endpoints", seen.ready()).into());
         }
         drop(seen);
@@ -101,10 +101,11 @@ impl Scenario {
     pub(crate) async fn warm_turn(&mut self, command: &str) -> Outcome<[Cost; 3]> {
         self.turns += 1;
         let (process, restart) = self.launch(command).await?;
-        let (pod, half) = (|number: usize| number * 7919 % CROWD.all_pods(), UPDATES / 2);
-        let flips = (0..UPDATES).map(|number| CROWD.status(pod(number % half), number >= half));
-        let readiness = self.update(&process, flips.collect()).await?;
-        let others = (0..UPDATES).map(|number| CROWD.beside_the_point(pod(number), self.turns));
+        let (pod, half) = (|number: usize| number * 7919 % WORKLOAD.all_pods(), UPDATES / 2);
+        let readiness_changes =
+            (0..UPDATES).map(|number| WORKLOAD.status(pod(number % half), number >= half));
+        let readiness = self.update(&process, readiness_changes.collect()).await?;
+        let others = (0..UPDATES).map(|number| WORKLOAD.irrelevant_status(pod(number), self.turns));
         let irrelevant = self.update(&process, others.collect()).await?;
         process.kill().await?;
         Ok([restart, readiness, irrelevant])
@@ -113,7 +114,7 @@ impl Scenario {
     async fn launch(&self, command: &str) -> Outcome<(Process, Cost)> {
         let before = self.begin(None).await?;
         // Every pod has more than 1 kB.
-        let listed = self.relay.bytes().1 + CROWD.all_pods() as u64 * 1000;
+        let listed = self.relay.bytes().1 + WORKLOAD.all_pods() as u64 * 1000;
         let mut process = spawn(command, self.dir.path())?;
         while self.relay.bytes().1 < listed {
             process.check_running()?;
@@ -123,9 +124,9 @@ impl Scenario {
         Ok((process, cost))
     }
 
-    async fn update(&self, process: &Process, shots: Vec<Shot>) -> Outcome<Cost> {
+    async fn update(&self, process: &Process, requests: Vec<LoadRequest>) -> Outcome<Cost> {
         let before = self.begin(process.id()).await?;
-        fire_paced(&self.server.target, shots, CONNECTIONS, PER_SECOND).await?;
+        send_paced(&self.server.target, requests, CONNECTIONS, PER_SECOND).await?;
         self.end(process, before).await
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use http::Method;
 use serde_json::{Value, json};
-use service_tests::measure::load::{Shot, fire_all};
+use service_tests::measure::load::{LoadRequest, send_all};
 use service_tests::measure::ready_addresses::Published;
 use service_tests::measure::usage;
 use service_tests::measure::workload::Workload;
@@ -81,15 +81,15 @@ impl<'a> Takeover<'a> {
         let labels = json!({"app": "shared"});
         let pod = json!({"metadata": {"name": "shared", "labels": labels},
             "spec": {"nodeName": "node-0", "containers": [{"name": "c", "image": "x"}]}});
-        let mut objects = vec![Shot::json(Method::POST, &path("pods"), &pod)];
+        let mut objects = vec![LoadRequest::json(Method::POST, &path("pods"), &pod)];
         objects.extend((0..CHANGED).map(|number| {
             let service = json!({"metadata": {"name": format!("s{number}")},
                 "spec": {"selector": labels, "ports": [{"port": 80}]}});
-            Shot::json(Method::POST, &path("services"), &service)
+            LoadRequest::json(Method::POST, &path("services"), &service)
         }));
         let others = (0..OTHERS.all_pods()).map(|pod| OTHERS.creation(pod)).collect();
-        for shots in [OTHERS.ground(), others, objects] {
-            fire_all(&server.target, shots, CONNECTIONS).await?;
+        for requests in [OTHERS.nodes_and_namespaces(), others, objects] {
+            send_all(&server.target, requests, CONNECTIONS).await?;
         }
         let published = Published::follow_both(&server.target, NAMESPACE).await?;
         Ok(Self { server, client: Client::new(server.target.clone()), published, changes: 0 })
@@ -146,9 +146,9 @@ impl<'a> Takeover<'a> {
         let ip = format!("10.1.0.{}", 1 + self.changes % 2);
         let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
             "conditions": [{"type": "Ready", "status": "True"}]}});
-        fire_all(
+        send_all(
             &self.server.target,
-            vec![Shot::json(Method::PATCH, &path("pods/shared/status"), &status)],
+            vec![LoadRequest::json(Method::PATCH, &path("pods/shared/status"), &status)],
             1,
         )
         .await?;

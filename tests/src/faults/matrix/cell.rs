@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::servers::account::{Account, UnreadableManifest};
-use crate::servers::permissions::Asked;
+use crate::servers::permissions::RequestAttributes;
 
 /// The verb of a cell whose fault affects every request for its resource.
 pub(super) const ANY: &str = "any";
@@ -76,7 +76,7 @@ impl Cell {
         pattern.split(':').all(|wanted| parts.next().is_some_and(|part| wanted.is_empty() || wanted == part))
     }
 
-    pub(super) fn affects(&self, request: &Asked) -> bool {
+    pub(super) fn affects(&self, request: &RequestAttributes) -> bool {
         request.resource == self.resource && (self.verb == ANY || self.verb == request.verb)
     }
 

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::cell::{ANY, Cell, Fault};
 use super::responses::{expired_event, expired_watch, rejection};
 use crate::servers::http::{Client, HttpError, Target};
-use crate::servers::permissions::Asked;
+use crate::servers::permissions::RequestAttributes;
 
 /// The label that assigns a ServiceCIDR to a namespace.
 pub(super) const OWNER: &str = "matrix-namespace";
@@ -138,19 +138,21 @@ impl Shared {
     ) -> Result<Response<Body>, Closed> {
         let (mut parts, body) = request.into_parts();
         let body = body.collect().await.map_err(HttpError::from)?.to_bytes();
-        let asked = Asked::of(&parts.method, &parts.uri);
-        let is_affected = self.is_faulty() && asked.as_ref().is_some_and(|asked| self.cell.affects(asked));
+        let attributes = RequestAttributes::of(&parts.method, &parts.uri);
+        let is_affected =
+            self.is_faulty() && attributes.as_ref().is_some_and(|attributes| self.cell.affects(attributes));
         let fault = is_affected.then_some(self.cell.fault);
         self.requests.fetch_add(self.began.is_cancelled().into(), Relaxed);
         self.affected.fetch_add(is_affected.into(), Relaxed);
         self.log(format_args!("{} {}{}", parts.method, parts.uri, if is_affected { " (fault)" } else { "" }));
 
-        if let Some(asked) = &asked {
-            parts.uri = confine(&parts.uri, asked, &self.namespace).map_err(HttpError::from)?;
+        if let Some(attributes) = &attributes {
+            parts.uri = confine(&parts.uri, attributes, &self.namespace).map_err(HttpError::from)?;
         }
         parts.headers.remove(header::TRANSFER_ENCODING);
         let request = Request::from_parts(parts, body);
-        let watched = asked.filter(|asked| asked.verb == "watch").map(|asked| asked.resource);
+        let watched =
+            attributes.filter(|attributes| attributes.verb == "watch").map(|attributes| attributes.resource);
         match fault {
             Some(Fault::Status(410)) if watched.is_some() => return Ok(whole(expired_watch())),
             Some(Fault::Status(code)) => return Ok(whole(rejection(code))),
@@ -164,10 +166,10 @@ impl Shared {
         let response = if let Some(resource) = watched {
             self.relay_watch(client.open(request).await?, &resource)
         } else {
-            let answer = client.send(request).await?;
-            let mut response = Response::new(answer.body);
-            *response.status_mut() = answer.code.try_into().unwrap_or_default();
-            *response.headers_mut() = answer.headers;
+            let reply = client.send(request).await?;
+            let mut response = Response::new(reply.body);
+            *response.status_mut() = reply.code.try_into().unwrap_or_default();
+            *response.headers_mut() = reply.headers;
             response.headers_mut().remove(header::TRANSFER_ENCODING);
             whole(response)
         };
@@ -243,13 +245,13 @@ fn whole(response: Response<Bytes>) -> Response<Body> {
 }
 
 /// Restricts a list or a watch of the whole cluster to a namespace. Nodes and IPAddresses are shared, since no manager writes them.
-fn confine(uri: &Uri, asked: &Asked, namespace: &str) -> Result<Uri, http::Error> {
-    if asked.namespace.is_some() || !matches!(asked.verb, "list" | "watch") {
+fn confine(uri: &Uri, attributes: &RequestAttributes, namespace: &str) -> Result<Uri, http::Error> {
+    if attributes.namespace.is_some() || !matches!(attributes.verb, "list" | "watch") {
         return Ok(uri.clone());
     }
     let query = uri.query().unwrap_or_default();
-    let group = uri.path().trim_end_matches(&asked.resource);
-    let confined = match &*asked.resource {
+    let group = uri.path().trim_end_matches(&attributes.resource);
+    let confined = match &*attributes.resource {
         "nodes" | "ipaddresses" => return Ok(uri.clone()),
         "servicecidrs" => format!("{group}servicecidrs?{query}&labelSelector={OWNER}%3D{namespace}"),
         resource => format!("{group}namespaces/{namespace}/{resource}?{query}"),

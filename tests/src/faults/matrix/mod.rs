@@ -26,7 +26,7 @@ use tokio::time::sleep;
 pub use self::cell::Cell;
 pub use self::outcome::{Delays, HEADER, Measurement, Miss, Outcome};
 use self::side::Side;
-use crate::measure::load::{Gun, LoadError, Shot};
+use crate::measure::load::{LoadConnection, LoadError, LoadRequest};
 use crate::measure::ready_addresses::WatchClosed;
 use crate::servers::http::{HttpError, Target};
 use crate::servers::process::ProcessError;
@@ -86,8 +86,8 @@ impl Matrix {
         upstream: &Path,
         logs: &Path,
     ) -> Result<Self, MatrixError> {
-        let node = Shot::json(Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": NODE}}));
-        Gun::connect(server).await?.fire(&node).await?;
+        let node = LoadRequest::json(Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": NODE}}));
+        LoadConnection::connect(server).await?.send(&node).await?;
         Ok(Self {
             server: server.clone(),
             ours: Program { name: "ours", path: ours.to_owned(), arguments: &["run"] },

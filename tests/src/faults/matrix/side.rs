@@ -14,7 +14,7 @@ use super::cell::Cell;
 use super::injector::{Injector, OWNER};
 use super::outcome::{Delays, Measurement};
 use super::{MatrixError, NODE, Program};
-use crate::measure::load::{Gun, Shot};
+use crate::measure::load::{LoadConnection, LoadRequest};
 use crate::measure::ready_addresses::Published;
 use crate::servers::http::Target;
 use crate::servers::lab::SERVICE_CIDRS;
@@ -59,7 +59,7 @@ pub(super) struct Manager {
 /// The objects in the namespace.
 pub(super) struct Workload {
     namespace: String,
-    admin: Gun,
+    admin: LoadConnection,
     published: [Published; 2],
 }
 
@@ -122,9 +122,13 @@ impl Manager {
 
 impl Workload {
     async fn create(server: &Target, namespace: String) -> Result<Self, MatrixError> {
-        let mut admin = Gun::connect(server).await?;
+        let mut admin = LoadConnection::connect(server).await?;
         admin
-            .fire(&Shot::json(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": namespace}})))
+            .send(&LoadRequest::json(
+                Method::POST,
+                "/api/v1/namespaces",
+                &json!({"metadata": {"name": namespace}}),
+            ))
             .await?;
         let published = Published::follow_both(server, &namespace).await?;
         let mut this = Self { namespace, admin, published };
@@ -175,17 +179,17 @@ impl Workload {
         self.send(Method::DELETE, "services/obsolete", &json!({})).await?;
         let metadata = json!({"name": self.namespace, "labels": {OWNER: self.namespace}});
         let range = json!({"metadata": metadata, "spec": {"cidrs": ["10.97.0.0/24"]}});
-        self.admin.fire(&Shot::json(Method::POST, SERVICE_CIDRS, &range)).await?;
+        self.admin.send(&LoadRequest::json(Method::POST, SERVICE_CIDRS, &range)).await?;
 
         let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases/leader", self.namespace);
         let request = match (&*cell.resource, &*cell.verb) {
-            ("leases", "create") => Shot::json(Method::DELETE, &lease, &json!({})),
+            ("leases", "create") => LoadRequest::json(Method::DELETE, &lease, &json!({})),
             ("leases", "get") => {
-                Shot::json(Method::PATCH, &lease, &json!({"metadata": {"labels": {"a": "b"}}}))
+                LoadRequest::json(Method::PATCH, &lease, &json!({"metadata": {"labels": {"a": "b"}}}))
             }
             _ => return Ok(()),
         };
-        Ok(self.admin.fire(&request).await?)
+        Ok(self.admin.send(&request).await?)
     }
 
     async fn add_pod(&mut self, name: &str, app: &str, address: &str) -> Result<(), MatrixError> {
@@ -203,7 +207,7 @@ impl Workload {
 
     async fn send(&mut self, method: Method, path: &str, body: &Value) -> Result<(), MatrixError> {
         let path = format!("/api/v1/namespaces/{}/{path}", self.namespace);
-        Ok(self.admin.fire(&Shot::json(method, &path, body)).await?)
+        Ok(self.admin.send(&LoadRequest::json(method, &path, body)).await?)
     }
 }
 

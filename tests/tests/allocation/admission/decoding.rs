@@ -88,7 +88,7 @@ async fn load_balancer_addresses_keep_one_owner(cluster: &Cluster) {
     let server = &cluster.server;
     server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
     let pools = format!("{OWN}/loadbalancerpools");
-    server.until("the kind", &pools, |list| list["items"].is_array()).await.unwrap();
+    server.until("the CRD", &pools, |list| list["items"].is_array()).await.unwrap();
     define(&server.client, "LoadBalancerPool", "lan", json!({"addresses": ["192.0.2.1-192.0.2.4"]})).await;
     let flags = ["run", "--controllers=load-balancer-controller", "--leader-elect=false"];
     let controller = cluster.spawn(Account::LoadBalancer, &flags).await;

@@ -268,9 +268,9 @@ async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster)
     };
     for (account, uid) in ["deployer", "service-webhook"].into_iter().zip(&uids) {
         eventually("the FlowSchema", async || {
-            let answer = send_as(account, "GET", "/api/v1/namespaces/default", String::new()).await;
-            let schema = answer.headers["x-kubernetes-pf-flowschema-uid"].to_str().unwrap();
-            (answer.code == 200 && uid == schema).then_some(())
+            let response = send_as(account, "GET", "/api/v1/namespaces/default", String::new()).await;
+            let schema = response.headers["x-kubernetes-pf-flowschema-uid"].to_str().unwrap();
+            (response.code == 200 && uid == schema).then_some(())
         })
         .await;
     }

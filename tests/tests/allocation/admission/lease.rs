@@ -118,9 +118,9 @@ async fn create_warns_the_client_while_the_lease_cannot_be_written() {
     let cluster = start().await;
     let client = &cluster.server.client;
     let create_warns = async || {
-        let answer = cluster.post("default", &format!("s{}", rand::random::<u32>()), &json!({})).await;
-        assert_eq!(answer.code, 201, "{}", answer.json());
-        answer.warnings().iter().any(|warning| warning.starts_with(CLAIM_NOT_WRITTEN))
+        let response = cluster.post("default", &format!("s{}", rand::random::<u32>()), &json!({})).await;
+        assert_eq!(response.code, 201, "{}", response.json());
+        response.warnings().iter().any(|warning| warning.starts_with(CLAIM_NOT_WRITTEN))
     };
     assert!(!create_warns().await);
 

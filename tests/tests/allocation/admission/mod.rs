@@ -28,7 +28,7 @@ use service_tests::{
         account::{self, Account},
         api_server::ApiServer,
         external_controllers::OWN,
-        http::{Answer, Client, request},
+        http::{Client, HttpResponse, request},
         lab::service,
         launch::start_controllers,
         process::Process,
@@ -181,16 +181,16 @@ impl Cluster {
         }
     }
 
-    async fn post(&self, namespace: &str, name: &str, spec: &Value) -> Answer {
+    async fn post(&self, namespace: &str, name: &str, spec: &Value) -> HttpResponse {
         let body = service(name, &with(json!({"ports": [{"port": 80}]}), spec));
         send(&self.server.client, "POST", &services(namespace), &body).await
     }
 
     /// Returns the spec of the stored Service.
     async fn create(&self, namespace: &str, name: &str, spec: &Value) -> Value {
-        let answer = self.post(namespace, name, spec).await;
-        assert_eq!(answer.code, 201, "{namespace}/{name}: {}", answer.json());
-        answer.json()["spec"].take()
+        let response = self.post(namespace, name, spec).await;
+        assert_eq!(response.code, 201, "{namespace}/{name}: {}", response.json());
+        response.json()["spec"].take()
     }
 
     async fn rejects(&self, namespace: &str, name: &str, spec: &Value, message: &str) {
@@ -260,7 +260,7 @@ fn address_of(spec: &Value) -> &str {
 /// Like [`Client::call`], with the response's headers. A PATCH with a `fieldManager` is a server-side apply.
 ///
 /// As client-go does, it retries up to ten times if the server asks for that.
-async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Answer {
+async fn send(client: &Client, method: &str, path: &str, body: &Value) -> HttpResponse {
     let content_type = match method {
         "PATCH" if path.contains("fieldManager") => "application/apply-patch+yaml",
         "PATCH" => "application/merge-patch+json",
@@ -270,10 +270,10 @@ async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Answer
     loop {
         let mut request = request(method, path, body.to_string().into()).unwrap();
         request.headers_mut().insert("content-type", content_type.parse().unwrap());
-        let answer = client.send(request).await.unwrap();
+        let response = client.send(request).await.unwrap();
         let pause =
-            answer.headers.get("retry-after").filter(|_| answer.code == 429 && retries.next().is_some());
-        let Some(seconds) = pause else { return answer };
+            response.headers.get("retry-after").filter(|_| response.code == 429 && retries.next().is_some());
+        let Some(seconds) = pause else { return response };
         println!("{method} {path} is retried after a 429");
         tokio::time::sleep(std::time::Duration::from_secs(seconds.to_str().unwrap().parse().unwrap())).await;
     }

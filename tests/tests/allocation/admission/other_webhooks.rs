@@ -38,9 +38,9 @@ impl OtherWebhooks {
     pub(super) fn holding<T>(
         &self,
         name: &str,
-        request: impl Future<Output = Answer>,
+        request: impl Future<Output = HttpResponse>,
         meanwhile: impl Future<Output = T>,
-    ) -> impl Future<Output = (Answer, T)> {
+    ) -> impl Future<Output = (HttpResponse, T)> {
         Box::pin(futures::future::join(request, self.while_held(name, meanwhile)))
     }
 

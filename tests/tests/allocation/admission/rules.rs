@@ -117,13 +117,13 @@ async fn a_reservation_survives_edits(client: &Client) {
         (json!({"type": "NodePort"}), vec![RESERVED], false),
     ];
     for (patch, expected, warns) in edits {
-        let answer = send(client, "PATCH", &path, &json!({"spec": patch})).await;
-        assert_eq!(answer.code, 200, "{patch}: {}", answer.json());
-        let spec = answer.json()["spec"].take();
+        let response = send(client, "PATCH", &path, &json!({"spec": patch})).await;
+        assert_eq!(response.code, 200, "{patch}: {}", response.json());
+        let spec = response.json()["spec"].take();
         let ports = spec["ports"].as_array().unwrap().iter().map(|port| &port["nodePort"]);
         let ports: Vec<u64> = ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_u64).collect();
         assert_eq!(json!(ports), json!(expected), "{patch}");
-        let warnings = answer.warnings().concat();
+        let warnings = response.warnings().concat();
         assert_eq!(warnings.contains("for Service edit/web is unused"), warns, "{patch}: {warnings}");
     }
 }
@@ -131,8 +131,9 @@ async fn a_reservation_survives_edits(client: &Client) {
 async fn ignored_reservations_are_reported(client: &Client) {
     let dry_run = format!("{}?dryRun=All", services("default"));
     for (name, warning) in [("expired", "expired at 2020-01-01"), ("misplaced", "is outside of the pool")] {
-        let answer = send(client, "POST", &dry_run, &service(name, &json!({"ports": [{"port": 80}]}))).await;
-        assert!(answer.code == 201 && answer.warnings().concat().contains(warning), "{answer:?}");
+        let response =
+            send(client, "POST", &dry_run, &service(name, &json!({"ports": [{"port": 80}]}))).await;
+        assert!(response.code == 201 && response.warnings().concat().contains(warning), "{response:?}");
     }
 }
 
@@ -222,8 +223,8 @@ async fn dry_runs_pass_with_several_service_cidrs(cluster: &Cluster) {
     cluster.team("more", json!({"addresses": ["10.97.0.16/28"]})).await;
     cluster.synced().await;
     eventually("the new range in a warning", async || {
-        let answer = cluster.post("nested", "far", &json!({"clusterIP": "192.0.2.1"})).await;
-        answer.warnings().concat().contains("10.97.0.0/24").then_some(())
+        let response = cluster.post("nested", "far", &json!({"clusterIP": "192.0.2.1"})).await;
+        response.warnings().concat().contains("10.97.0.0/24").then_some(())
     })
     .await;
     let dry_run = format!("{}?dryRun=All", services("more"));
@@ -312,8 +313,8 @@ async fn the_api_server_service_is_admitted(cluster: &Cluster) {
     cluster.delete("default", "kubernetes").await;
     // The API server recreates it too, but only every 10 s.
     eventually("default/kubernetes", async || {
-        let answer = cluster.post("default", "kubernetes", &json!({"clusterIP": "10.96.0.1"})).await;
-        assert!(!answer.json().to_string().contains("webhook"), "{}", answer.json());
+        let response = cluster.post("default", "kubernetes", &json!({"clusterIP": "10.96.0.1"})).await;
+        assert!(!response.json().to_string().contains("webhook"), "{}", response.json());
         (cluster.server.client.get("/api/v1/namespaces/default/services/kubernetes").await.unwrap().0 == 200)
             .then_some(())
     })
@@ -409,9 +410,9 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
     let ledger = cluster.ledger(&[]).await;
     cluster.team("old", json!({"addresses": ["10.96.16.0/28"], "nodePorts": [span(31000, 31000)]})).await;
     cluster.synced().await;
-    let answer = cluster.post("old", "web", &node_port(0)).await;
-    assert_eq!(port_of(&answer.json()["spec"]), 31000);
-    assert!(answer.warnings().concat().contains("Kubernetes 1.33"));
+    let response = cluster.post("old", "web", &node_port(0)).await;
+    assert_eq!(port_of(&response.json()["spec"]), 31000);
+    assert!(response.warnings().concat().contains("Kubernetes 1.33"));
     cluster.condition("servicepools/old", "AddressesUnsupported").await;
     cluster
         .server

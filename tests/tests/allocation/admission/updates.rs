@@ -79,7 +79,7 @@ fn balancer(ports: u16) -> Value {
     json!({"type": "LoadBalancer", "ports": ports})
 }
 
-async fn patch(cluster: &Cluster, namespace: &str, name: &str, body: &Value) -> Answer {
+async fn patch(cluster: &Cluster, namespace: &str, name: &str, body: &Value) -> HttpResponse {
     send(&cluster.client(), "PATCH", &format!("{}/{name}", services(namespace)), body).await
 }
 
@@ -94,7 +94,7 @@ async fn conflicting_update(
     others: &OtherWebhooks,
     webhook: &str,
     (namespace, name): (&str, &str),
-) -> Answer {
+) -> HttpResponse {
     let update = held(webhook, &json!({"type": "NodePort"}));
     let annotate = annotate_after_validation(cluster, namespace, name);
     others.holding(name, patch(cluster, namespace, name, &update), annotate).await.0
@@ -226,9 +226,9 @@ async fn two_leaks_in_a_row_are_skipped(cluster: &Cluster, others: &OtherWebhook
 }
 
 async fn falls_back_from_a_leak(cluster: &Cluster, name: &str) {
-    let answer = cluster.post("leak", name, &node_port(0)).await;
-    assert_eq!(answer.code, 201, "{}", answer.json());
-    assert!(answer.warnings().concat().contains("1 probably leaked"), "{answer:?}");
+    let response = cluster.post("leak", name, &node_port(0)).await;
+    assert_eq!(response.code, 201, "{}", response.json());
+    assert!(response.warnings().concat().contains("1 probably leaked"), "{response:?}");
 }
 
 async fn a_leaked_previous_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
@@ -257,8 +257,8 @@ async fn until_cooling(cluster: &Cluster, namespace: &str, port: u16) {
 async fn retries_block_no_other_service(cluster: &Cluster, namespace: &str, rejected: Value, code: u16) {
     cluster.create(namespace, "retrier", &json!({})).await;
     let retry = async || {
-        let answer = patch(cluster, namespace, "retrier", &rejected).await;
-        assert_eq!(answer.code, code, "{}", answer.json());
+        let response = patch(cluster, namespace, "retrier", &rejected).await;
+        assert_eq!(response.code, code, "{}", response.json());
     };
     retry().await;
     retry().await;

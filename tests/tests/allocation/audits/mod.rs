@@ -152,7 +152,7 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     let there =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
-    let created = cluster.until("the entry", there).await;
+    let created = cluster.until("the record", there).await;
     assert_eq!(created.spec.parent_ref.name, "a");
     assert_eq!(created.labels()["ipaddress.kubernetes.io/managed-by"], "ipallocator.k8s.io");
     let reported = async |_: &Client| {
@@ -161,7 +161,7 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
     cluster.until("the Event", reported).await;
     // A deleted IPAddress is recreated.
     addresses.delete("10.96.0.5", &DeleteParams::default()).await.unwrap();
-    cluster.until("the entry again", there).await;
+    cluster.until("the recreated record", there).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     let events = cluster.events().await;
     let of_a = events.iter().filter(|(_, name)| name == "a").count();
@@ -204,16 +204,16 @@ async fn protection_keeps_an_address_while_its_service_has_it() {
     let find = async || Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.96.0.5").await.unwrap();
     let guarded = async |_: &Client| find().await.filter(|entry| entry.finalizers() == [IN_USE]);
     let created = cluster.until("the finalizer", guarded).await;
-    assert_eq!(race(&cluster, 100).await, 0, "nobody comes in between");
+    assert_eq!(race(&cluster, 100).await, 0, "no other client can take the value in between");
     let there = find().await.unwrap();
     assert_eq!(
         (there.uid(), there.metadata.deletion_timestamp.is_some()),
         (created.uid(), true),
-        "it is the same one"
+        "the object was not recreated"
     );
     // The IPAddress is removed with its Service, which frees the address.
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
-    cluster.until("its end", async |_: &Client| find().await.is_none().then_some(())).await;
+    cluster.until("the deletion", async |_: &Client| find().await.is_none().then_some(())).await;
     assert_eq!(race(&cluster, 1).await, 1);
 }
 
@@ -230,13 +230,13 @@ async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported(
         let entry = addresses.get("10.96.0.5").await.unwrap();
         (entry.finalizers() == ["example.com/other"]).then_some(())
     };
-    cluster.until("the finalizer to go", off).await;
+    cluster.until("the removal of the finalizer", off).await;
     let none = Patch::Merge(json!({"metadata": {"finalizers": null}}));
     addresses.patch("10.96.0.5", &PatchParams::default(), &none).await.unwrap();
     // The first create wins. Either the audit recreates the IPAddress, or it reports the conflict.
     if race(&cluster, 20).await == 0 {
         let back = async |_: &Client| addresses.get_opt("10.96.0.5").await.unwrap();
-        assert_eq!(cluster.until("the entry", back).await.spec.parent_ref.name, "a");
+        assert_eq!(cluster.until("the record", back).await.spec.parent_ref.name, "a");
     } else {
         let reported = async |_: &Client| {
             let reported = ("ClusterIPAlreadyAllocated".to_owned(), "a".to_owned());
@@ -291,18 +291,18 @@ async fn node_port_objects_follow_their_services() {
         )
         .await;
     let entry = async |name: &str| Api::<NodePort>::all(cluster.client.clone()).get_opt(name).await.unwrap();
-    let port = cluster.until("the entry", async |_: &Client| entry("30003").await).await;
+    let port = cluster.until("the record", async |_: &Client| entry("30003").await).await;
     assert_eq!((port.spec.protocols, port.spec.port_names), (vec!["UDP".to_owned()], vec!["dns".to_owned()]));
-    cluster.until("the health check's", async |_: &Client| entry("30004").await).await;
+    cluster.until("the health check's NodePort", async |_: &Client| entry("30004").await).await;
     let renamed =
         json!({"spec": {"ports": [{"name": "d", "port": 53, "protocol": "TCP", "nodePort": 30003}]}});
     cluster.services.patch("a", &PatchParams::default(), &Patch::Merge(renamed)).await.unwrap();
     let follows = async |_: &Client| {
         entry("30003").await.filter(|p| p.spec.port_names == ["d"] && p.spec.protocols == ["TCP"])
     };
-    cluster.until("the entry to follow", follows).await;
+    cluster.until("the update of the record", follows).await;
     Api::<NodePort>::all(cluster.client.clone()).delete("30003", &DeleteParams::default()).await.unwrap();
-    cluster.until("the entry again", async |_: &Client| entry("30003").await).await;
+    cluster.until("the recreated record", async |_: &Client| entry("30003").await).await;
     let reported = async |_: &Client| {
         let events = cluster.events().await;
         (events == [("PortNotAllocated".to_owned(), "a".to_owned())]).then_some(())
@@ -310,9 +310,11 @@ async fn node_port_objects_follow_their_services() {
     cluster.until("the Event", reported).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     cluster
-        .until("the end", async |_: &Client| cluster.names::<NodePort>().await.is_empty().then_some(()))
+        .until("the deletion of all NodePorts", async |_: &Client| {
+            cluster.names::<NodePort>().await.is_empty().then_some(())
+        })
         .await;
-    assert_eq!(cluster.events().await.len(), 1, "the rest is all in order");
+    assert_eq!(cluster.events().await.len(), 1, "no other Event is emitted");
 }
 
 #[tokio::test]
@@ -343,12 +345,12 @@ async fn a_range_stays_while_ports_depend_on_it() {
             .and_then(|s| s.ports)
             .filter(|ports| ports.upper.used + ports.lower.used == 1)
     };
-    cluster.until("how full it is", filled).await;
+    cluster.until("the usage", filled).await;
     ranges.delete("more", &DeleteParams::default()).await.unwrap();
     let blocked = async |_: &Client| {
         condition(&get().await.unwrap()).filter(|c| c.reason == "Terminating").map(|c| c.message)
     };
-    let message = cluster.until("who holds it", blocked).await;
+    let message = cluster.until("the condition that blocks the deletion", blocked).await;
     assert!(
         message.contains("1 node port is still allocated")
             && message.contains("starting with 31004, to default/web"),
@@ -359,7 +361,7 @@ async fn a_range_stays_while_ports_depend_on_it() {
     };
     cluster.until("the Event", reported).await;
     cluster.services.delete("web", &DeleteParams::default()).await.unwrap();
-    cluster.until("its end", async |_: &Client| get().await.is_none().then_some(())).await;
+    cluster.until("the deletion", async |_: &Client| get().await.is_none().then_some(())).await;
 }
 
 #[tokio::test]
@@ -403,7 +405,7 @@ async fn overlapping_ranges_are_reported_and_invalid_ones_rejected() {
         let status = ranges.get("more").await.unwrap().status?;
         status.conditions.into_iter().find(|condition| condition.message.contains("it overlaps kubernetes"))
     };
-    assert_eq!(cluster.until("that it overlaps", overlaps).await.status, "True");
+    assert_eq!(cluster.until("the overlap condition", overlaps).await.status, "True");
     for (first, last, field) in [
         (9, 1, "spec.lastPort"),
         (0, 5, "spec.firstPort"),
@@ -446,7 +448,7 @@ async fn audits_run_without_the_crds_and_use_them_once_installed() {
     cluster.create("b", in_order).await;
     let created =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
-    cluster.until("the entry", created).await;
+    cluster.until("the record", created).await;
     let reported = async |_: &Client| {
         cluster.events().await.contains(&("PortOutOfRange".to_owned(), "a".to_owned())).then_some(())
     };
@@ -487,7 +489,7 @@ async fn a_pool_reports_its_usage_and_largest_users() {
     };
     let outside =
         async |_: &Client| condition("nowhere", "Ready").await.filter(|c| c.reason == "OutsideOfRanges");
-    cluster.until("that it lies outside", outside).await;
+    cluster.until("the OutsideOfRanges condition", outside).await;
     let fill = async |numbers: std::ops::Range<usize>| {
         for i in numbers {
             let services = if i < 3 { &others } else { &cluster.services };
@@ -500,7 +502,7 @@ async fn a_pool_reports_its_usage_and_largest_users() {
         let ipv4 = pools.get("gold").await.unwrap().status?.v4?;
         (ipv4.upper.used + ipv4.lower.used == 12).then_some(())
     };
-    cluster.until("three quarters", used).await;
+    cluster.until("the usage of three quarters", used).await;
     assert_eq!(condition("gold", "Filling").await.unwrap().status, "False");
     for (upto, reason, fills) in [
         (

@@ -56,7 +56,7 @@ async fn repair_off_counts_findings_without_events_or_writes() {
             .is_none()
             .then_some(())
     };
-    cluster.until("that it is over", resolved).await;
+    cluster.until("the resolution", resolved).await;
 }
 
 #[tokio::test]
@@ -91,10 +91,10 @@ async fn deleting_a_range_reports_the_services_left_outside() {
     cidrs.patch_status("more", &PatchParams::default(), &Patch::Merge(ready)).await.unwrap();
     cluster.create("a", node_port("10.97.0.5", 31004)).await;
     let entry = async |_: &Client| (cluster.names::<NodePort>().await == ["31004"]).then_some(());
-    cluster.until("the entry", entry).await;
+    cluster.until("the record", entry).await;
     let in_order =
         async |_: &Client| Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.97.0.5").await.unwrap();
-    cluster.until("the other entry", in_order).await;
+    cluster.until("the other record", in_order).await;
     ranges.delete("more", &DeleteParams::default()).await.unwrap();
     cidrs.delete("more", &DeleteParams::default()).await.unwrap();
     let reported = async |_: &Client| {

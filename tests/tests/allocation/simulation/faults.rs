@@ -78,13 +78,13 @@ impl Fault {
 
     /// The faults of a seed. Leaving most of them out finds more than always mixing all.
     pub(super) fn choose(rng: &mut StdRng) -> Vec<Self> {
-        let chance = |fault| match fault {
+        let probability = |fault| match fault {
             Self::Workload => 0.04,
             Self::Backlog | Self::Rival => 0.1,
             Self::Unreadable | Self::SlowNamespace | Self::LeaseTrouble => 0.25,
             _ => 0.35,
         };
-        Self::ALL.into_iter().filter(|fault| rng.random_bool(chance(*fault))).collect()
+        Self::ALL.into_iter().filter(|fault| rng.random_bool(probability(*fault))).collect()
     }
 
     pub(super) const fn needs_election(self) -> bool {

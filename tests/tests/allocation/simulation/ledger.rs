@@ -109,7 +109,7 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     }
     run.settle().await;
     assert!(std::iter::from_fn(|| requests.try_join_next()).count() == STEPS, "a request hangs");
-    assert_eq!(Stored::read(&run.server.client()).await.complaints(), [""; 0], "the settled ledger is wrong");
+    assert_eq!(Stored::read(&run.server.client()).await.violations(), [""; 0], "the settled ledger is wrong");
     if let Some(registry) = &registry {
         fill_the_pool(&mut run, registry, &replicas).await;
     }

@@ -36,7 +36,7 @@ hello   ClusterIP   {ip}             <none>        80/TCP    {age}
         )
         .await;
     session
-        .refuses(
+        .fails_with(
             "kubectl -n demo create service clusterip bad --tcp=80:8080 --clusterip=10.200.0.10",
             "",
             "error: failed to create ClusterIP service: Service \"bad\" is invalid: spec.clusterIPs: Invalid value: \
@@ -61,7 +61,7 @@ const ENDPOINT_YAML: &str = "
 
 async fn endpoints_behind_it(session: &Session) {
     session
-        .comes_to_show(
+        .eventually_shows(
             "kubectl -n demo get endpointslices -l kubernetes.io/service-name=hello",
             "
 NAME          ADDRESSTYPE   PORTS   ENDPOINTS        AGE
@@ -113,7 +113,7 @@ metadata:
         )
         .await;
     session
-        .comes_to_show(
+        .eventually_shows(
             "kubectl -n demo get endpoints hello",
             "
 Warning: v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice
@@ -154,10 +154,10 @@ hello-np   NodePort   {ip}            <none>        80:30080/TCP   {age}
         .await;
     let taken = "The Service \"hello-np2\" is invalid: spec.ports[0].nodePort: Invalid value: 30080: provided port is \
                  already allocated";
-    session.refuses(apply, &with_node_port("hello-np2", 30080), taken).await;
+    session.fails_with(apply, &with_node_port("hello-np2", 30080), taken).await;
     let outside = "The Service \"hello-np3\" is invalid: spec.ports[0].nodePort: Invalid value: 20080: provided port is \
                    not in the valid range. The range of valid ports is 30000-32767";
-    session.refuses(apply, &with_node_port("hello-np3", 20080), outside).await;
+    session.fails_with(apply, &with_node_port("hello-np3", 20080), outside).await;
     session.shows_with(apply, &service("hello-lb", "type: LoadBalancer"), "service/hello-lb created").await;
     session
         .shows(
@@ -183,9 +183,9 @@ async fn scaling(session: &Session) {
 {ip} ready=true serving=true terminating=false
 {ip} ready=true serving=true terminating=false
 ";
-    session.comes_to_show(CONDITIONS, two).await;
+    session.eventually_shows(CONDITIONS, two).await;
     session.shows("kubectl -n demo scale deployment hello --replicas=3", scaled).await;
-    session.comes_to_show(CONDITIONS, THREE_READY).await;
+    session.eventually_shows(CONDITIONS, THREE_READY).await;
     session
         .shows(
             "kubectl -n demo run client --image=busybox:1.37 --overrides='{\"spec\":{\"nodeName\":\"k8s-node-1\"}}' \
@@ -194,7 +194,7 @@ async fn scaling(session: &Session) {
         )
         .await;
     session
-        .comes_to_show(
+        .eventually_shows(
             "kubectl -n demo get pod client -o wide",
             "
 NAME     READY   STATUS    RESTARTS   AGE     IP     NODE         NOMINATED NODE   READINESS GATES
@@ -214,7 +214,7 @@ async fn a_pod_that_is_not_ready(session: &Session) {
         )
         .await;
     session
-        .comes_to_show_unordered(
+        .eventually_shows_unordered(
             "kubectl -n demo get pods -l app.kubernetes.io/name=hello -o wide",
             "
 NAME              READY   STATUS    RESTARTS   AGE     IP     NODE                NOMINATED NODE   READINESS GATES
@@ -226,9 +226,9 @@ hello-{id}-{id}   1/1     Running   0          {age}   {ip}   k8s-node-{number} 
         )
         .await;
     let one_is_not = format!("{THREE_READY}{{ip}} ready=false serving=false terminating=false");
-    session.comes_to_show_unordered(CONDITIONS, &one_is_not).await;
+    session.eventually_shows_unordered(CONDITIONS, &one_is_not).await;
     session
-        .comes_to_show(
+        .eventually_shows(
             "kubectl -n demo get events --field-selector reason=Unhealthy",
             "
 LAST SEEN   TYPE      REASON      OBJECT                MESSAGE
@@ -241,7 +241,7 @@ LAST SEEN   TYPE      REASON      OBJECT                MESSAGE
     // Only newer kubectls warn.
     let warning = "Warning: resource deployments/hello was previously managed with 'kubectl apply'.";
     assert!(undone.err.lines().all(|line| line.starts_with(warning)), "{}", undone.err);
-    session.comes_to_show(CONDITIONS, THREE_READY).await;
+    session.eventually_shows(CONDITIONS, THREE_READY).await;
 }
 
 async fn a_pod_that_terminates(session: &Session) {
@@ -263,21 +263,21 @@ async fn a_pod_that_terminates(session: &Session) {
         .await;
     // The pod keeps serving until the annotation lets it terminate, and its replacement is already ready.
     let terminating = format!("{THREE_READY}{{ip}} ready=false serving=true terminating=true");
-    session.comes_to_show_unordered(CONDITIONS, &terminating).await;
+    session.eventually_shows_unordered(CONDITIONS, &terminating).await;
     session
         .shows(
             &format!("kubectl -n demo annotate pod {pod} --overwrite {ends_after}=0s"),
             &format!("pod/{pod} annotated"),
         )
         .await;
-    session.comes_to_show(CONDITIONS, THREE_READY).await;
+    session.eventually_shows(CONDITIONS, THREE_READY).await;
 }
 
 async fn endpoints_by_hand(session: &Session) {
     let apply = "kubectl apply -f -";
     session.shows_with(apply, LEGACY, "service/legacy-api created").await;
     session
-        .refuses(
+        .fails_with(
             apply,
             &LEGACY_SLICE.replace("legacy-api-1", "legacy-bad").replace("192.168.10.40", "0.0.0.0"),
             "The EndpointSlice \"legacy-bad\" is invalid: endpoints[0].addresses[0]: Invalid value: \"0.0.0.0\": may not \
@@ -329,7 +329,7 @@ hello-sticky   ClusterIP   {ip}             <none>        80/TCP    {age}
         )
         .await;
     session
-        .comes_to_show(
+        .eventually_shows(
             "kubectl -n demo get endpointslice -l kubernetes.io/service-name=hello-near -o jsonpath='{range \
              .items[*].endpoints[*]}{.addresses[0]} {.nodeName} hints={.hints}{\"\\n\"}{end}'",
             &"{ip} k8s-node-{number} hints={\"forNodes\":[{\"name\":\"k8s-node-{number}\"}]}\n".repeat(3),
@@ -366,7 +366,7 @@ kubernetes   10.96.0.0/12,fd00:10:96::/112   {age}
         )
         .await;
     session
-        .comes_to_show_unordered(
+        .eventually_shows_unordered(
             "kubectl get ipaddresses",
             "
 NAME        PARENTREF
@@ -399,7 +399,7 @@ pod \"client\" force deleted{from}
         .await;
     // A slice without an owner is not deleted with its Service, but the controller's slices are.
     session
-        .comes_to_show_unordered(
+        .eventually_shows_unordered(
             "kubectl -n demo get endpointslices",
             "
 NAME           ADDRESSTYPE   PORTS   ENDPOINTS                     AGE
@@ -415,7 +415,7 @@ legacy-api-1   IPv4          8080    192.168.10.40,192.168.10.41   {age}
         )
         .await;
     session
-        .comes_to_show_unordered(
+        .eventually_shows_unordered(
             "kubectl get ipaddresses",
             "
 NAME        PARENTREF

@@ -44,20 +44,20 @@ impl Session {
     }
 
     /// Runs a command that must fail with this error output.
-    pub(crate) async fn refuses(&self, line: &str, input: &str, transcript: &str) {
+    pub(crate) async fn fails_with(&self, line: &str, input: &str, transcript: &str) {
         let output = self.run(line, input).await;
-        assert!(!output.success, "$ {line} went well\n{}", output.out);
+        assert!(!output.success, "$ {line} succeeded unexpectedly\n{}", output.out);
         compare(transcript, &output.err)
             .unwrap_or_else(|error| panic!("{error} in\n$ {line}\n{}", output.err));
     }
 
     /// Repeats a command until it prints `transcript`.
-    pub(crate) async fn comes_to_show(&self, line: &str, transcript: &str) {
+    pub(crate) async fn eventually_shows(&self, line: &str, transcript: &str) {
         self.repeat(line, |text| compare(transcript, text)).await;
     }
 
     /// Repeats a command until it prints the lines of `transcript` in any order.
-    pub(crate) async fn comes_to_show_unordered(&self, line: &str, transcript: &str) {
+    pub(crate) async fn eventually_shows_unordered(&self, line: &str, transcript: &str) {
         self.repeat(line, |text| compare_unordered(transcript, text)).await;
     }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use service_tests::{cli::user::has, eventually::eventually};
 use tokio::time::sleep;
 
-use super::lan::{V4, V6, answering, only_answering, reached};
+use super::lan::{V4, V6, only_answering, reached, responders};
 use super::site::{METALLB, POOLS, SERVICES, Server, Site, condition_of, until_metric};
 use crate::node::{inside, sh, until};
 
@@ -63,7 +63,7 @@ async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] 
     site.create_service("web", json!({})).await;
     site.until_condition("web", "False NoAdvertisement").await;
     site.until_warning("web", "NoAdvertisement").await;
-    assert!(answering(V4).await.is_empty());
+    assert!(responders(V4).await.is_empty());
 
     let spec = json!({"nodeSelectors": [{"matchLabels": {"name": "n2"}}]});
     site.create_metallb_object("L2Advertisement", "lan", spec).await;
@@ -72,7 +72,7 @@ async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] 
     let labels = json!({"node.kubernetes.io/exclude-from-external-load-balancers": ""});
     site.patch_node("n2", json!({"metadata": {"labels": labels}})).await;
     site.until_condition("web", "False NoEligibleNode").await;
-    assert!(answering(V4).await.is_empty());
+    assert!(responders(V4).await.is_empty());
     site.announcers.clear();
     site.start_announcers("--ignore-exclude-lb").await;
     assert_eq!(site.holder("web", V4).await, "n2");
@@ -87,7 +87,7 @@ async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] 
     eventually("the removal of the condition", async || site.condition("web").await.is_empty().then_some(()))
         .await;
     until_idle(&site).await;
-    assert_eq!((site.condition("web").await, answering(V4).await), (String::new(), Vec::new()));
+    assert_eq!((site.condition("web").await, responders(V4).await), (String::new(), Vec::new()));
     assert_eq!(site.get(&format!("{SERVICES}/web")).await["metadata"]["annotations"], json!(null));
 }
 
@@ -140,7 +140,7 @@ async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_ke
     site.announcers.remove(&first).unwrap().kill().await.unwrap();
     site.until_condition("web", &format!("but the host {mac} answers for it too")).await;
     assert!(site.condition("web").await.starts_with("True Announced"));
-    eventually("two answers", async || (answering(address).await.len() == 2).then_some(())).await;
+    eventually("two replies", async || (responders(address).await.len() == 2).then_some(())).await;
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is
     only_answering("192.0.2.11", "n1").await;
     site.holder("web", V4).await;
     assert_eq!(
-        (site.condition("outside").await, answering("192.0.2.200").await),
+        (site.condition("outside").await, responders("192.0.2.200").await),
         (String::new(), Vec::new())
     );
 

@@ -9,7 +9,7 @@ use rstest::rstest;
 use serde_json::json;
 use service_tests::{eventually::eventually, require};
 
-use super::lan::{V4, V6, sole_answer};
+use super::lan::{V4, V6, sole_responder};
 use super::site::{Server, Site, until_metric};
 use crate::node::{BINARY, inside, sh, until};
 
@@ -40,7 +40,7 @@ pub(super) fn serve_lines(host: &'static str) {
 }
 
 /// Sends a line of this length, and returns the first two letters of the name of the host that responds.
-pub(super) fn ask(mut stream: &TcpStream, length: usize) -> std::io::Result<String> {
+pub(super) fn round_trip(mut stream: &TcpStream, length: usize) -> std::io::Result<String> {
     stream.write_all(&[vec![b'x'; length], vec![b'\n']].concat())?;
     let mut name = [0; 2];
     stream.read_exact(&mut name)?;
@@ -54,7 +54,7 @@ pub(super) async fn connect(from: &'static str, address: &str, host: &str) -> Tc
         let stream = TcpStream::connect_timeout(&target, Duration::from_secs(1)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         stream.set_write_timeout(Some(Duration::from_secs(20))).unwrap();
-        Some((ask(&stream, 1).ok()?, stream))
+        Some((round_trip(&stream, 1).ok()?, stream))
     };
     eventually(&format!("a connection to {host} through {address}"), async || {
         let (name, stream) =
@@ -110,14 +110,14 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
     let first = site.holder("cluster", CLUSTER[0]).await;
     site.patch_node(&first, json!({"spec": {"unschedulable": true}})).await;
     for address in CLUSTER {
-        let is_moved = async || (sole_answer(address).await? != first).then_some(());
+        let is_moved = async || (sole_responder(address).await? != first).then_some(());
         eventually("the move after the cordon", is_moved).await;
         connect("client", address, "router").await;
     }
     let check = move || {
         for (index, (address, host, stream)) in streams.iter().enumerate() {
             let length = if index % CONNECTIONS_PER_ADDRESS < 2 { 2 << 20 } else { 1 };
-            let name = ask(stream, length)
+            let name = round_trip(stream, length)
                 .unwrap_or_else(|error| panic!("connection {index} to {address}: {error}"));
             assert!(host.starts_with(&name), "{name}");
         }
@@ -171,7 +171,7 @@ async fn a_vacant_address_is_taken_only_when_the_proxy_has_rules_for_the_new_pod
     let clients = streams.map(|stream| {
         thread::spawn(move || {
             loop {
-                if let Err(error) = ask(&stream, 1) {
+                if let Err(error) = round_trip(&stream, 1) {
                     return error.kind();
                 }
                 thread::sleep(Duration::from_millis(20));

@@ -7,7 +7,7 @@ use serde_json::json;
 use service_tests::eventually::eventually;
 use tokio::time::sleep;
 
-use super::lan::{V4, V6, answering, build, only_answering, reached};
+use super::lan::{V4, V6, build, only_answering, reached, responders};
 use super::site::{POOLS, Server, Site, fetch, until_metric};
 use crate::node::{sh, until, until_logged};
 
@@ -178,7 +178,7 @@ async fn case_13_only_the_matching_interface_answers_and_losing_its_carrier_move
     only_answering(ADDRESS, &format!("{second}-eth1")).await;
     sh(&format!("ip link set {second}-eth1 down"));
     site.until_condition("web", "False NoInterface").await;
-    assert!(answering(ADDRESS).await.is_empty());
+    assert!(responders(ADDRESS).await.is_empty());
 
     site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": {"interfaces": ["eth0"]}})).await;
     site.until_condition("web", &format!("announces {ADDRESS} on eth0")).await;
@@ -198,7 +198,7 @@ async fn case_15_multicast_and_unicast_solicitations_are_answered_under_mld_snoo
 
     // An entry in the state `probe` is confirmed by unicast only.
     let mac = sh(&format!("ip netns exec {holder} cat /sys/class/net/eth0/address"));
-    eventually("an answer to a unicast solicitation", async || {
+    eventually("a reply to a unicast solicitation", async || {
         sh(&format!("ip -n client neigh replace {V6} lladdr {} dev eth0 nud probe", mac.trim()));
         sleep(Duration::from_millis(200)).await;
         sh(&format!("ip -n client neigh show {V6}")).contains("REACHABLE").then_some(())

@@ -9,7 +9,7 @@ use rstest::rstest;
 use serde_json::json;
 use service_tests::eventually::eventually;
 
-use super::connections::{LARGE_REPLY, PORT, ask, connect, serve_lines, start_proxies};
+use super::connections::{LARGE_REPLY, PORT, connect, round_trip, serve_lines, start_proxies};
 use super::lan::{V4, V6};
 use super::site::{Server, Site, fetch, until_metric};
 use crate::node::{BINARY, sh, until, until_logged};
@@ -55,7 +55,11 @@ impl Connections {
     #[track_caller]
     fn assert_work(&self) {
         for stream in &self.streams {
-            assert_eq!(ask(stream, 1).map_err(|error| error.kind()), Ok(self.node.to_owned()), "{stream:?}");
+            assert_eq!(
+                round_trip(stream, 1).map_err(|error| error.kind()),
+                Ok(self.node.to_owned()),
+                "{stream:?}"
+            );
         }
     }
 
@@ -63,7 +67,7 @@ impl Connections {
     fn assert_reset(self) {
         for stream in &self.streams {
             assert_eq!(
-                ask(stream, 1).map_err(|error| error.kind()),
+                round_trip(stream, 1).map_err(|error| error.kind()),
                 Err(ErrorKind::ConnectionReset),
                 "{stream:?}"
             );
@@ -172,7 +176,7 @@ async fn a_firewall_that_drops_some_forwarded_packets_causes_a_reset_and_a_warni
     for address in [V4, V6] {
         let allowed = connect("client", address, "n1").await;
         thread::spawn(move || {
-            while ask(&allowed, 1).is_ok() {
+            while round_trip(&allowed, 1).is_ok() {
                 thread::sleep(Duration::from_millis(50));
             }
         });
@@ -194,9 +198,9 @@ async fn a_switch_that_filters_source_addresses_causes_a_reset_and_a_warning_in_
     Connections::after_move(&site, "n2").await;
     // The reset follows a retransmission, and their intervals double.
     ipv4.set_read_timeout(Some(Duration::from_mins(2))).unwrap();
-    let filtered = thread::spawn(move || ask(&ipv4, 1).map_err(|error| error.kind()));
+    let filtered = thread::spawn(move || round_trip(&ipv4, 1).map_err(|error| error.kind()));
     until("the end of the IPv4 connection", || {
-        assert_eq!(ask(&ipv6, 1).unwrap(), "n1");
+        assert_eq!(round_trip(&ipv6, 1).unwrap(), "n1");
         filtered.is_finished()
     })
     .await;
@@ -296,7 +300,7 @@ async fn closed_connections_on_an_older_holder_do_not_capture_new_ones_from_the_
     make_only_ready(&site, "n3").await;
     connect("client", V4, "n3").await;
     for stream in &streams {
-        assert_eq!(ask(stream, 1).unwrap(), "n2");
+        assert_eq!(round_trip(stream, 1).unwrap(), "n2");
     }
 }
 

@@ -99,15 +99,15 @@ pub(super) async fn reached_on_port(
 }
 
 /// Returns the switch ports from which the client gets an ARP or NDP reply when it resolves an address.
-pub(super) async fn answering(address: &str) -> Vec<String> {
+pub(super) async fn responders(address: &str) -> Vec<String> {
     let client = sh("ip netns exec client sh -c 'cat /sys/class/net/eth*/address' | paste -sd,");
-    let answer = match address.parse().unwrap() {
+    let response = match address.parse().unwrap() {
         IpAddr::V4(_) => "arp operation reply arp saddr ip",
         IpAddr::V6(_) => "icmpv6 type nd-neighbor-advert ip6 saddr",
     };
     sh(&format!(
         "nft 'table bridge watch; delete table bridge watch; table bridge watch {{ set ports {{ type ifname; flags dynamic; }}; \
-         chain pre {{ type filter hook prerouting priority 0; ether daddr {{ {} }} {answer} {address} add @ports {{ iifname }}; }}; }}'
+         chain pre {{ type filter hook prerouting priority 0; ether daddr {{ {} }} {response} {address} add @ports {{ iifname }}; }}; }}'
         ip -n client neigh flush all",
         client.trim(),
     ));
@@ -120,19 +120,19 @@ pub(super) async fn answering(address: &str) -> Vec<String> {
 }
 
 /// The switch port that answers for an address, if exactly one does.
-pub(super) async fn sole_answer(address: &str) -> Option<String> {
-    let [port] = answering(address).await.try_into().ok()?;
+pub(super) async fn sole_responder(address: &str) -> Option<String> {
+    let [port] = responders(address).await.try_into().ok()?;
     Some(port)
 }
 
 /// Waits until exactly this port answers, and checks that no other joins it.
 pub(super) async fn only_answering(address: &str, port: &str) {
     eventually(&format!("only {port} answering for {address}"), async || {
-        (answering(address).await == [port]).then_some(())
+        (responders(address).await == [port]).then_some(())
     })
     .await;
     for _ in 0..3 {
-        let ports = answering(address).await;
+        let ports = responders(address).await;
         assert!(ports.iter().all(|one| one == port), "{ports:?} answer for {address}");
     }
 }

@@ -8,7 +8,7 @@ use service_tests::{
 };
 use tokio::process::Command;
 
-use super::lan::{SIDE, V4, add_side_network, answering, reached};
+use super::lan::{SIDE, V4, add_side_network, reached, responders};
 use super::site::{METALLB, Server, Site};
 use crate::node::sh;
 
@@ -81,7 +81,7 @@ async fn the_check_fails_until_each_interface_is_in_the_subnet_or_named() {
     change_speaker("del", &[UNROUTED]);
     site.until_condition("unrouted", "True Announced").await;
     has(&site.condition("unrouted").await, &["on eth0", "name its interface"]);
-    assert!(answering(UNROUTED).await.is_empty());
+    assert!(responders(UNROUTED).await.is_empty());
     assert!(!check_passes(&site, &expected).await);
 
     change_speaker("add", &[UNROUTED]);

@@ -3,7 +3,7 @@
 use serde_json::json;
 use service_tests::eventually::eventually;
 
-use super::lan::{Traffic, V4, answering, only_answering, reached, reached_on_port, serve, socket};
+use super::lan::{Traffic, V4, only_answering, reached, reached_on_port, responders, serve, socket};
 use super::site::{Server, Site, fetch, until_metric};
 use crate::node::until_logged;
 
@@ -46,7 +46,7 @@ async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection()
     site.create_service("web", json!({"spec": {"externalTrafficPolicy": "Local", "ports": [{"port": 81}]}}))
         .await;
     site.until_condition("web", "False NoLocalEndpoint").await;
-    assert!(answering(V4).await.is_empty());
+    assert!(responders(V4).await.is_empty());
 
     serve("n1", 8080);
     site.set_endpoints("web", &[("n1", "ready")]).await;

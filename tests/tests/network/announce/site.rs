@@ -200,8 +200,8 @@ impl Site {
     pub(super) async fn send(&self, method: &str, path: &str, body: Value) {
         // The server may be closing an idle connection, so each write has a new one.
         let client = Client::new(self.client.target().clone());
-        let (code, answer) = client.call(method, path, &body).await.unwrap();
-        assert!(code < 300, "{method} {path}: {answer}");
+        let (code, response) = client.call(method, path, &body).await.unwrap();
+        assert!(code < 300, "{method} {path}: {response}");
     }
 
     pub(super) async fn create_pool(&self, spec: Value) {
@@ -286,7 +286,7 @@ impl Site {
     /// Waits until exactly one node answers for the address and the Service's condition names it. Returns that node.
     pub(super) async fn holder(&self, service: &str, address: &str) -> String {
         eventually(&format!("one holder of {address}, which the condition names"), async || {
-            let node = lan::sole_answer(address).await?;
+            let node = lan::sole_responder(address).await?;
             let condition = self.condition(service).await;
             (condition.starts_with("True") && condition.contains(&format!("node {node} announces {address}")))
                 .then_some(node)

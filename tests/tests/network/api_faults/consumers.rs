@@ -138,7 +138,7 @@ impl Consumers {
         let log = self.webhook.output();
         let line = log.lines().find(|line| line.contains("webhook") && line.contains("address=")).unwrap();
         let url = format!("https://{}", line.split_once("address=").unwrap().1);
-        let webhook = Client::new(Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap());
+        let webhook = Client::new(Target::new(&url, tls::trusting_any_server().unwrap(), None).unwrap());
         eventually("the webhook's use of the pool", async || {
             webhook.call("POST", "/mutate", &review).await.unwrap().1["response"]["patch"]
                 .is_string()

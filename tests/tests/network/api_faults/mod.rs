@@ -26,14 +26,14 @@ use gateway::{Fault, Gateway};
 const WITH_PROXY: Setup = Setup { proxy: true, http1: false, protobuf: false };
 const WITH_PROTOBUF: Setup = Setup { protobuf: true, ..WITH_PROXY };
 
-struct Scene {
+struct Fixture {
     consumers: Consumers,
     gateway: Gateway,
     server: ApiServer,
     _dir: TempDir,
 }
 
-impl Scene {
+impl Fixture {
     async fn start(setup: Setup) -> Self {
         if setup.proxy {
             require::programs(&["nft"]);
@@ -55,7 +55,7 @@ impl Scene {
     }
 
     /// Applies a fault to all watches for a while. Returns the requests per watch, and the seconds that really passed.
-    async fn suffer(&self, fault: Fault) -> (usize, usize) {
+    async fn apply_fault(&self, fault: Fault) -> (usize, usize) {
         let start = Instant::now();
         self.gateway.set(fault);
         self.gateway.reset();
@@ -122,49 +122,49 @@ async fn drop_packets(gateway: &Gateway, clients: &str) {
 #[case::protobuf(WITH_PROTOBUF)]
 #[tokio::test]
 async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
-    let mut scene = Scene::start(setup).await;
+    let mut fixture = Fixture::start(setup).await;
 
-    let (requests, seconds) = scene.suffer(Fault::Throttle).await;
+    let (requests, seconds) = fixture.apply_fault(Fault::Throttle).await;
     assert!(requests <= 1 + seconds / 2, "Retry-After is ignored: {requests} requests per watch");
-    scene.gateway.set(Fault::None);
-    scene.recovers("429").await;
+    fixture.gateway.set(Fault::None);
+    fixture.recovers("429").await;
 
     let bad_frames = [Fault::Frame(1 << 20), Fault::Frame(u32::MAX)].into_iter().filter(|_| setup.protobuf);
     for fault in bad_frames.chain([Fault::ShortWatches]) {
-        let (requests, seconds) = scene.suffer(fault).await;
+        let (requests, seconds) = fixture.apply_fault(fault).await;
         assert!(requests <= 12 + 2 * seconds, "no backoff: {requests} requests per watch");
-        scene.gateway.set(Fault::None);
-        scene.recovers("short watches").await;
+        fixture.gateway.set(Fault::None);
+        fixture.recovers("short watches").await;
     }
 
-    scene.suffer(Fault::Expired).await;
+    fixture.apply_fault(Fault::Expired).await;
     let is_list = |query: &&String| !query.contains("watch=true") && !query.ends_with("limit=1");
-    eventually("a relist", async || scene.gateway.requests().iter().find(is_list).map(drop)).await;
-    assert!(scene.gateway.requests().iter().filter(is_list).all(|query| query.contains("limit=")));
-    scene.gateway.set(Fault::None);
-    scene.recovers("410").await;
+    eventually("a relist", async || fixture.gateway.requests().iter().find(is_list).map(drop)).await;
+    assert!(fixture.gateway.requests().iter().filter(is_list).all(|query| query.contains("limit=")));
+    fixture.gateway.set(Fault::None);
+    fixture.recovers("410").await;
 
     // A new server has lower resource versions, like one restored from a backup. The writes widen the gap.
     for index in 0..50 {
         let patch = serde_json::json!({"metadata": {"labels": {"write": index.to_string()}}});
-        scene.server.send("PATCH", "/api/v1/namespaces/default", &patch).await.unwrap();
+        fixture.server.send("PATCH", "/api/v1/namespaces/default", &patch).await.unwrap();
     }
-    scene.consumers.see_changes(&scene.server.client).await;
-    let _original = std::mem::replace(&mut scene.server, server(setup).await);
-    scene.gateway.set(Fault::Undecodable);
-    scene.gateway.switch_to(scene.server.target.clone());
-    scene.gateway.reset();
-    scene.consumers.all_log("default/broken").await;
-    until(&admin(&scene.consumers.run), "/page/data", |data| {
+    fixture.consumers.see_changes(&fixture.server.client).await;
+    let _original = std::mem::replace(&mut fixture.server, server(setup).await);
+    fixture.gateway.set(Fault::Undecodable);
+    fixture.gateway.switch_to(fixture.server.target.clone());
+    fixture.gateway.reset();
+    fixture.consumers.all_log("default/broken").await;
+    until(&admin(&fixture.consumers.run), "/page/data", |data| {
         !data["rows"]["services"].to_string().contains("round-")
     })
     .await;
-    scene.recovers("restore with an undecodable object").await;
+    fixture.recovers("restore with an undecodable object").await;
 
-    scene.gateway.rotate_ca();
-    scene.gateway.reset();
-    scene.recovers("CA rotation").await;
-    for log in scene.consumers.processes().map(service_tests::servers::process::Process::output) {
+    fixture.gateway.rotate_ca();
+    fixture.gateway.reset();
+    fixture.recovers("CA rotation").await;
+    for log in fixture.consumers.processes().map(service_tests::servers::process::Process::output) {
         assert!(!log.contains(" { ") && !log.contains("\"items\""), "debug output or a response body: {log}");
     }
 }
@@ -175,26 +175,26 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
 #[case::protobuf(Setup { protobuf: true, ..Setup::default() })]
 #[tokio::test]
 async fn commands_retry_and_a_missing_permission_is_named(#[case] setup: Setup) {
-    let mut scene = Scene::start(setup).await;
-    scene.gateway.set(Fault::Throttle);
+    let mut fixture = Fixture::start(setup).await;
+    fixture.gateway.set(Fault::Throttle);
     let relent = async {
-        eventually("a request", async || scene.gateway.requests().pop()).await;
-        scene.gateway.set(Fault::None);
+        eventually("a request", async || fixture.gateway.requests().pop()).await;
+        fixture.gateway.set(Fault::None);
     };
-    let (output, ()) = tokio::join!(scene.consumers.command(&["ranges"]), relent);
+    let (output, ()) = tokio::join!(fixture.consumers.command(&["ranges"]), relent);
     assert!(output.status.success(), "{output:?}");
 
-    scene.suffer(Fault::Forbidden).await;
-    let diff = scene.consumers.command(&["diff"]).await;
+    fixture.apply_fault(Fault::Forbidden).await;
+    let diff = fixture.consumers.command(&["diff"]).await;
     assert_eq!(diff.status.code(), Some(2), "{diff:?}");
     assert!(String::from_utf8_lossy(&diff.stderr).contains("cannot list or watch services"), "{diff:?}");
-    scene.shows_staleness().await;
-    for process in scene.consumers.processes() {
+    fixture.shows_staleness().await;
+    for process in fixture.consumers.processes() {
         assert_eq!(process.output().matches(r#"lacks="list services""#).count(), 1);
     }
-    scene.gateway.set(Fault::None);
-    scene.recovers("403").await;
-    until(&admin(&scene.consumers.run), "/readyz", |text| text == "ok").await;
+    fixture.gateway.set(Fault::None);
+    fixture.recovers("403").await;
+    until(&admin(&fixture.consumers.run), "/readyz", |text| text == "ok").await;
 }
 
 #[rstest]
@@ -203,11 +203,11 @@ async fn commands_retry_and_a_missing_permission_is_named(#[case] setup: Setup) 
 #[tokio::test]
 #[ignore = "needs root, nft and KUBEBUILDER_ASSETS"]
 async fn tcp_keepalive_detects_dropped_packets(#[case] setup: Setup) {
-    let mut scene = Scene::start(Setup { http1: true, ..setup }).await;
-    let ports: Vec<_> = scene.gateway.client_ports().iter().map(u16::to_string).collect();
-    drop_packets(&scene.gateway, &ports.join(",")).await;
-    scene.recovers("dropped packets").await;
-    scene.consumers.all_log("lost the connection").await;
+    let mut fixture = Fixture::start(Setup { http1: true, ..setup }).await;
+    let ports: Vec<_> = fixture.gateway.client_ports().iter().map(u16::to_string).collect();
+    drop_packets(&fixture.gateway, &ports.join(",")).await;
+    fixture.recovers("dropped packets").await;
+    fixture.consumers.all_log("lost the connection").await;
 }
 
 #[rstest]
@@ -216,10 +216,10 @@ async fn tcp_keepalive_detects_dropped_packets(#[case] setup: Setup) {
 #[tokio::test]
 #[ignore = "needs root, nft and KUBEBUILDER_ASSETS"]
 async fn pings_detect_a_dead_server_behind_a_load_balancer(#[case] setup: Setup) {
-    let mut scene = Scene::start(setup).await;
-    scene.gateway.freeze();
-    scene.recovers("frozen connections").await;
-    scene.consumers.all_log("lost the connection").await;
+    let mut fixture = Fixture::start(setup).await;
+    fixture.gateway.freeze();
+    fixture.recovers("frozen connections").await;
+    fixture.consumers.all_log("lost the connection").await;
 }
 
 #[rstest]
@@ -228,13 +228,13 @@ async fn pings_detect_a_dead_server_behind_a_load_balancer(#[case] setup: Setup)
 #[tokio::test]
 #[ignore = "needs root, nft and KUBEBUILDER_ASSETS"]
 async fn a_power_cut_shows_as_staleness_until_the_server_returns(#[case] setup: Setup) {
-    let mut scene = Scene::start(setup).await;
-    drop_packets(&scene.gateway, "1-65535").await;
-    scene.gateway.reset();
-    scene.shows_staleness().await;
-    scene.consumers.all_log("cannot be reached").await;
+    let mut fixture = Fixture::start(setup).await;
+    drop_packets(&fixture.gateway, "1-65535").await;
+    fixture.gateway.reset();
+    fixture.shows_staleness().await;
+    fixture.consumers.all_log("cannot be reached").await;
     nft("delete table inet fault").await;
-    scene.recovers("power cut").await;
+    fixture.recovers("power cut").await;
 }
 
 #[tokio::test]

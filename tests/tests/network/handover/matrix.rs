@@ -223,7 +223,7 @@ impl Scene {
             inside(from, move || connect(&target))
                 .join()
                 .unwrap()
-                .is_ok_and(|answer| answer.starts_with(&expected))
+                .is_ok_and(|response| response.starts_with(&expected))
         })
         .await;
     }

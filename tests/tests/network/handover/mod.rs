@@ -158,7 +158,7 @@ async fn a_named_proxy_coexists_with_each_main_proxy(#[case] backend: &str) {
         } else {
             node.ours(main).await
         };
-        assert!(all_work(&[CLUSTER_IP, NODE_PORT]) && all_work(&EDGE), "beside {main:?}");
+        assert!(all_work(&[CLUSTER_IP, NODE_PORT]) && all_work(&EDGE), "alongside {main:?}");
         process.terminate().await.unwrap();
     }
     assert!(!named.output().contains("WARN"), "{}", named.output());

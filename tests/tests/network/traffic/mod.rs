@@ -44,7 +44,7 @@ async fn session(terminal: Terminal) {
     }
     rules::the_map_follows_the_pods(&terminal).await;
     packets::a_client_is_spread_over_the_pods(&terminal).await;
-    rules::a_pod_that_is_not_ready_and_one_that_ends(&terminal).await;
+    rules::unready_and_terminating_pods(&terminal).await;
     rules::a_pod_on_the_first_node(&terminal).await;
     packets::connections_are_tracked(&terminal).await;
     packets::rejections(&terminal).await;

@@ -17,12 +17,12 @@ async fn cluster_ip(terminal: &Terminal, name: &str) -> String {
     terminal.value(&format!("kubectl -n demo get svc {name} -o jsonpath='{{.spec.clusterIP}}'")).await
 }
 
-/// Repeats a command until it prints `asked` responses that all come from the same pod, and returns that pod's name.
-async fn same_pod(terminal: &Terminal, line: &str, asked: usize) -> String {
+/// Repeats a command until it prints `requested` responses that all come from the same pod, and returns that pod's name.
+async fn same_pod(terminal: &Terminal, line: &str, requested: usize) -> String {
     let printed = terminal
         .until(Laptop, line, |text| {
             let first = text.lines().next().unwrap_or_default().to_owned();
-            let whole = text.lines().count() == asked && first.starts_with("hello from hello-");
+            let whole = text.lines().count() == requested && first.starts_with("hello from hello-");
             if whole && text.lines().all(|line| line == first) {
                 Ok(())
             } else {
@@ -43,7 +43,7 @@ pub(crate) async fn a_client_is_spread_over_the_pods(terminal: &Terminal) {
         )
         .await;
     terminal
-        .comes_to_show(
+        .eventually_shows(
             Laptop,
             "kubectl -n demo get pod client -o wide",
             "
@@ -54,7 +54,7 @@ client   1/1     Running   0          {age}   {ip}   k8s-node-1   <none>        
         .await;
     let eight =
         "kubectl -n demo exec client -- sh -c 'for i in 1 2 3 4 5 6 7 8; do wget -qO- http://hello/; done'";
-    terminal.comes_to_show(Laptop, eight, &HELLO.repeat(8)).await;
+    terminal.eventually_shows(Laptop, eight, &HELLO.repeat(8)).await;
     // The choice of pod is random, so each of the three responds eventually.
     let mut seen = std::collections::BTreeSet::new();
     while seen.len() < 3 {
@@ -81,7 +81,7 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
     // The client pod's source address is preserved all the way to the backend. The node's connection is masqueraded, so its source port
     // changes.
     terminal
-        .comes_to_have(
+        .eventually_contains(
             Laptop,
             &entries,
             &[&format!("src={client} dst={hello} sport="), &format!("src=192.168.10.20 dst={hello} sport=")],
@@ -109,28 +109,28 @@ pub(crate) async fn rejections(terminal: &Terminal) {
     let (legacy, hello) = (cluster_ip(terminal, "legacy-api").await, cluster_ip(terminal, "hello").await);
     let map = format!("{legacy} . tcp . 80 comment \"demo/legacy-api:http\" : goto reject-chain");
     let rejected = ["comment \"vmap to drop or reject packets to services with no endpoints\"", &map];
-    terminal.comes_to_have(Node(1), "nft list map ip kube-proxy no-endpoint-services", &rejected).await;
-    let refused =
+    terminal.eventually_contains(Node(1), "nft list map ip kube-proxy no-endpoint-services", &rejected).await;
+    let denied =
         |ip: &str| format!("wget: can't connect to remote host ({ip}): Connection refused\n{FAILED}");
     let wget = "kubectl -n demo exec client -- wget -qO- -T 3";
-    terminal.fails(Laptop, &format!("{wget} http://legacy-api/"), &refused(&legacy)).await;
-    terminal.fails(Laptop, &format!("{wget} http://{hello}:8080/"), &refused(&hello)).await;
+    terminal.fails(Laptop, &format!("{wget} http://legacy-api/"), &denied(&legacy)).await;
+    terminal.fails(Laptop, &format!("{wget} http://{hello}:8080/"), &denied(&hello)).await;
     let late = format!("wget: download timed out\n{FAILED}");
     terminal.fails(Laptop, &format!("{wget} http://10.100.0.99/"), &late).await;
     let bad = LEGACY_SLICE.replace("legacy-api-1", "legacy-bad").replace("192.168.10.40", "0.0.0.0");
-    let printed = terminal.types(Laptop, "kubectl apply -f -", &bad).await;
+    let printed = terminal.execute(Laptop, "kubectl apply -f -", &bad).await;
     let why = "The EndpointSlice \"legacy-bad\" is invalid: endpoints[0].addresses[0]: Invalid value: \"0.0.0.0\": may not be unspecified (0.0.0.0)";
     assert_eq!(printed.err.trim(), why);
 }
 
 pub(crate) async fn node_ports_and_their_policies(terminal: &Terminal) {
     let six = "for i in 1 2 3 4 5 6; do curl -s -m 5 http://192.168.10.21:30080/; done";
-    terminal.comes_to_show(Laptop, six, &HELLO.repeat(6)).await;
+    terminal.eventually_shows(Laptop, six, &HELLO.repeat(6)).await;
     // The node port also works on a node without pods, but not on the loopback address.
     terminal.shows(Laptop, "curl -s -m 5 http://192.168.10.22:30080/", HELLO).await;
     terminal.shows(Node(1), "curl -s -m 3 http://127.0.0.1:30080/; echo \"rc=$?\"", "rc=7").await;
     let logs = "kubectl -n demo logs -l app.kubernetes.io/name=hello --since=1m";
-    terminal.comes_to_have(Laptop, logs, &[" 192.168.10.21:", " GET /"]).await;
+    terminal.eventually_contains(Laptop, logs, &[" 192.168.10.21:", " GET /"]).await;
     let seen = terminal.value(logs).await;
     assert!(!seen.contains(" 192.168.10.50:"), "the laptop's address is seen already:\n{seen}");
 
@@ -141,7 +141,7 @@ pub(crate) async fn node_ports_and_their_policies(terminal: &Terminal) {
     until_balanced(terminal, 1, chain, own).await;
     if terminal.built_in_proxy {
         terminal
-            .comes_to_show(
+            .eventually_shows(
                 Node(1),
                 "nft list chain ip kube-proxy 'external-BJ5L76QF-demo/hello-np/tcp/http'",
                 "
@@ -158,7 +158,9 @@ table ip kube-proxy {
             .await;
     }
     let dropped = "tcp . 30080 comment \"demo/hello-np:http\" : drop";
-    terminal.comes_to_have(Node(3), "nft list map ip kube-proxy no-endpoint-nodeports", &[dropped]).await;
+    terminal
+        .eventually_contains(Node(3), "nft list map ip kube-proxy no-endpoint-nodeports", &[dropped])
+        .await;
     let three = "for i in 1 2 3; do curl -s -m 5 http://192.168.10.20:30080/; done";
     terminal.shows(Laptop, three, &HELLO.repeat(3)).await;
     terminal.shows(Laptop, "curl -s -m 3 http://192.168.10.22:30080/; echo \"rc=$?\"", "rc=28").await;
@@ -188,7 +190,7 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
         (cluster_ip(terminal, "hello-sticky").await, cluster_ip(terminal, "hello-local").await);
     let goes = format!("{local} . tcp . 80 : goto local-4H2GLPZP-demo/hello-local/tcp/http");
     let sticks = format!("{sticky} . tcp . 80 : goto service-4MXLGZVK-demo/hello-sticky/tcp/http");
-    terminal.comes_to_have(Node(1), "nft list map ip kube-proxy service-ips", &[&goes, &sticks]).await;
+    terminal.eventually_contains(Node(1), "nft list map ip kube-proxy service-ips", &[&goes, &sticks]).await;
     let pod = same_pod(terminal, &six("hello-sticky"), 6).await;
     assert_eq!(same_pod(terminal, &six("hello-sticky"), 6).await, pod);
     // The node remembers the client for three hours.
@@ -196,7 +198,7 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
     let address =
         terminal.value(&format!("kubectl -n demo get pod {pod} -o jsonpath='{{.status.podIP}}'")).await;
     let table = terminal
-        .comes_to_have(
+        .eventually_contains(
             Node(1),
             "nft list table ip kube-proxy",
             &[&format!("elements = {{ {client} expires 2h59m")],
@@ -211,14 +213,16 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
     let own = "kubectl -n demo get pods -l app.kubernetes.io/name=hello --field-selector spec.nodeName=k8s-node-1 -o \
         jsonpath='{.items[*].metadata.name}'";
     let own = terminal.value(own).await;
-    let answers = terminal.value(&six("hello-local")).await;
-    for line in answers.lines() {
+    let responses = terminal.value(&six("hello-local")).await;
+    for line in responses.lines() {
         let pod = line.trim_start_matches("hello from ");
         assert!(own.split(' ').any(|name| name == pod), "{pod} is not of this node: {own}");
     }
-    assert_eq!(answers.lines().count(), 6);
+    assert_eq!(responses.lines().count(), 6);
     let dropped = format!("{local} . tcp . 80 comment \"demo/hello-local:http\" : drop");
-    terminal.comes_to_have(Node(3), "nft list map ip kube-proxy no-endpoint-services", &[&dropped]).await;
+    terminal
+        .eventually_contains(Node(3), "nft list map ip kube-proxy no-endpoint-services", &[&dropped])
+        .await;
     terminal.shows(Node(3), &format!("curl -s -m 3 http://{local}/; echo \"rc=$?\""), "rc=28").await;
 }
 
@@ -246,8 +250,8 @@ registry         ExternalName   <none>       ghcr.io       <none>    {age}
         .await;
     assert!(found.contains("10.96.0.10"), "{found}");
     let alias = "registry.demo.svc.cluster.local\tcanonical name = ghcr.io";
-    terminal.comes_to_have(Laptop, &of("registry"), &[alias]).await;
-    let table = terminal.types(Node(1), "nft list table ip kube-proxy", "").await.out;
+    terminal.eventually_contains(Laptop, &of("registry"), &[alias]).await;
+    let table = terminal.execute(Node(1), "nft list table ip kube-proxy", "").await.out;
     assert!(!table.contains("hello-headless"), "{table}");
 }
 

@@ -32,9 +32,9 @@ table ip kube-proxy {{
 pub(crate) async fn until_balanced(terminal: &Terminal, node: u8, chain: &str, endpoints: usize) {
     let list = format!("nft list chain ip kube-proxy '{chain}'");
     if terminal.built_in_proxy {
-        terminal.comes_to_show(Node(node), &list, &balanced(chain, endpoints)).await;
+        terminal.eventually_shows(Node(node), &list, &balanced(chain, endpoints)).await;
     } else {
-        terminal.comes_to_have(Node(node), &list, &[&format!("numgen random mod {endpoints} ")]).await;
+        terminal.eventually_contains(Node(node), &list, &[&format!("numgen random mod {endpoints} ")]).await;
     }
 }
 
@@ -49,8 +49,8 @@ pub(crate) async fn pods_on(terminal: &Terminal, node: u8) -> usize {
 pub(crate) async fn a_service_and_the_proxys_configuration(terminal: &Terminal) {
     // This node is the control plane node in the course, so no pod of the Deployment may run on it.
     terminal.shows(Laptop, "kubectl cordon k8s-node-3", "node/k8s-node-3 cordoned").await;
-    let made = "namespace/demo created\ndeployment.apps/hello created";
-    terminal.shows_with(Laptop, "kubectl apply -f -", DEPLOYMENT, made).await;
+    let expected = "namespace/demo created\ndeployment.apps/hello created";
+    terminal.shows_with(Laptop, "kubectl apply -f -", DEPLOYMENT, expected).await;
     terminal.shows_with(Laptop, "kubectl apply -f -", &service("hello", ""), "service/hello created").await;
     let with_port = with_node_port("hello-np", 30080);
     terminal.shows_with(Laptop, "kubectl apply -f -", &with_port, "service/hello-np created").await;
@@ -59,7 +59,7 @@ pub(crate) async fn a_service_and_the_proxys_configuration(terminal: &Terminal) 
 service/hello-lb created";
     terminal.shows_with(Laptop, "kubectl apply -f -", &balancer, pending).await;
     terminal
-        .comes_to_show(
+        .eventually_shows(
             Laptop,
             "kubectl -n demo get endpointslices -l kubernetes.io/service-name=hello",
             "
@@ -68,9 +68,9 @@ hello-{id}    IPv4          8080    {ip},{ip},{ip}   {age}
 ",
         )
         .await;
-    terminal.comes_to_show(Laptop, CONDITIONS, &READY.repeat(3)).await;
+    terminal.eventually_shows(Laptop, CONDITIONS, &READY.repeat(3)).await;
     terminal
-        .comes_to_show_unordered(
+        .eventually_shows_unordered(
             Laptop,
             "kubectl -n kube-system get configmap kube-proxy -o jsonpath='{.data.config\\.conf}' | \
              grep -E '^(mode|clusterCIDR|nodePortAddresses):'",
@@ -85,13 +85,13 @@ nodePortAddresses: null
 
 pub(crate) async fn the_table_of_a_node(terminal: &Terminal) {
     terminal
-        .comes_to_show(Node(1), "nft list tables | grep -E 'table (ip|arp) '", "table ip kube-proxy")
+        .eventually_shows(Node(1), "nft list tables | grep -E 'table (ip|arp) '", "table ip kube-proxy")
         .await;
     until_balanced(terminal, 1, CHAIN, 3).await;
     let address = |name: &str| format!("kubectl -n demo get svc {name} -o jsonpath='{{.spec.clusterIP}}'");
     let (hello, np) = (terminal.value(&address("hello")).await, terminal.value(&address("hello-np")).await);
     let table = terminal
-        .comes_to_have(
+        .eventually_contains(
             Node(1),
             "nft list table ip kube-proxy",
             &[
@@ -148,7 +148,7 @@ goto service-BJ5L76QF-demo/hello-np/tcp/http
         assert!(table.windows(lines.len()).any(|part| part == lines), "{chain}\nis not in\n{}", table.join("\n"));
     }
     // There are no iptables rules for Services.
-    let saved = terminal.types(Node(1), "iptables-save | grep -- '-A KUBE-S'", "").await;
+    let saved = terminal.execute(Node(1), "iptables-save | grep -- '-A KUBE-S'", "").await;
     assert_eq!(saved.out, "");
     terminal
         .shows(
@@ -167,15 +167,15 @@ pub(crate) async fn the_map_follows_the_pods(terminal: &Terminal) {
     until_balanced(terminal, 1, CHAIN, 3).await;
 }
 
-pub(crate) async fn a_pod_that_is_not_ready_and_one_that_ends(terminal: &Terminal) {
+pub(crate) async fn unready_and_terminating_pods(terminal: &Terminal) {
     let patch = "kubectl -n demo patch deployment hello --type=json -p='[{\"op\":\"add\",\
         \"path\":\"/spec/template/spec/containers/0/readinessProbe\",\
         \"value\":{\"httpGet\":{\"path\":\"/nope\",\"port\":\"http\"},\"periodSeconds\":5}}]'";
     terminal.shows(Laptop, patch, "deployment.apps/hello patched").await;
     let one_is_not = READY.repeat(3) + "{ip} ready=false serving=false terminating=false";
-    terminal.comes_to_show_unordered(Laptop, CONDITIONS, &one_is_not).await;
+    terminal.eventually_shows_unordered(Laptop, CONDITIONS, &one_is_not).await;
     terminal
-        .comes_to_have(
+        .eventually_contains(
             Laptop,
             "kubectl -n demo get events --field-selector reason=Unhealthy",
             &["Readiness probe failed: HTTP probe failed with statuscode: 404"],
@@ -183,7 +183,7 @@ pub(crate) async fn a_pod_that_is_not_ready_and_one_that_ends(terminal: &Termina
         .await;
     until_balanced(terminal, 1, CHAIN, 3).await;
     terminal.value("kubectl -n demo rollout undo deployment hello").await;
-    terminal.comes_to_show(Laptop, CONDITIONS, &READY.repeat(3)).await;
+    terminal.eventually_shows(Laptop, CONDITIONS, &READY.repeat(3)).await;
     let pod = terminal
         .value("kubectl -n demo get pods -l app.kubernetes.io/name=hello -o jsonpath='{.items[0].metadata.name}'")
         .await;
@@ -192,10 +192,10 @@ pub(crate) async fn a_pod_that_is_not_ready_and_one_that_ends(terminal: &Termina
     let gone = format!("pod \"{pod}\" deleted{{from}}");
     terminal.shows(Laptop, &format!("kubectl -n demo delete pod {pod} --wait=false"), &gone).await;
     let terminating = READY.repeat(3) + "{ip} ready=false serving=true terminating=true";
-    terminal.comes_to_show_unordered(Laptop, CONDITIONS, &terminating).await;
+    terminal.eventually_shows_unordered(Laptop, CONDITIONS, &terminating).await;
     until_balanced(terminal, 1, CHAIN, 3).await;
     terminal.value(&format!("{slowly}=0s --overwrite")).await;
-    terminal.comes_to_show(Laptop, CONDITIONS, &READY.repeat(3)).await;
+    terminal.eventually_shows(Laptop, CONDITIONS, &READY.repeat(3)).await;
 }
 
 /// Ensures that the first node has at least one of the pods, as in the course.
@@ -206,7 +206,7 @@ pub(crate) async fn a_pod_on_the_first_node(terminal: &Terminal) {
     terminal.value("kubectl cordon k8s-node-2").await;
     let pod = "kubectl -n demo get pods -l app.kubernetes.io/name=hello -o name | head -n 1";
     terminal.value(&format!("kubectl -n demo delete $({pod})")).await;
-    terminal.comes_to_show(Laptop, CONDITIONS, &READY.repeat(3)).await;
+    terminal.eventually_shows(Laptop, CONDITIONS, &READY.repeat(3)).await;
     terminal.value("kubectl uncordon k8s-node-2").await;
     assert!(pods_on(terminal, 1).await > 0);
 }
@@ -218,8 +218,8 @@ pub(crate) async fn health_checks(terminal: &Terminal) {
     let port = terminal.value(port).await;
     for (node, pods) in [(2, pods_on(terminal, 2).await), (3, 0)] {
         let status = if pods > 0 { "200 OK" } else { "503 Service Unavailable" };
-        let answer = terminal
-            .comes_to_have(
+        let response = terminal
+            .eventually_contains(
                 Laptop,
                 &format!("curl -s -i -m 3 http://192.168.10.{}:{port}/", 19 + node),
                 &[
@@ -235,7 +235,7 @@ pub(crate) async fn health_checks(terminal: &Terminal) {
         let headers = ["content-type: application/json", "x-content-type-options: nosniff"];
         let weight = format!("x-load-balancing-endpoint-weight: {pods}");
         for header in headers.into_iter().chain([weight.as_str()]) {
-            assert!(answer.contains(header), "no {header} in\n{answer}");
+            assert!(response.contains(header), "no {header} in\n{response}");
         }
     }
 }
@@ -244,7 +244,7 @@ pub(crate) async fn nearby_pods(terminal: &Terminal) {
     let near = service("hello-near", "trafficDistribution: PreferSameNode");
     terminal.shows_with(Laptop, "kubectl apply -f -", &near, "service/hello-near created").await;
     terminal
-        .comes_to_show(
+        .eventually_shows(
             Laptop,
             "kubectl -n demo get endpointslice -l kubernetes.io/service-name=hello-near -o \
              jsonpath='{range .items[*].endpoints[*]}{.addresses[0]} {.nodeName} hints={.hints}{\"\\n\"}{end}'",

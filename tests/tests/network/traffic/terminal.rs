@@ -91,7 +91,7 @@ impl Terminal {
         }
     }
 
-    pub(crate) async fn types(&self, at: At, line: &str, input: &str) -> Printed {
+    pub(crate) async fn execute(&self, at: At, line: &str, input: &str) -> Printed {
         let line = match at {
             At::Laptop => line.to_owned(),
             At::Node(number) => {
@@ -104,7 +104,7 @@ impl Terminal {
 
     /// Runs a command on the laptop that must succeed, and returns its standard output without trailing whitespace.
     pub(crate) async fn value(&self, line: &str) -> String {
-        let printed = self.types(At::Laptop, line, "").await;
+        let printed = self.execute(At::Laptop, line, "").await;
         assert_eq!(printed.code, Some(0), "$ {line}\n{}", printed.all());
         printed.out.trim_end().to_owned()
     }
@@ -116,7 +116,7 @@ impl Terminal {
 
     /// Like `shows`, but with a text as standard input.
     pub(crate) async fn shows_with(&self, at: At, line: &str, input: &str, transcript: &str) {
-        let printed = self.types(at, line, input).await;
+        let printed = self.execute(at, line, input).await;
         let text = printed.all();
         assert_eq!(printed.code, Some(0), "$ {line}\n{text}");
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
@@ -124,24 +124,24 @@ impl Terminal {
 
     /// Asserts that a command fails and prints the transcript.
     pub(crate) async fn fails(&self, at: At, line: &str, transcript: &str) {
-        let printed = self.types(at, line, "").await;
+        let printed = self.execute(at, line, "").await;
         let text = printed.all();
         assert_ne!(printed.code, Some(0), "$ {line}\n{text}");
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
     }
 
     /// Repeats a command until it prints the transcript.
-    pub(crate) async fn comes_to_show(&self, at: At, line: &str, transcript: &str) {
+    pub(crate) async fn eventually_shows(&self, at: At, line: &str, transcript: &str) {
         self.until(at, line, |text| compare(transcript, text)).await;
     }
 
     /// Repeats a command until it prints the lines of the transcript in any order.
-    pub(crate) async fn comes_to_show_unordered(&self, at: At, line: &str, transcript: &str) {
+    pub(crate) async fn eventually_shows_unordered(&self, at: At, line: &str, transcript: &str) {
         self.until(at, line, |text| compare_unordered(transcript, text)).await;
     }
 
     /// Repeats a command until its output contains all of `parts`, and returns that output.
-    pub(crate) async fn comes_to_have(&self, at: At, line: &str, parts: &[&str]) -> String {
+    pub(crate) async fn eventually_contains(&self, at: At, line: &str, parts: &[&str]) -> String {
         let missing = |text: &str| match parts.iter().find(|part| !text.contains(**part)) {
             Some(part) => Err(Mismatch::Missing((*part).to_owned())),
             None => Ok(()),
@@ -158,7 +158,7 @@ impl Terminal {
     ) -> String {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let text = self.types(at, line, "").await.all();
+            let text = self.execute(at, line, "").await.all();
             let Err(mismatch) = pleases(&text) else { return text };
             assert!(Instant::now() < deadline, "still {mismatch} in\n$ {line}\n{text}");
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::Value;
-use service_tests::servers::http::{Answer, Client};
+use service_tests::servers::http::{Client, HttpResponse};
 use service_tests::servers::lab::service;
 
 use super::script::{Script, Sequence, Step, Twist, Verb};
-use super::witness::{Attempt, Testimony, Values, Witness, revision_of, values_in};
+use super::witness::{Attempt, Observation, Values, Witness, revision_of, values_in};
 use crate::admission::{send, services};
 
 /// One request and its outcome.
@@ -31,7 +31,7 @@ pub(super) struct Record<'a> {
     pub(super) revision: Option<u64>,
     pub(super) before: Values,
     pub(super) after: Values,
-    pub(super) testimony: Testimony,
+    pub(super) observation: Observation,
 }
 
 impl Record<'_> {
@@ -49,7 +49,7 @@ impl Record<'_> {
     }
 
     /// Whether it failed for a reason other than its twist and the existence of the Service.
-    fn was_refused(&self) -> bool {
+    fn was_rejected(&self) -> bool {
         let is_doomed = matches!(self.step.twist, Twist::Invalid | Twist::Denied);
         !self.succeeded() && !is_doomed && !matches!(self.code, 404 | 409)
     }
@@ -57,7 +57,7 @@ impl Record<'_> {
     /// The attempts that kube-apiserver committed and then could not store. It does not undo them. Besides a twist, its own
     /// cache causes them, by starting an update from an outdated Service.
     pub(super) fn lost_attempts(&self) -> &[Attempt] {
-        let attempts = &self.testimony.attempts;
+        let attempts = &self.observation.attempts;
         match self.step.twist {
             _ if self.step.verb == Verb::Create => &[],
             Twist::Denied => &[],
@@ -75,7 +75,7 @@ impl fmt::Display for Record<'_> {
         if verb != Verb::Delete {
             write!(f, " {service_type:?} ports={ports} dual={dual_stack} {twist:?}")?;
         }
-        for attempt in &self.testimony.attempts {
+        for attempt in &self.observation.attempts {
             write!(f, " (+[{}] -[{}])", list(&attempt.allocated), list(&attempt.released))?;
         }
         write!(f, " => {} [{}] {}", self.code, list(&self.after), self.message)
@@ -121,8 +121,8 @@ impl<'a> Clients<'a, '_> {
     ) -> Record<'a> {
         let mut step = sequence.steps.get(number).copied().unwrap_or(Step::DELETE);
         let counterpart = self.mirrored.iter().find(|other| other.is_for(sequence) && other.number == number);
-        let refused = counterpart.filter(|other| other.was_refused());
-        if refused.is_some() {
+        let rejected = counterpart.filter(|other| other.was_rejected());
+        if rejected.is_some() {
             step.twist = Twist::DryRun;
         }
         if step.verb == Verb::Apply {
@@ -138,22 +138,22 @@ impl<'a> Clients<'a, '_> {
         tokio::time::sleep(step.pause).await;
         self.witness.begin(&path, step.twist);
         let start = self.started.elapsed();
-        let answer = send_step(client, &step, &path, &body).await;
+        let reply = send_step(client, &step, &path, &body).await;
         let time = start..self.started.elapsed();
-        let mut testimony = self.witness.end(&path);
-        if refused.is_some_and(|other| other.testimony.deleted_at.is_some()) {
+        let mut observation = self.witness.end(&path);
+        if rejected.is_some_and(|other| other.observation.deleted_at.is_some()) {
             // A dry run does not trigger the other client's delete, so it is sent here.
-            testimony.deleted_at = revision_of(&send(client, "DELETE", &path, &json!({})).await.json());
+            observation.deleted_at = revision_of(&send(client, "DELETE", &path, &json!({})).await.json());
         }
 
-        let response = answer.json();
+        let response = reply.json();
         let message =
-            response["message"].as_str().unwrap_or_default().to_owned() + " " + &answer.warnings().join("; ");
+            response["message"].as_str().unwrap_or_default().to_owned() + " " + &reply.warnings().join("; ");
         let revision = revision_of(&response).filter(|_| step.twist != Twist::DryRun);
         let before = values_in(stored);
         if revision.is_some() && step.verb != Verb::Delete {
             *stored = response;
-        } else if revision.or(testimony.deleted_at).is_some() {
+        } else if revision.or(observation.deleted_at).is_some() {
             *stored = Json::Null;
         }
         let after = values_in(stored);
@@ -163,18 +163,18 @@ impl<'a> Clients<'a, '_> {
             number,
             step,
             time,
-            code: answer.code,
-            has_warning: answer.warnings().iter().any(|warning| !warning.starts_with("spec.")),
+            code: reply.code,
+            has_warning: reply.warnings().iter().any(|warning| !warning.starts_with("spec.")),
             message,
             revision,
             before,
             after,
-            testimony,
+            observation,
         }
     }
 }
 
-async fn send_step(client: &Client, step: &Step, path: &str, body: &Json) -> Answer {
+async fn send_step(client: &Client, step: &Step, path: &str, body: &Json) -> HttpResponse {
     let query = if step.twist == Twist::DryRun { "dryRun=All" } else { "" };
     let (collection, _) = path.rsplit_once('/').unwrap();
     let (method, url) = match step.verb {

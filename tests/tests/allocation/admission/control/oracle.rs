@@ -60,7 +60,7 @@ impl<'a> Run<'a> {
         let nothing = Values::new();
         let mut writes = BTreeMap::new();
         for record in &self.records {
-            writes.extend(record.testimony.deleted_at.map(|revision| (revision, (record, &nothing))));
+            writes.extend(record.observation.deleted_at.map(|revision| (revision, (record, &nothing))));
             writes.extend(record.revision.map(|revision| (revision, (record, &record.after))));
         }
         let mut holders: BTreeMap<Value, &Record<'_>> = BTreeMap::new();
@@ -115,13 +115,13 @@ impl<'a> Run<'a> {
     }
 
     fn false_events(&self) -> Vec<String> {
-        let untrue = self.warnings.iter().filter(|warning| warning.is_ours && !self.is_founded(warning));
+        let untrue = self.warnings.iter().filter(|warning| warning.is_ours && !self.is_justified(warning));
         untrue
             .map(|warning| format!("false Event: {warning:?}{}", self.last_use(&warning.values())))
             .collect()
     }
 
-    fn is_founded(&self, warning: &Warning) -> bool {
+    fn is_justified(&self, warning: &Warning) -> bool {
         let candidates: Values = match &*warning.reason {
             "ClusterIPNotAllocated" => self.unprotected(),
             "IPAddressNotAllocated" | "IPAddressWrongReference" => self.leaked_by_server(Duration::MAX),
@@ -172,7 +172,7 @@ impl<'a> Run<'a> {
         // The webhook cannot know whether a value has leaked, so it may try one and warn, and leave the rejection to the server.
         let gives_reason = record.code == 403 || (!record.succeeded() && record.has_warning);
         // Without the mutating call, kube-apiserver chooses values that the validating call may have to reject.
-        let was_allocated = !record.testimony.attempts.is_empty() || record.step.twist == Twist::DryRun;
+        let was_allocated = !record.observation.attempts.is_empty() || record.step.twist == Twist::DryRun;
         if gives_reason && self.lost_its_reservation(record) {
             Some(Exemption::LostReservation)
         } else if gives_reason && is_full {

@@ -84,7 +84,7 @@ struct RangeAllocation {
 /// No API serves kube-apiserver's record of node ports, so it is read from the test's etcd.
 async fn allocated_ports(server: &mut ApiServer) -> Vec<u16> {
     let url = format!("http://{}", server.real_server().unwrap().etcd_address().unwrap());
-    let etcd = Client::new(Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap());
+    let etcd = Client::new(Target::new(&url, tls::trusting_any_server().unwrap(), None).unwrap());
     let key = json!({"key": STANDARD.encode("/registry/ranges/servicenodeports")});
     let response = succeed(&etcd, "POST", "/v3/kv/range", &key).await;
     let stored = STANDARD.decode(response["kvs"][0]["value"].as_str().unwrap()).unwrap();

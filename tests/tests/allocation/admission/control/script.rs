@@ -15,7 +15,7 @@ use crate::admission::span;
 pub(super) const ADDED_CIDR: &str = "10.97.0.0/16";
 /// This many consecutive seeds have disjoint pools.
 pub(super) const SEEDS_PER_SERVER: u16 = 56;
-const MOST_PORTS: u16 = 24;
+const MAX_PORTS: u16 = 24;
 const STEPS: usize = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ struct Theme {
 const MIXED: Theme = Theme {
     members: 4,
     address_bits: 4,
-    ports: MOST_PORTS,
+    ports: MAX_PORTS,
     fewest_service_ports: 1,
     initial_type: None,
     types: &[Type::ExternalName, Type::ClusterIP, Type::NodePort, Type::LoadBalancer],
@@ -233,7 +233,7 @@ impl Theme {
             format!("fd00:96::{:x}00/{}", 100 + slot, 128 - self.address_bits),
         ]
         .map(|network| network.parse().unwrap());
-        let first_port = 31000 + slot * MOST_PORTS;
+        let first_port = 31000 + slot * MAX_PORTS;
         let mut reserved = vec![Value::Port(first_port), Value::Address(networks[0].addr())];
         reserved.retain(|_| rng.random());
         Pool {

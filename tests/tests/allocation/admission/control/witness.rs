@@ -38,7 +38,7 @@ pub(super) struct Attempt {
 
 /// The record of what happened to a request inside the API server.
 #[derive(Debug)]
-pub(super) struct Testimony {
+pub(super) struct Observation {
     twist: Twist,
     pub(super) attempts: Vec<Attempt>,
     /// The revision at which the other client deleted the Service.
@@ -53,7 +53,7 @@ pub(super) fn revision_of(object: &Json) -> Option<u64> {
 pub(super) struct Witness {
     pub(super) target: Target,
     /// The requests in flight, by the path of their Service.
-    requests: Arc<Mutex<BTreeMap<String, Testimony>>>,
+    requests: Arc<Mutex<BTreeMap<String, Observation>>>,
 }
 
 impl Witness {
@@ -67,11 +67,11 @@ impl Witness {
 
     /// Announces a request for the Service at `path`.
     pub(super) fn begin(&self, path: &str, twist: Twist) {
-        let testimony = Testimony { twist, attempts: Vec::new(), deleted_at: None };
-        self.requests.lock().insert(path.to_owned(), testimony);
+        let observation = Observation { twist, attempts: Vec::new(), deleted_at: None };
+        self.requests.lock().insert(path.to_owned(), observation);
     }
 
-    pub(super) fn end(&self, path: &str) -> Testimony {
+    pub(super) fn end(&self, path: &str) -> Observation {
         self.requests.lock().remove(path).unwrap()
     }
 
@@ -81,10 +81,10 @@ impl Witness {
             return None;
         }
         let mut requests = self.requests.lock();
-        let testimony = requests.get_mut(path)?;
+        let observation = requests.get_mut(path)?;
         let (old, new) = (values_in(&request["oldObject"]), values_in(&request["object"]));
-        testimony.attempts.push(Attempt { allocated: &new - &old, released: &old - &new });
-        Some((testimony.twist, testimony.attempts.len() == 1))
+        observation.attempts.push(Attempt { allocated: &new - &old, released: &old - &new });
+        Some((observation.twist, observation.attempts.len() == 1))
     }
 
     async fn review(self, request: Json) -> Json {
@@ -100,8 +100,8 @@ impl Witness {
             }
             Some((Twist::MeetsDelete, true)) => {
                 let (_, deleted) = rival.call("DELETE", &path, &Json::Null).await.unwrap();
-                if let Some(testimony) = self.requests.lock().get_mut(&path) {
-                    testimony.deleted_at = revision_of(&deleted);
+                if let Some(observation) = self.requests.lock().get_mut(&path) {
+                    observation.deleted_at = revision_of(&deleted);
                 }
             }
             _ => {}

@@ -111,11 +111,11 @@ impl Connection {
     }
 
     /// Requests a large response.
-    pub(super) async fn check(&self, patience: Duration) -> Outcome {
+    pub(super) async fn check(&self, time_limit: Duration) -> Outcome {
         let (done, response) = oneshot::channel();
         // The thread exits when the connection ends, which drops `done`.
         let _ = self.checks.send(done);
-        match tokio::time::timeout(patience, response).await {
+        match tokio::time::timeout(time_limit, response).await {
             Ok(Ok(())) => Outcome::Works,
             Ok(Err(_)) => Outcome::Reset,
             Err(_) => Outcome::Hangs,

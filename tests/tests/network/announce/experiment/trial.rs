@@ -74,8 +74,8 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
         // Pods remember the path MTU, so only a smaller one makes them depend on an ICMP error again.
         sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 10 * step));
         // TCP backs off, so an interruption can delay the next retransmission by its own length.
-        let patience = PATIENCE + start.elapsed();
-        let outcomes = join_all(subjects.iter().map(|subject| subject.connection.check(patience))).await;
+        let time_limit = PATIENCE + start.elapsed();
+        let outcomes = join_all(subjects.iter().map(|subject| subject.connection.check(time_limit))).await;
         for (subject, outcome) in subjects.into_iter().zip(outcomes) {
             let holders = cluster.holders(subject.label.address);
             let recent = &holders[subject.checked_holder..];
