@@ -165,6 +165,8 @@ fn withheld(
     if let Some(released) = cooling.find(|released| Value::parse(&released.value) == Some(value))
         && let left @ 1.. =
             released.since.saturating_add(pool.spec.cool_down_seconds).saturating_sub(snapshot.now)
+        // As in the allocator, a release far in the future was recorded before the clock was set back.
+        && released.since <= snapshot.now.saturating_add(pool.spec.cool_down_seconds)
     {
         return unavailable(format!("cooling down for another {left} s"), &released.service);
     }
