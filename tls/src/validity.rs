@@ -69,6 +69,10 @@ pub fn set_unlimited_validity(params: &mut CertificateParams) {
 }
 
 /// Splits a DER sequence into its encoded fields.
+#[allow(
+    clippy::redundant_closure_for_method_calls,
+    reason = "the method is not generic over the reader's lifetime"
+)]
 fn fields(der: &[u8]) -> Option<Vec<Vec<u8>>> {
     yasna::parse_der(der, |sequence| sequence.collect_sequence_of(|field| field.read_der())).ok()
 }

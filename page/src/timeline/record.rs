@@ -81,13 +81,12 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
         Effect::Slices(report) if report.is_creation() || report.service_change().is_some() => {
             ChangeKind::Service
         }
-        Effect::Slices(_) => ChangeKind::Endpoints,
         Effect::None if line.message == "rejected a Service" => ChangeKind::Refusal,
         Effect::None if is_warning && is_of_allocator && line.field("reason").is_some() => {
             ChangeKind::Refusal
         }
         Effect::None if is_warning => ChangeKind::Warning,
         Effect::None if is_of_allocator || line.field("objects").is_some() => ChangeKind::Allocation,
-        Effect::None => ChangeKind::Endpoints,
+        Effect::Slices(_) | Effect::None => ChangeKind::Endpoints,
     }
 }

@@ -339,7 +339,7 @@ async fn takeovers() -> Duration {
             before.abort();
         }
         let stored = Stored::read(&client).await;
-        assert_eq!(stored.twice(), [] as [&str; 0]);
+        assert_eq!(stored.duplicates(), [] as [&str; 0]);
         seen.extend(stored.addresses.iter().map(kube::ResourceExt::name_any));
     }
     stop.cancel();
@@ -430,7 +430,7 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
                 break;
             }
             writes += 1;
-            assert_eq!(Stored::read(&client).await.twice(), [] as [&str; 0], "write {at}");
+            assert_eq!(Stored::read(&client).await.duplicates(), [] as [&str; 0], "write {at}");
             let next = lead(client.clone());
             if !lifecycle.is_finished() {
                 lifecycle.await.unwrap();
@@ -456,7 +456,7 @@ async fn two_concurrent_leaders_allocate_no_value_twice() {
     for i in 0..300 {
         change(&services, &mut rng).await;
         if i % 10 == 0 {
-            assert_eq!(Stored::read(&client).await.twice(), [] as [&str; 0]);
+            assert_eq!(Stored::read(&client).await.duplicates(), [] as [&str; 0]);
         }
     }
     settled(&client).await;

@@ -63,7 +63,7 @@ pub(super) fn describe(
     };
     match desired {
         Some(desired) => {
-            describe_generated(&mut summary, service, desired, cached, subsets.map_or(&[], Vec::as_slice))
+            describe_generated(&mut summary, service, desired, cached, subsets.map_or(&[], Vec::as_slice));
         }
         None if service.selects_pods() => {
             (summary.state, summary.message) =
