@@ -11,7 +11,7 @@ use crate::args::ColorMode;
 
 /// The style of a piece of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum Style {
     /// Unstyled text.
     Plain,
     /// A heading.
@@ -26,7 +26,7 @@ pub(crate) enum Look {
     Faint,
 }
 
-impl From<Severity> for Look {
+impl From<Severity> for Style {
     fn from(severity: Severity) -> Self {
         match severity {
             Severity::Problem => Self::Red,
@@ -58,21 +58,21 @@ impl Paint {
     }
 
     /// Styles one line of text, and escapes its control characters.
-    pub(crate) fn text(self, look: Look, text: &str) -> String {
+    pub(crate) fn text(self, style: Style, text: &str) -> String {
         let text = printable(text);
-        let code = match look {
-            Look::Bold => "1",
-            Look::Green => "32",
-            Look::Yellow => "33",
-            Look::Red => "31",
-            Look::Faint => "2",
-            Look::Plain => return text.into_owned(),
+        let code = match style {
+            Style::Bold => "1",
+            Style::Green => "32",
+            Style::Yellow => "33",
+            Style::Red => "31",
+            Style::Faint => "2",
+            Style::Plain => return text.into_owned(),
         };
         if self.0 && !text.is_empty() { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.into_owned() }
     }
 
     /// Formats rows as an indented table. Each column is as wide as its widest cell, and the last one is not padded.
-    pub(crate) fn table(self, rows: &[Vec<(Look, String)>]) -> String {
+    pub(crate) fn table(self, rows: &[Vec<(Style, String)>]) -> String {
         let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
         let width = |column: usize| {
             let cells = rows.iter().filter_map(|row| row.get(column));
@@ -82,9 +82,9 @@ impl Paint {
         let mut out = String::new();
         for row in rows {
             out += " ";
-            for (column, (look, text)) in row.iter().enumerate() {
+            for (column, (style, text)) in row.iter().enumerate() {
                 out += " ";
-                out += &self.text(*look, text);
+                out += &self.text(*style, text);
                 if column + 1 < row.len() {
                     out += &" ".repeat(widths[column] - printable(text).chars().count() + 1);
                 }
@@ -104,13 +104,17 @@ mod tests {
     fn colours_do_not_shift_columns() {
         let rows = [
             vec![
-                (Look::Green, "a".to_owned()),
-                (Look::Plain, "long".to_owned()),
-                (Look::Plain, "x".to_owned()),
+                (Style::Green, "a".to_owned()),
+                (Style::Plain, "long".to_owned()),
+                (Style::Plain, "x".to_owned()),
             ],
-            vec![(Look::Red, "bbb".to_owned()), (Look::Plain, "s".to_owned()), (Look::Plain, "y".to_owned())],
+            vec![
+                (Style::Red, "bbb".to_owned()),
+                (Style::Plain, "s".to_owned()),
+                (Style::Plain, "y".to_owned()),
+            ],
         ];
         assert_eq!(Paint(false).table(&rows), "  a    long  x\n  bbb  s     y\n");
-        assert_eq!(Paint(true).text(Look::Red, "no"), "\u{1b}[31mno\u{1b}[0m");
+        assert_eq!(Paint(true).text(Style::Red, "no"), "\u{1b}[31mno\u{1b}[0m");
     }
 }

@@ -7,7 +7,7 @@ use service_controllers::explain::Kind;
 
 /// A [`Query`] together with its kind, which a metadata-only response does not include.
 #[derive(Debug, Clone)]
-pub(crate) struct Want {
+pub(crate) struct ObjectRequest {
     pub(crate) kind: Kind,
     query: Query,
     /// The fallback for a single object: a list filtered by its name. The web UI reads with the controllers' role, which has `list` but not
@@ -15,7 +15,7 @@ pub(crate) struct Want {
     if_forbidden: Option<Query>,
 }
 
-impl Want {
+impl ObjectRequest {
     /// All objects of a kind, in one namespace or in all.
     pub(crate) fn all(kind: Kind, namespace: Option<&str>) -> Self {
         Self { kind, query: Query::list(kind.path(namespace)), if_forbidden: None }
@@ -48,9 +48,13 @@ impl Want {
 }
 
 /// Passes the wanted objects to `sink`.
-pub(crate) async fn fetch(client: &Client, want: &Want, sink: &mut Sink<'_>) -> Result<Fetched, FetchError> {
-    let fetched = source::fetch(client, &want.query, sink).await?;
-    if let (Fetched::Refused(_), Some(list)) = (&fetched, &want.if_forbidden)
+pub(crate) async fn fetch(
+    client: &Client,
+    request: &ObjectRequest,
+    sink: &mut Sink<'_>,
+) -> Result<Fetched, FetchError> {
+    let fetched = source::fetch(client, &request.query, sink).await?;
+    if let (Fetched::Refused(_), Some(list)) = (&fetched, &request.if_forbidden)
         && source::fetch(client, list, sink).await? == Fetched::Whole
     {
         return Ok(Fetched::Whole);

@@ -8,7 +8,7 @@ use service_controllers::check::{CheckReport, Diagnostic};
 use service_controllers::explain::report::{Severity, Unknown};
 use service_controllers::words::counted;
 
-use crate::paint::{Look, Paint};
+use crate::paint::{Paint, Style};
 
 /// The findings and gaps, then the summary. A run without problems also states its scope.
 pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String {
@@ -29,7 +29,7 @@ pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String 
     if report.findings.iter().all(|finding| finding.severity != Severity::Problem) {
         let _ = writeln!(out, "{}", printable(scope));
     }
-    let _ = writeln!(out, "{}", paint.text(Look::Bold, &summary));
+    let _ = writeln!(out, "{}", paint.text(Style::Bold, &summary));
     out
 }
 

@@ -14,7 +14,7 @@ use service_controllers::input::{Input, Object};
 
 use crate::objects::Item;
 use crate::objects::dump::{self, DumpError, Summary};
-use crate::objects::live::{FetchError, Fetched, Want, fetch};
+use crate::objects::live::{FetchError, Fetched, ObjectRequest, fetch};
 use crate::progress::Progress;
 
 /// The maximum number of pods fetched from other namespaces for a selector that matches nothing.
@@ -142,7 +142,9 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
         // The controller's own slices list only pods, which are already loaded.
         let manual = format!("{MANAGED_BY}!={SLICE_MANAGER}");
         loader
-            .load_optional(vec![Want::all(Kind::EndpointSlice, None).selected("labelSelector", &manual)])
+            .load_optional(vec![
+                ObjectRequest::all(Kind::EndpointSlice, None).selected("labelSelector", &manual),
+            ])
             .await;
     }
     if matches!(
@@ -160,7 +162,8 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     ) {
         loader.related(subject.namespace()).await?;
         if let Subject::Service { namespace, .. } = &subject
-            && let Ok(Fetched::Whole) = loader.fetch(&Want::all(Kind::Service, Some(namespace))).await
+            && let Ok(Fetched::Whole) =
+                loader.fetch(&ObjectRequest::all(Kind::Service, Some(namespace))).await
         {
             loader.target.lock().input().snapshot().know_other_services();
         }
@@ -180,7 +183,9 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
 /// Loads the objects from which the usage of ranges and pools is counted.
 pub(super) async fn usage_from_server(client: &Client) -> Result<Input, FetchError> {
     let mut input = Input::new(Snapshot::of_server(Subject::All), "default");
-    Loader::new(client, &mut input).load(range::USAGE_KINDS.map(|kind| Want::all(kind, None)).into()).await?;
+    Loader::new(client, &mut input)
+        .load(range::USAGE_KINDS.map(|kind| ObjectRequest::all(kind, None)).into())
+        .await?;
     Ok(input)
 }
 
@@ -216,7 +221,7 @@ pub(in crate::cmd) async fn around_manifests(
     let loader = Loader::new(client, input);
     loader.load(cluster_scoped()).await?;
     loader.pools().await;
-    if let Fetched::Refused(why) = loader.fetch(&Want::all(Kind::Service, None)).await? {
+    if let Fetched::Refused(why) = loader.fetch(&ObjectRequest::all(Kind::Service, None)).await? {
         loader.target.lock().input().miss_related("Services of other namespaces", why);
     }
     if loader.target.lock().input().snapshot().has_policy_manifests() {
@@ -255,11 +260,11 @@ impl<'a> Loader<'a> {
         read(target.input().snapshot())
     }
 
-    async fn fetch(&self, query: &Want) -> Result<Fetched, FetchError> {
+    async fn fetch(&self, query: &ObjectRequest) -> Result<Fetched, FetchError> {
         fetch(self.client, query, &mut |item| self.put(query.kind.group(), query.kind.name(), item)).await
     }
 
-    async fn load(&self, queries: Vec<Want>) -> Result<(), FetchError> {
+    async fn load(&self, queries: Vec<ObjectRequest>) -> Result<(), FetchError> {
         let results = try_join_all(queries.iter().map(|query| self.fetch(query))).await?;
         let mut target = self.target.lock();
         let snapshot = target.input().snapshot();
@@ -275,7 +280,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Loads objects that only improve a message.
-    async fn load_optional(&self, queries: Vec<Want>) {
+    async fn load_optional(&self, queries: Vec<ObjectRequest>) {
         for query in queries {
             if let Err(error) = self.fetch(&query).await {
                 tracing::debug!(%error, "skipped an optional request");
@@ -310,7 +315,8 @@ impl<'a> Loader<'a> {
         if !self.target.lock().input().snapshot().expects_announcers() {
             return;
         }
-        let query = Want::all(Kind::Pod, None).selected("labelSelector", pools::ANNOUNCER_LABEL).names(1);
+        let query =
+            ObjectRequest::all(Kind::Pod, None).selected("labelSelector", pools::ANNOUNCER_LABEL).names(1);
         let mut exists = false;
         let fetched = fetch(self.client, &query, &mut |_| {
             exists = true;
@@ -352,7 +358,7 @@ impl<'a> Loader<'a> {
         });
         try_join_all(requests).await?;
         if self.target.lock().input().snapshot().has_health_checks() {
-            let events = Want::all(Kind::Event, namespace);
+            let events = ObjectRequest::all(Kind::Event, namespace);
             self.load_optional(vec![events.selected("fieldSelector", "involvedObject.kind=EndpointSlice")])
                 .await;
         }
@@ -360,7 +366,7 @@ impl<'a> Loader<'a> {
     }
 }
 
-fn cluster_scoped() -> Vec<Want> {
+fn cluster_scoped() -> Vec<ObjectRequest> {
     let kinds = [
         Kind::Node,
         Kind::ServiceCidr,
@@ -369,45 +375,47 @@ fn cluster_scoped() -> Vec<Want> {
         Kind::NodePortRange,
         Kind::ServicePool,
     ];
-    kinds.map(|kind| Want::all(kind, None)).into()
+    kinds.map(|kind| ObjectRequest::all(kind, None)).into()
 }
 
-fn namespaced(namespace: Option<&str>) -> Vec<Want> {
+fn namespaced(namespace: Option<&str>) -> Vec<ObjectRequest> {
     let kinds = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints];
-    let warnings = Want::all(Kind::Event, namespace).selected("fieldSelector", "type=Warning");
-    kinds.into_iter().map(|kind| Want::all(kind, namespace)).chain([warnings]).collect()
+    let warnings = ObjectRequest::all(Kind::Event, namespace).selected("fieldSelector", "type=Warning");
+    kinds.into_iter().map(|kind| ObjectRequest::all(kind, namespace)).chain([warnings]).collect()
 }
 
 /// Searches other namespaces for the selectors that match nothing in their own.
-fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<Want> {
+fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<ObjectRequest> {
     let space = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
     let names = space.into_iter().flat_map(|space| space.services.keys());
     let unmatched = names.filter(|name| snapshot.index.pods_of(namespace, name) == 0);
     let selectors: BTreeSet<String> =
         unmatched.filter_map(|name| snapshot.selector_of(namespace, name)).collect();
     let search = |selector: &String| {
-        Want::all(Kind::Pod, None).selected("labelSelector", selector).names(MAX_PODS_IN_OTHER_NAMESPACES)
+        ObjectRequest::all(Kind::Pod, None)
+            .selected("labelSelector", selector)
+            .names(MAX_PODS_IN_OTHER_NAMESPACES)
     };
     selectors.iter().take(MAX_SEARCHES).map(search).collect()
 }
 
 /// The first requests for a subject, which are sent concurrently.
-fn requests(subject: &Subject) -> Vec<Want> {
+fn requests(subject: &Subject) -> Vec<ObjectRequest> {
     let named = |kind: &str, name: &str| format!("involvedObject.kind={kind},involvedObject.name={name}");
-    let ranges = || [Kind::ServiceCidr, Kind::ServicePool].map(|kind| Want::all(kind, None));
+    let ranges = || [Kind::ServiceCidr, Kind::ServicePool].map(|kind| ObjectRequest::all(kind, None));
     match subject {
         Subject::Service { namespace, name } => {
             let here = Some(namespace.as_str());
             let label = format!("{}={name}", service_controllers::keys::SERVICE_NAME);
             let mut queries = vec![
-                Want::one(Kind::Service, here, name),
-                Want::all(Kind::Pod, here),
-                Want::all(Kind::EndpointSlice, here).selected("labelSelector", &label),
-                Want::one(Kind::Endpoints, here, name),
-                Want::all(Kind::Node, None),
-                Want::all(Kind::Event, here)
+                ObjectRequest::one(Kind::Service, here, name),
+                ObjectRequest::all(Kind::Pod, here),
+                ObjectRequest::all(Kind::EndpointSlice, here).selected("labelSelector", &label),
+                ObjectRequest::one(Kind::Endpoints, here, name),
+                ObjectRequest::all(Kind::Node, None),
+                ObjectRequest::all(Kind::Event, here)
                     .selected("fieldSelector", &format!("involvedObject.name={name}")),
-                Want::all(Kind::NodePortRange, None),
+                ObjectRequest::all(Kind::NodePortRange, None),
             ];
             queries.extend(ranges());
             queries
@@ -415,79 +423,83 @@ fn requests(subject: &Subject) -> Vec<Want> {
         Subject::Selected { kind: Kind::Service, namespace, .. } => {
             let here = Some(namespace.as_str());
             let of_namespace = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Event];
-            let mut queries: Vec<Want> = of_namespace.map(|kind| Want::all(kind, here)).into();
+            let mut queries: Vec<ObjectRequest> =
+                of_namespace.map(|kind| ObjectRequest::all(kind, here)).into();
             let of_cluster = [Kind::Node, Kind::NodePortRange, Kind::IpAddress, Kind::NodePort];
-            queries.extend(of_cluster.map(|kind| Want::all(kind, None)));
+            queries.extend(of_cluster.map(|kind| ObjectRequest::all(kind, None)));
             queries.extend(ranges());
             queries
         }
         Subject::Selected { namespace, .. } => {
             let of_namespace = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Event];
-            let mut queries: Vec<Want> = of_namespace.map(|kind| Want::all(kind, Some(namespace))).into();
-            queries.push(Want::all(Kind::Node, None));
+            let mut queries: Vec<ObjectRequest> =
+                of_namespace.map(|kind| ObjectRequest::all(kind, Some(namespace))).into();
+            queries.push(ObjectRequest::all(Kind::Node, None));
             queries
         }
         Subject::Pod { namespace, name } => {
             let here = Some(namespace.as_str());
             vec![
-                Want::all(Kind::Service, here),
-                Want::all(Kind::Pod, here),
-                Want::all(Kind::EndpointSlice, here),
-                Want::all(Kind::Node, None),
-                Want::all(Kind::Event, here).selected("fieldSelector", &named("Pod", name)),
+                ObjectRequest::all(Kind::Service, here),
+                ObjectRequest::all(Kind::Pod, here),
+                ObjectRequest::all(Kind::EndpointSlice, here),
+                ObjectRequest::all(Kind::Node, None),
+                ObjectRequest::all(Kind::Event, here).selected("fieldSelector", &named("Pod", name)),
             ]
         }
         Subject::Slice { namespace, name } => {
             let here = Some(namespace.as_str());
             vec![
-                Want::all(Kind::Service, here),
-                Want::all(Kind::Pod, here),
-                Want::all(Kind::EndpointSlice, here),
-                Want::all(Kind::Endpoints, here),
-                Want::all(Kind::Node, None),
-                Want::all(Kind::Event, here).selected("fieldSelector", &named("EndpointSlice", name)),
+                ObjectRequest::all(Kind::Service, here),
+                ObjectRequest::all(Kind::Pod, here),
+                ObjectRequest::all(Kind::EndpointSlice, here),
+                ObjectRequest::all(Kind::Endpoints, here),
+                ObjectRequest::all(Kind::Node, None),
+                ObjectRequest::all(Kind::Event, here)
+                    .selected("fieldSelector", &named("EndpointSlice", name)),
             ]
         }
         Subject::Address(ip) => {
             let mut queries = vec![
-                Want::one(Kind::IpAddress, None, &ip.to_string()),
-                Want::all(Kind::Service, None),
-                Want::all(Kind::Pod, None).selected("fieldSelector", &format!("status.podIP={ip}")),
-                Want::all(Kind::Node, None),
+                ObjectRequest::one(Kind::IpAddress, None, &ip.to_string()),
+                ObjectRequest::all(Kind::Service, None),
+                ObjectRequest::all(Kind::Pod, None).selected("fieldSelector", &format!("status.podIP={ip}")),
+                ObjectRequest::all(Kind::Node, None),
             ];
             queries.extend(ranges());
             queries
         }
         Subject::NodePort(_) => [Kind::Service, Kind::NodePort, Kind::NodePortRange, Kind::ServicePool]
-            .map(|kind| Want::all(kind, None))
+            .map(|kind| ObjectRequest::all(kind, None))
             .into(),
         Subject::Cidr(name) => vec![
-            Want::all(Kind::ServiceCidr, None),
-            Want::all(Kind::IpAddress, None),
-            Want::all(Kind::Service, None),
-            Want::all(Kind::Node, None),
-            Want::all(Kind::Event, None).selected("fieldSelector", &named("ServiceCIDR", name)),
+            ObjectRequest::all(Kind::ServiceCidr, None),
+            ObjectRequest::all(Kind::IpAddress, None),
+            ObjectRequest::all(Kind::Service, None),
+            ObjectRequest::all(Kind::Node, None),
+            ObjectRequest::all(Kind::Event, None).selected("fieldSelector", &named("ServiceCIDR", name)),
         ],
         Subject::All => [cluster_scoped(), namespaced(None)].concat(),
     }
 }
 
 /// The required and the optional requests that depend on the Service: its allocation records, and the warnings for its pods.
-fn follow_up_requests(snapshot: &Snapshot) -> (Vec<Want>, Vec<Want>) {
+fn follow_up_requests(snapshot: &Snapshot) -> (Vec<ObjectRequest>, Vec<ObjectRequest>) {
     let (mut required, mut optional) = (Vec::new(), Vec::new());
     let Subject::Service { namespace, name } = snapshot.subject() else { return (required, optional) };
     if snapshot.is_pending(namespace, name) {
         // Only the allocations of the whole cluster show whether a range is full.
-        required.extend([Kind::IpAddress, Kind::NodePort].map(|kind| Want::all(kind, None)));
-        optional.push(Want::all(Kind::Service, None));
+        required.extend([Kind::IpAddress, Kind::NodePort].map(|kind| ObjectRequest::all(kind, None)));
+        optional.push(ObjectRequest::all(Kind::Service, None));
     } else {
         let (addresses, ports) = snapshot.values_of(namespace, name);
-        required.extend(addresses.iter().map(|ip| Want::one(Kind::IpAddress, None, &ip.to_string())));
-        required.extend(ports.iter().map(|port| Want::one(Kind::NodePort, None, &port.to_string())));
+        required
+            .extend(addresses.iter().map(|ip| ObjectRequest::one(Kind::IpAddress, None, &ip.to_string())));
+        required.extend(ports.iter().map(|port| ObjectRequest::one(Kind::NodePort, None, &port.to_string())));
     }
     let space = snapshot.index.namespace(namespace);
     if space.is_some_and(|space| space.pods.pods_of(name).any(|pod| !pod.ready)) {
-        let events = Want::all(Kind::Event, Some(namespace));
+        let events = ObjectRequest::all(Kind::Event, Some(namespace));
         optional.push(events.selected("fieldSelector", "involvedObject.kind=Pod,type=Warning"));
     }
     (required, optional)

@@ -13,7 +13,7 @@ use super::CommandError;
 use crate::args::{ExplainArgs, ExplainFlags, ExplainFormat, SubjectError};
 use crate::cluster::{self, Watched};
 use crate::objects::dump::DumpError;
-use crate::objects::live::{FetchError, Want, fetch};
+use crate::objects::live::{FetchError, ObjectRequest, fetch};
 use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
 
@@ -111,12 +111,12 @@ async fn in_other_namespaces(client: &kube::Client, subject: &Subject) -> Vec<St
         Subject::Slice { name, .. } => (Kind::EndpointSlice, name),
         _ => return Vec::new(),
     };
-    let want = Want::all(kind, None)
+    let request = ObjectRequest::all(kind, None)
         .selected("fieldSelector", &format!("metadata.name={name}"))
         .names(MAX_SUGGESTIONS);
     let mut found = Vec::new();
     // A failed search only loses the suggestion.
-    let _ = fetch(client, &want, &mut |item| {
+    let _ = fetch(client, &request, &mut |item| {
         let object: serde_json::Value = serde_json::from_slice(item.json)?;
         found.extend(object["metadata"]["namespace"].as_str().map(|namespace| format!("{namespace}/{name}")));
         Ok(())

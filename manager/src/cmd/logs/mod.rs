@@ -32,7 +32,7 @@ use crate::{
     logs::{Form, Line, ObjectName, ObjectNames, Selection, render, unreadable},
     objects::{
         Item,
-        live::{FetchError, Fetched, Want, fetch},
+        live::{FetchError, Fetched, ObjectRequest, fetch},
     },
     paint::Paint,
     progress::Progress,
@@ -274,13 +274,14 @@ async fn selected(args: &LogsArgs) -> Result<(String, ObjectNames), CommandError
     let selector = args.selector.as_deref().unwrap_or_default();
     let mut names = Vec::new();
     for kind in [Kind::Service, Kind::Pod] {
-        let want = Want::all(kind, Some(&namespace)).selected("labelSelector", selector).metadata();
+        let request =
+            ObjectRequest::all(kind, Some(&namespace)).selected("labelSelector", selector).metadata();
         let mut sink = |item: Item<'_>| {
             let object: Named = serde_json::from_slice(item.json)?;
             names.push(ObjectName { namespace: Some(namespace.clone()), name: object.metadata.name });
             Ok(())
         };
-        if let Fetched::Refused(why) = fetch(&client, &want, &mut sink).await.map_err(SelectError::from)? {
+        if let Fetched::Refused(why) = fetch(&client, &request, &mut sink).await.map_err(SelectError::from)? {
             return Err(SelectError::Refused { kind: kind.resource(), why }.into());
         }
     }

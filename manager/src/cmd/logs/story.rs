@@ -9,13 +9,13 @@ use tracing::Level;
 use crate::{
     logfmt,
     logs::Line,
-    paint::{Look, Paint},
+    paint::{Paint, Style},
     wrap::wrap,
 };
 
 /// The fields that list pods. Each pod gets a row.
-const POD_LISTS: [(&str, Look); 4] =
-    [("left", Look::Red), ("unready", Look::Yellow), ("waiting", Look::Yellow), ("joined", Look::Green)];
+const POD_LISTS: [(&str, Style); 4] =
+    [("left", Style::Red), ("unready", Style::Yellow), ("waiting", Style::Yellow), ("joined", Style::Green)];
 /// The fields that say why something failed. They follow the message of a warning or an error.
 const ERRORS: [&str; 2] = ["error", "why"];
 /// The fields that name a line's object.
@@ -58,7 +58,7 @@ impl Story {
         let mut out = String::new();
         let date = TimeZone::UTC.to_datetime(line.time).date();
         if self.width.is_some() && self.date.replace(date) != Some(date) {
-            let _ = writeln!(out, "{}", self.paint.text(Look::Faint, &format!("{date} (UTC)")));
+            let _ = writeln!(out, "{}", self.paint.text(Style::Faint, &format!("{date} (UTC)")));
         }
         let (mut headline, mut others) = (headline(line), other_fields(line));
         // A routine line about the process, such as `leading`, is short enough for one row.
@@ -72,9 +72,9 @@ impl Story {
         if !cause.is_empty() {
             out += &self.paragraph(INDENT, &[], &cause.join("; "), "; ");
         }
-        for (name, look) in POD_LISTS {
+        for (name, style) in POD_LISTS {
             for pod in line.field(name).into_iter().flat_map(|pods| pods.split(", ")) {
-                out += &self.paragraph(INDENT, &[(look, format!("{name}:"))], pod, ") ");
+                out += &self.paragraph(INDENT, &[(style, format!("{name}:"))], pod, ") ");
             }
         }
         if !others.is_empty() {
@@ -84,27 +84,27 @@ impl Story {
     }
 
     /// The time, the level and the object.
-    fn labels(&self, line: &Line) -> Vec<(Look, String)> {
-        let look = match line.level {
-            Level::ERROR => Look::Red,
-            Level::WARN => Look::Yellow,
-            _ => Look::Faint,
+    fn labels(&self, line: &Line) -> Vec<(Style, String)> {
+        let style = match line.level {
+            Level::ERROR => Style::Red,
+            Level::WARN => Style::Yellow,
+            _ => Style::Faint,
         };
         let (format, level) = match self.width {
             Some(_) => ("%H:%M:%S.%3f", (line.level != Level::INFO).then(|| line.level.to_string())),
             None => ("%Y-%m-%dT%H:%M:%S.%3fZ", Some(format!("{:>5}", line.level.as_str()))),
         };
         let time = Some(line.time.strftime(format).to_string());
-        let labels = [(Look::Faint, time), (look, level), (Look::Bold, line.object())];
-        labels.into_iter().filter_map(|(look, text)| Some((look, text?))).collect()
+        let labels = [(Style::Faint, time), (style, level), (Style::Bold, line.object())];
+        labels.into_iter().filter_map(|(style, text)| Some((style, text?))).collect()
     }
 
     /// Formats styled labels followed by a text, which is wrapped after `separator` where possible.
-    fn paragraph(&self, indent: &str, labels: &[(Look, String)], text: &str, separator: &str) -> String {
+    fn paragraph(&self, indent: &str, labels: &[(Style, String)], text: &str, separator: &str) -> String {
         let mut out = indent.to_owned();
         let mut used = indent.len();
-        for (look, label) in labels {
-            let _ = write!(out, "{} ", self.paint.text(*look, label));
+        for (style, label) in labels {
+            let _ = write!(out, "{} ", self.paint.text(*style, label));
             used += printable(label).chars().count() + 1;
         }
         let text = printable(text);

@@ -9,7 +9,7 @@ use service_controllers::probe::{Client, Connection, ProbeReport, Target};
 use service_controllers::words::counted;
 
 use crate::cmd::check::text::findings;
-use crate::paint::{Look, Paint};
+use crate::paint::{Paint, Style};
 
 /// A longer table shows only the targets with a failure.
 const ROWS: usize = 16;
@@ -30,7 +30,7 @@ pub(super) fn report(service: &str, report: &ProbeReport, paint: Paint) -> Strin
     let _ = writeln!(
         out,
         "\n{}",
-        paint.text(Look::Bold, &format!("Probed Service {service}: {}.", totals.join(", ")))
+        paint.text(Style::Bold, &format!("Probed Service {service}: {}.", totals.join(", ")))
     );
     for unknown in &report.check.unknown {
         let _ = writeln!(out, "Unknown ({}): {}; {}.", unknown.kind, printable(&unknown.why), unknown.means);
@@ -49,13 +49,13 @@ fn table(connections: &[Connection], paint: Paint) -> String {
     targets.retain(|_, row| all <= ROWS || row.iter().any(|connection| connection.failed > 0));
 
     let heading =
-        clients.iter().map(|client| (Look::Bold, client.to_string().trim_start_matches("a ").to_owned()));
-    let mut rows = vec![[(Look::Bold, "to \\ from".to_owned())].into_iter().chain(heading).collect()];
+        clients.iter().map(|client| (Style::Bold, client.to_string().trim_start_matches("a ").to_owned()));
+    let mut rows = vec![[(Style::Bold, "to \\ from".to_owned())].into_iter().chain(heading).collect()];
     for (target, row) in &targets {
         let cells = clients
             .iter()
             .map(|client| cell(row.iter().find(|connection| connection.from == **client).copied()));
-        rows.push([(Look::Plain, target.to_string())].into_iter().chain(cells).collect());
+        rows.push([(Style::Plain, target.to_string())].into_iter().chain(cells).collect());
     }
     match (targets.len(), all - targets.len()) {
         (0, _) => format!("  Every client reached all of its targets ({all} in total).\n"),
@@ -66,13 +66,13 @@ fn table(connections: &[Connection], paint: Paint) -> String {
     }
 }
 
-fn cell(connection: Option<&Connection>) -> (Look, String) {
+fn cell(connection: Option<&Connection>) -> (Style, String) {
     let Some(Connection { outcome, succeeded, failed, .. }) = connection else {
-        return (Look::Faint, "-".to_owned());
+        return (Style::Faint, "-".to_owned());
     };
     match (succeeded, failed) {
-        (_, 0) => (Look::Green, outcome.to_string()),
-        (0, _) => (Look::Red, outcome.to_string()),
-        _ => (Look::Yellow, format!("{failed} of {} failed", succeeded + failed)),
+        (_, 0) => (Style::Green, outcome.to_string()),
+        (0, _) => (Style::Red, outcome.to_string()),
+        _ => (Style::Yellow, format!("{failed} of {} failed", succeeded + failed)),
     }
 }

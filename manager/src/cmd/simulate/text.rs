@@ -7,7 +7,7 @@ use service_controllers::simulate::Simulation;
 use service_controllers::simulate::report::{Step, Totals, Write};
 use service_controllers::words::counted;
 
-use crate::paint::{Look, Paint};
+use crate::paint::{Paint, Style};
 
 /// Formats every step, followed by the gaps in the input.
 pub(super) fn render(simulation: &Simulation, paint: Paint, show: usize) -> String {
@@ -19,7 +19,7 @@ pub(super) fn render(simulation: &Simulation, paint: Paint, show: usize) -> Stri
         render_step(&mut out, step, paint, show);
     }
     if !simulation.unknown.is_empty() {
-        let _ = writeln!(out, "\n{}", paint.text(Look::Bold, "UNKNOWN"));
+        let _ = writeln!(out, "\n{}", paint.text(Style::Bold, "UNKNOWN"));
         for unknown in &simulation.unknown {
             let _ = writeln!(out, "  {}: {}; {}", unknown.kind, printable(&unknown.why), unknown.means);
         }
@@ -28,7 +28,7 @@ pub(super) fn render(simulation: &Simulation, paint: Paint, show: usize) -> Stri
 }
 
 fn render_step(out: &mut String, step: &Step, paint: Paint, show: usize) {
-    let _ = writeln!(out, "{}: {}", paint.text(Look::Bold, &step.name), totals(&step.totals));
+    let _ = writeln!(out, "{}: {}", paint.text(Style::Bold, &step.name), totals(&step.totals));
     for write in step.writes.iter().take(show) {
         render_write(out, write, paint, show);
     }
@@ -36,15 +36,15 @@ fn render_step(out: &mut String, step: &Step, paint: Paint, show: usize) {
         let _ = writeln!(out, "  and {more} more; --show {} shows all", step.writes.len());
     }
     for note in &step.notes {
-        let _ = writeln!(out, "  {}", paint.text(Look::Yellow, &format!("note: {note}")));
+        let _ = writeln!(out, "  {}", paint.text(Style::Yellow, &format!("note: {note}")));
     }
 }
 
 fn render_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
-    let look = match write.verb {
-        "Create" => Look::Green,
-        "Delete" => Look::Red,
-        _ => Look::Yellow,
+    let style = match write.verb {
+        "Create" => Style::Green,
+        "Delete" => Style::Red,
+        _ => Style::Yellow,
     };
     let place = if write.namespace.is_empty() { String::new() } else { format!("{}/", write.namespace) };
     let cost = match (write.bytes, write.nodes) {
@@ -53,7 +53,7 @@ fn render_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
         (bytes, 1) => format!(" ({}; {} to 1 node)", size(bytes), size(write.event_bytes)),
         (bytes, nodes) => format!(" ({}; {} to each of {nodes} nodes)", size(bytes), size(write.event_bytes)),
     };
-    let verb = paint.text(look, write.verb);
+    let verb = paint.text(style, write.verb);
     let _ = writeln!(
         out,
         "  {verb} {} {}{cost}",
@@ -61,12 +61,12 @@ fn render_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
         printable(&format!("{place}{}: {}", write.name, write.message))
     );
     for line in write.lines.iter().take(show) {
-        let look = match line.as_bytes().first() {
-            Some(b'+') => Look::Green,
-            Some(b'-') => Look::Red,
-            _ => Look::Yellow,
+        let style = match line.as_bytes().first() {
+            Some(b'+') => Style::Green,
+            Some(b'-') => Style::Red,
+            _ => Style::Yellow,
         };
-        let _ = writeln!(out, "    {}", paint.text(look, line));
+        let _ = writeln!(out, "    {}", paint.text(style, line));
     }
     if let Some(more) = write.lines.len().checked_sub(show).filter(|more| *more > 0) {
         let _ = writeln!(out, "    and {more} more");

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use service_client::source::printable;
 
-use crate::paint::{Look, Paint};
+use crate::paint::{Paint, Style};
 
 /// The width of the column of step names.
 const NAME_WIDTH: usize = 18;
@@ -42,15 +42,15 @@ pub(super) struct StepReport {
 
 impl StepReport {
     pub(super) fn text(&self, paint: Paint) -> String {
-        let (look, result) = match self.verdict {
-            Verdict::Pass { .. } => (Look::Green, "pass"),
-            Verdict::Fail { .. } => (Look::Red, "fail"),
-            Verdict::Skip { .. } => (Look::Yellow, "skip"),
+        let (style, result) = match self.verdict {
+            Verdict::Pass { .. } => (Style::Green, "pass"),
+            Verdict::Fail { .. } => (Style::Red, "fail"),
+            Verdict::Skip { .. } => (Style::Yellow, "skip"),
         };
         let lines: Vec<String> =
             self.verdict.lines().iter().map(|line| printable(line).into_owned()).collect();
         let detail = lines.join(&format!("\n      {:NAME_WIDTH$} ", ""));
-        format!("{}  {:NAME_WIDTH$} {detail}\n", paint.text(look, result), self.name)
+        format!("{}  {:NAME_WIDTH$} {detail}\n", paint.text(style, result), self.name)
     }
 
     fn junit(&self) -> String {

@@ -14,7 +14,7 @@ use service_controllers::explain::report::{
 };
 use service_controllers::words::counted;
 
-use crate::paint::{Look, Paint};
+use crate::paint::{Paint, Style};
 
 pub(super) use others::{address, cidr, node_port, pod, range, slice};
 
@@ -42,7 +42,7 @@ pub(super) fn service(
     for policy in &explanation.traffic_policies {
         page.heading("TRAFFIC POLICY");
         let named = named(&policy.nodes_that_drop);
-        page.line(Look::Plain, &format!("{}{named}", policy.message));
+        page.line(Style::Plain, &format!("{}{named}", policy.message));
     }
     page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
@@ -54,10 +54,10 @@ struct Page {
     show: usize,
 }
 
-type Row = Vec<(Look, String)>;
+type Row = Vec<(Style, String)>;
 
-fn plain(text: impl Into<String>) -> (Look, String) {
-    (Look::Plain, text.into())
+fn plain(text: impl Into<String>) -> (Style, String) {
+    (Style::Plain, text.into())
 }
 
 /// The first names of a list, to append to a sentence.
@@ -77,7 +77,7 @@ impl Page {
 
     /// The first line, with the object and a summary of it.
     fn title(&mut self, what: &str, summary: &str) {
-        let what = self.paint.text(Look::Bold, what);
+        let what = self.paint.text(Style::Bold, what);
         let colon = if summary.is_empty() { "" } else { ": " };
         let _ = writeln!(self.out, "{what}{colon}{}", printable(summary));
     }
@@ -89,7 +89,7 @@ impl Page {
                 &format!("{} {}: {}", finding.severity, finding.reason, finding.message),
             );
             if let Some(fix) = finding.fix {
-                self.line(Look::Plain, &format!("  Fix: {fix}"));
+                self.line(Style::Plain, &format!("  Fix: {fix}"));
             }
         }
     }
@@ -97,24 +97,24 @@ impl Page {
     /// A line with a short list, if there is anything in it.
     fn list(&mut self, what: &str, names: &[String]) {
         if !names.is_empty() {
-            self.line(Look::Plain, &format!("{what}: {}", names.join(", ")));
+            self.line(Style::Plain, &format!("{what}: {}", names.join(", ")));
         }
     }
 
     /// Prints how many of `all` rows are not shown.
     fn more(&mut self, all: usize) {
         if let Some(more) = all.checked_sub(self.show).filter(|more| *more > 0) {
-            self.line(Look::Faint, &format!("and {more} more; --show {all} shows all"));
+            self.line(Style::Faint, &format!("and {more} more; --show {all} shows all"));
         }
     }
 
     fn heading(&mut self, text: &str) {
-        let text = self.paint.text(Look::Bold, text);
+        let text = self.paint.text(Style::Bold, text);
         let _ = writeln!(self.out, "\n{text}");
     }
 
-    fn line(&mut self, look: Look, text: &str) {
-        let text = self.paint.text(look, text);
+    fn line(&mut self, style: Style, text: &str) {
+        let text = self.paint.text(style, text);
         let _ = writeln!(self.out, "  {text}");
     }
 
@@ -137,8 +137,8 @@ impl Page {
         summary.extend(service.publish_not_ready_addresses.then(|| "publishNotReadyAddresses".to_owned()));
         summary.extend((service.hinting != "Off").then(|| format!("hints by {}", service.hinting)));
         self.title(&format!("Service {}/{}", service.namespace, service.name), &summary.join(", "));
-        let (look, verdict) = verdict(explanation);
-        self.line(look, &format!("Verdict: {verdict}"));
+        let (style, verdict) = verdict(explanation);
+        self.line(style, &format!("Verdict: {verdict}"));
         self.findings(&explanation.findings);
     }
 
@@ -146,7 +146,7 @@ impl Page {
         if explanation.unknown.iter().any(Unknown::is_next_step) {
             let service = &explanation.service;
             let command = format!("service-controller-manager probe {}/{}", service.namespace, service.name);
-            self.line(Look::Plain, &format!("If connections fail, test them from the cluster: {command}"));
+            self.line(Style::Plain, &format!("If connections fail, test them from the cluster: {command}"));
         }
     }
 
@@ -208,7 +208,7 @@ impl Page {
         for miss in near {
             let pods = counted(miss.pods.count, "pod");
             self.line(
-                Look::Yellow,
+                Style::Yellow,
                 &format!("{pods}, {}: {}{}", miss.reason, miss.message, named(&miss.pods)),
             );
         }
@@ -230,8 +230,8 @@ impl Page {
     fn hints(&mut self, hints: &[HintFacts]) {
         for summary in hints.iter().filter(|summary| summary.reason != "Off") {
             self.heading(&format!("HINTS: {}", summary.family));
-            let look = if summary.given { Look::Green } else { Look::Yellow };
-            self.line(look, &format!("{}: {}", summary.reason, summary.message));
+            let style = if summary.given { Style::Green } else { Style::Yellow };
+            self.line(style, &format!("{}: {}", summary.reason, summary.message));
             let row = |zone: &ZoneFacts| {
                 let name = if zone.zone.is_empty() { "<no zone>" } else { &zone.zone };
                 let share = zone.cpu_share.map(|share| format!("{:.0}% of the CPU", share * 100.0));
@@ -253,12 +253,12 @@ impl Page {
             return;
         };
         self.heading("ENDPOINTS OBJECT");
-        let look = if summary.state.starts_with("To") { Look::Yellow } else { Look::Plain };
-        self.line(look, &summary.message);
+        let style = if summary.state.starts_with("To") { Style::Yellow } else { Style::Plain };
+        self.line(style, &summary.message);
         if summary.only_in_slices.count > 0 {
             let named = named(&summary.only_in_slices);
             self.line(
-                Look::Plain,
+                Style::Plain,
                 &format!(
                     "{} only in EndpointSlices{named}",
                     counted(summary.only_in_slices.count, "address")
@@ -267,7 +267,7 @@ impl Page {
         }
         if summary.only_in_endpoints.count > 0 {
             let (count, named) = (summary.only_in_endpoints.count, named(&summary.only_in_endpoints));
-            self.line(Look::Plain, &format!("{} only in Endpoints{named}", counted(count, "address")));
+            self.line(Style::Plain, &format!("{} only in Endpoints{named}", counted(count, "address")));
         }
     }
 
@@ -290,9 +290,9 @@ impl Page {
         if !events.is_empty() {
             self.heading("EVENTS");
             let row = |event: &EventFacts| {
-                let look = if event.r#type == "Warning" { Look::Yellow } else { Look::Plain };
+                let style = if event.r#type == "Warning" { Style::Yellow } else { Style::Plain };
                 let times = if event.count > 1 { format!("{}x", event.count) } else { String::new() };
-                vec![plain(&event.time), (look, event.reason.clone()), plain(times), plain(&event.message)]
+                vec![plain(&event.time), (style, event.reason.clone()), plain(times), plain(&event.message)]
             };
             let rows: Vec<Row> =
                 with_header("TIME REASON COUNT MESSAGE", events.iter().take(self.show).map(row));
@@ -302,7 +302,7 @@ impl Page {
         if !unknown.is_empty() {
             self.heading("UNKNOWN");
             for unknown in unknown {
-                self.line(Look::Faint, &format!("{}: {}; {}", unknown.kind, unknown.why, unknown.means));
+                self.line(Style::Faint, &format!("{}: {}; {}", unknown.kind, unknown.why, unknown.means));
             }
         }
     }
@@ -325,7 +325,7 @@ fn without_repeated_creations(changes: &[Change]) -> Vec<Change> {
     rows
 }
 
-fn verdict(explanation: &ServiceExplanation) -> (Look, String) {
+fn verdict(explanation: &ServiceExplanation) -> (Style, String) {
     let lacks_pods = explanation.pods.is_empty()
         && !explanation.service.selector.is_empty()
         && explanation.service.external_name.is_none();
@@ -335,20 +335,20 @@ fn verdict(explanation: &ServiceExplanation) -> (Look, String) {
         && explanation.endpoints.is_none();
     match explanation.findings.first().map(|finding| (finding.severity, finding.reason)) {
         Some((Severity::Problem, code @ ("NoClusterIP" | "NoNodePort"))) => {
-            (Look::Yellow, format!("pending ({code})"))
+            (Style::Yellow, format!("pending ({code})"))
         }
-        Some((Severity::Problem, code)) => (Look::Red, format!("broken ({code})")),
-        Some((Severity::Warning, code)) => (Look::Yellow, format!("needs attention ({code})")),
+        Some((Severity::Problem, code)) => (Style::Red, format!("broken ({code})")),
+        Some((Severity::Warning, code)) => (Style::Yellow, format!("needs attention ({code})")),
         _ if lacks_pods || lacks_endpoints => {
-            (Look::Yellow, "unknown; the Service's backends are not in the input".to_owned())
+            (Style::Yellow, "unknown; the Service's backends are not in the input".to_owned())
         }
-        _ => (Look::Green, "no problems found in the objects".to_owned()),
+        _ => (Style::Green, "no problems found in the objects".to_owned()),
     }
 }
 
 /// `rows` below a header, whose column names are separated by spaces.
 fn with_header(names: &str, rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
-    std::iter::once(names.split(' ').map(|name| (Look::Faint, name.to_owned())).collect())
+    std::iter::once(names.split(' ').map(|name| (Style::Faint, name.to_owned())).collect())
         .chain(rows)
         .collect()
 }
@@ -356,10 +356,10 @@ fn with_header(names: &str, rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
 const SLICE_COLUMNS: &str = "NAME FAMILY STATE READY PORTS DETAILS";
 
 fn pod_row(pod: &PodVerdict) -> Row {
-    let look = match pod.state {
-        PodState::Ready => Look::Green,
-        PodState::NotReady => Look::Yellow,
-        PodState::LeftOut => Look::Red,
+    let style = match pod.state {
+        PodState::Ready => Style::Green,
+        PodState::NotReady => Style::Yellow,
+        PodState::LeftOut => Style::Red,
     };
     let mut why = pod.message.clone();
     for family in pod.families.iter().filter(|family| family.state != pod.state) {
@@ -374,7 +374,7 @@ fn pod_row(pod: &PodVerdict) -> Row {
     let slices: Vec<String> = pod.families.iter().filter_map(slice_and_hints).collect();
     vec![
         plain(&pod.name),
-        (look, format!("{:?}", pod.state)),
+        (style, format!("{:?}", pod.state)),
         plain(if pod.reason == Reason::Ready { "-".to_owned() } else { pod.reason.to_string() }),
         plain(slices.join(" ")),
         plain(pod.zone.as_ref().map_or_else(
@@ -396,12 +396,12 @@ fn slice_and_hints(family: &FamilyVerdict) -> Option<String> {
 }
 
 fn slice_row(slice: &SliceFacts) -> Row {
-    let (look, state) = match slice.state {
-        SliceState::Right => (Look::Green, "UpToDate"),
-        SliceState::NotOurs => (Look::Plain, "Custom"),
-        SliceState::ToUpdate => (Look::Yellow, "ToUpdate"),
-        SliceState::ToCreate => (Look::Yellow, "ToCreate"),
-        SliceState::ToDelete => (Look::Yellow, "ToDelete"),
+    let (style, state) = match slice.state {
+        SliceState::Right => (Style::Green, "UpToDate"),
+        SliceState::NotOurs => (Style::Plain, "Custom"),
+        SliceState::ToUpdate => (Style::Yellow, "ToUpdate"),
+        SliceState::ToCreate => (Style::Yellow, "ToCreate"),
+        SliceState::ToDelete => (Style::Yellow, "ToDelete"),
     };
     let full = slice.capacity.map_or_else(String::new, |capacity| format!(" (max {capacity})"));
     let by = match slice.state {
@@ -415,7 +415,7 @@ fn slice_row(slice: &SliceFacts) -> Row {
     vec![
         plain(&slice.name),
         plain(&slice.family),
-        (look, state.to_owned()),
+        (style, state.to_owned()),
         plain(format!("{}/{}{full}", slice.ready, slice.endpoints)),
         plain(if slice.ports.is_empty() { "no ports".to_owned() } else { slice.ports.join(" ") }),
         plain(summary.join("; ")),

@@ -9,7 +9,7 @@ use service_controllers::explain::report::others::{
 };
 
 use super::{Page, Row, SLICE_COLUMNS, named, plain, pod_row, slice_row, with_header};
-use crate::paint::{Look, Paint};
+use crate::paint::{Paint, Style};
 
 /// Formats the explanation of a pod.
 pub(in super::super) fn pod(explanation: &PodExplanation, paint: Paint, show: usize) -> String {
@@ -38,7 +38,7 @@ pub(in super::super) fn pod(explanation: &PodExplanation, paint: Paint, show: us
     if !explanation.near_services.is_empty() {
         page.heading("NEAR MISSES");
         for near in &explanation.near_services {
-            page.line(Look::Yellow, &format!("Service {}: the pod is {}", near.service, near.message));
+            page.line(Style::Yellow, &format!("Service {}: the pod is {}", near.service, near.message));
         }
     }
     page.history(&explanation.changes, &explanation.events, &explanation.unknown);
@@ -92,17 +92,17 @@ pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, show
 
 fn holding(page: &mut Page, holding: Holding, unknown: &[Unknown], message: &str) {
     if holding.is_certain(unknown) {
-        page.line(look(holding), &format!("{holding:?}: {message}"));
+        page.line(style(holding), &format!("{holding:?}: {message}"));
     } else {
-        page.line(Look::Yellow, &format!("Unknown: {message}."));
+        page.line(Style::Yellow, &format!("Unknown: {message}."));
     }
 }
 
-fn look(holding: Holding) -> Look {
+fn style(holding: Holding) -> Style {
     match holding {
-        Holding::Held | Holding::Free | Holding::Pod => Look::Green,
-        Holding::Unrecorded | Holding::Orphaned | Holding::Unavailable => Look::Yellow,
-        Holding::Contested => Look::Red,
+        Holding::Held | Holding::Free | Holding::Pod => Style::Green,
+        Holding::Unrecorded | Holding::Orphaned | Holding::Unavailable => Style::Yellow,
+        Holding::Contested => Style::Red,
     }
 }
 
@@ -113,7 +113,7 @@ pub(in super::super) fn address(explanation: &AddressExplanation, paint: Paint, 
     holding(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
     page.list("Services", &explanation.services);
     page.list("Pods", &explanation.pods);
-    page.line(Look::Plain, &explanation.frees);
+    page.line(Style::Plain, &explanation.frees);
     page.history(&explanation.changes, &[], &explanation.unknown);
     page.out
 }
@@ -125,9 +125,9 @@ pub(in super::super) fn node_port(explanation: &NodePortExplanation, paint: Pain
     holding(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
     page.list("Services", &explanation.services);
     for clash in &explanation.clashes {
-        page.line(Look::Yellow, clash);
+        page.line(Style::Yellow, clash);
     }
-    page.line(Look::Plain, &explanation.frees);
+    page.line(Style::Plain, &explanation.frees);
     page.history(&explanation.changes, &[], &explanation.unknown);
     page.out
 }
@@ -138,9 +138,12 @@ pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, show: 
     page.title(&format!("ServiceCIDR {}", explanation.name), "");
     let is_full =
         explanation.parts.iter().any(|part| [part.lower, part.upper].iter().all(|[used, size]| used == size));
-    page.line(if explanation.usable && !is_full { Look::Green } else { Look::Yellow }, &explanation.message);
+    page.line(
+        if explanation.usable && !is_full { Style::Green } else { Style::Yellow },
+        &explanation.message,
+    );
     if let Some(condition) = &explanation.condition {
-        page.line(Look::Plain, &format!("Condition {condition}"));
+        page.line(Style::Plain, &format!("Condition {condition}"));
     }
     let rows: Vec<Row> = explanation
         .parts
@@ -157,9 +160,9 @@ pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, show: 
     page.table(&with_header("CIDR LOWER-BAND UPPER-BAND", rows));
     for clash in explanation.parts.iter().flat_map(|part| part.clashes.iter().map(move |clash| (part, clash)))
     {
-        page.line(Look::Yellow, &format!("{} {}", clash.0.cidr, clash.1));
+        page.line(Style::Yellow, &format!("{} {}", clash.0.cidr, clash.1));
     }
-    page.line(Look::Plain, &format!("{}{}", explanation.frees, named(&explanation.blockers)));
+    page.line(Style::Plain, &format!("{}{}", explanation.frees, named(&explanation.blockers)));
     page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
 }
@@ -176,11 +179,11 @@ pub(in super::super) fn range(
     page.findings(&explanation.findings);
     // Entries with nothing free were already printed as findings.
     for usage in explanation.usage.iter().filter(|usage| usage.free > 0) {
-        page.line(Look::Green, &usage.message);
+        page.line(Style::Green, &usage.message);
     }
     if explanation.usage.is_empty() {
         page.line(
-            Look::Yellow,
+            Style::Yellow,
             "No value is known to be usable: each is excluded, outside the ranges, or not in the input.",
         );
     }

@@ -9,7 +9,7 @@ use service_page::timeline::{
 };
 
 use crate::{
-    paint::{Look, Paint},
+    paint::{Paint, Style},
     wrap::wrap,
 };
 
@@ -32,10 +32,10 @@ const DAY: Millis = 24 * 60 * 60 * SECOND;
 struct Cell {
     rank: u64,
     symbol: char,
-    look: Look,
+    style: Style,
 }
 
-const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', look: Look::Plain };
+const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', style: Style::Plain };
 /// A time between two spans, in which the endpoint or the count did not exist. It outranks every ready cell.
 const ABSENT: Cell = Cell { rank: 1, ..EMPTY };
 
@@ -45,7 +45,7 @@ pub(super) fn draw(service: &str, timeline: Timeline, is_complete: bool, paint: 
         if is_complete { (timeline, usize::MAX) } else { (timeline.grouped(MAX_ROWS), MAX_ENTRIES) };
     let (start, length) = (date_and_time(timeline.start), describe_length(timeline.end - timeline.start));
     let heading = format!("{service}: {length} from {start} UTC");
-    let mut sections = vec![paragraph(&heading, Look::Bold, paint), chart(&timeline, paint)];
+    let mut sections = vec![paragraph(&heading, Style::Bold, paint), chart(&timeline, paint)];
     sections.extend(lists(&timeline, limit, paint));
     sections.retain(|section| !section.is_empty());
     sections.join("\n")
@@ -53,7 +53,7 @@ pub(super) fn draw(service: &str, timeline: Timeline, is_complete: bool, paint: 
 
 /// Draws the time axis, the ready counts, the marks, the endpoints and the legend.
 pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
-    let mut out = format!("{:LABEL$} {}\n", "", paint.text(Look::Faint, &axis(timeline)));
+    let mut out = format!("{:LABEL$} {}\n", "", paint.text(Style::Faint, &axis(timeline)));
     let mut legend = "█ ready  ░ not ready  ▒ terminating  ? unknown".to_owned();
     for counts in &timeline.ready {
         let highest = counts.spans.iter().filter_map(|span| span.value).map(|count| count.ready).max();
@@ -77,7 +77,7 @@ pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
         out += &row(&endpoint.name, &cells, paint);
     }
     for line in legend.lines() {
-        let _ = writeln!(out, "{:LABEL$} {}", "", paint.text(Look::Faint, line));
+        let _ = writeln!(out, "{:LABEL$} {}", "", paint.text(Style::Faint, line));
     }
     out
 }
@@ -131,32 +131,34 @@ fn overlay(cell: &mut Cell, other: Cell) {
 
 fn count_cell(count: Option<Count>, highest: u32) -> Cell {
     match count.map(|count| count.ready) {
-        Some(0) => Cell { rank: 0, symbol: '0', look: Look::Red },
-        None => Cell { rank: 1, symbol: UNKNOWN, look: Look::Faint },
+        Some(0) => Cell { rank: 0, symbol: '0', style: Style::Red },
+        None => Cell { rank: 1, symbol: UNKNOWN, style: Style::Faint },
         Some(ready) => {
             // Rounding down keeps the full bar for the highest count.
             let bar = usize::try_from(u64::from(ready) * 7 / u64::from(highest)).unwrap_or_default();
             let digit = char::from_digit(ready, 10).filter(|_| highest < 10);
-            Cell { rank: 1 + u64::from(ready), symbol: digit.unwrap_or(BARS[bar]), look: Look::Plain }
+            Cell { rank: 1 + u64::from(ready), symbol: digit.unwrap_or(BARS[bar]), style: Style::Plain }
         }
     }
 }
 
 const fn state_cell(state: State) -> Cell {
     match state {
-        State::NotReady => Cell { rank: 0, symbol: '░', look: Look::Red },
-        State::Terminating => Cell { rank: 1, symbol: '▒', look: Look::Yellow },
-        State::Ready => Cell { rank: 3, symbol: '█', look: Look::Green },
-        _ => Cell { rank: 2, symbol: UNKNOWN, look: Look::Faint },
+        State::NotReady => Cell { rank: 0, symbol: '░', style: Style::Red },
+        State::Terminating => Cell { rank: 1, symbol: '▒', style: Style::Yellow },
+        State::Ready => Cell { rank: 3, symbol: '█', style: Style::Green },
+        _ => Cell { rank: 2, symbol: UNKNOWN, style: Style::Faint },
     }
 }
 
 /// The mark of a change. A write of slices has none, because the endpoints' rows show it.
 const fn mark(kind: ChangeKind) -> Option<Cell> {
     match kind {
-        ChangeKind::Refusal | ChangeKind::Warning => Some(Cell { rank: 0, symbol: '!', look: Look::Yellow }),
-        ChangeKind::Allocation => Some(Cell { rank: 1, symbol: 'A', look: Look::Bold }),
-        ChangeKind::Service => Some(Cell { rank: 2, symbol: 'S', look: Look::Bold }),
+        ChangeKind::Refusal | ChangeKind::Warning => {
+            Some(Cell { rank: 0, symbol: '!', style: Style::Yellow })
+        }
+        ChangeKind::Allocation => Some(Cell { rank: 1, symbol: 'A', style: Style::Bold }),
+        ChangeKind::Service => Some(Cell { rank: 2, symbol: 'S', style: Style::Bold }),
         _ => None,
     }
 }
@@ -168,8 +170,8 @@ fn count_label(counts: &ReadyCount, highest: u32) -> String {
 
 fn row(label: &str, cells: &[Cell], paint: Paint) -> String {
     let mut out = format!("{:LABEL$} ", shorten(label));
-    for run in cells.chunk_by(|left, right| left.look == right.look) {
-        out += &paint.text(run[0].look, &run.iter().map(|cell| cell.symbol).collect::<String>());
+    for run in cells.chunk_by(|left, right| left.style == right.style) {
+        out += &paint.text(run[0].style, &run.iter().map(|cell| cell.symbol).collect::<String>());
     }
     format!("{}\n", out.trim_end())
 }
@@ -195,9 +197,9 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
         (end - start, format!("{} to {}  {text}", time(start), time(end)))
     };
     let outages = timeline.outages.iter().map(|outage| period(outage.start, outage.end, &outage.description));
-    let mut outages = list(outages.collect(), limit, "shorter outages", Look::Red, paint);
+    let mut outages = list(outages.collect(), limit, "shorter outages", Style::Red, paint);
     if outages.is_empty() {
-        outages = paragraph(describe_no_outage(timeline), Look::Plain, paint);
+        outages = paragraph(describe_no_outage(timeline), Style::Plain, paint);
     }
     let gap = |gap: &Period| {
         period(gap.start, gap.end, &format!("not covered by the log for {}", describe_length(gap.length())))
@@ -217,9 +219,9 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
     });
     [
         outages,
-        list(timeline.unknown.iter().map(gap).collect(), limit, "shorter gaps", Look::Plain, paint),
-        list(reasons.collect(), limit, "other endpoints", Look::Plain, paint),
-        list(changes.collect(), limit, "earlier changes", Look::Plain, paint),
+        list(timeline.unknown.iter().map(gap).collect(), limit, "shorter gaps", Style::Plain, paint),
+        list(reasons.collect(), limit, "other endpoints", Style::Plain, paint),
+        list(changes.collect(), limit, "earlier changes", Style::Plain, paint),
     ]
 }
 
@@ -239,24 +241,24 @@ fn describe_no_outage(timeline: &Timeline) -> &'static str {
 }
 
 /// Formats the `limit` entries with the highest weights in their original order, and counts the others.
-fn list(entries: Vec<(i64, String)>, limit: usize, others: &str, look: Look, paint: Paint) -> String {
+fn list(entries: Vec<(i64, String)>, limit: usize, others: &str, style: Style, paint: Paint) -> String {
     let omitted = entries.len().saturating_sub(limit);
     let mut entries: Vec<_> = entries.into_iter().enumerate().collect();
     entries.sort_by_key(|(_, (weight, _))| std::cmp::Reverse(*weight));
     entries.truncate(limit);
     entries.sort_by_key(|(index, _)| *index);
-    let mut out: String = entries.iter().map(|(_, (_, text))| paragraph(text, look, paint)).collect();
+    let mut out: String = entries.iter().map(|(_, (_, text))| paragraph(text, style, paint)).collect();
     if omitted > 0 {
-        out += &paragraph(&format!("({others}: {omitted}; -o wide lists all)"), Look::Faint, paint);
+        out += &paragraph(&format!("({others}: {omitted}; -o wide lists all)"), Style::Faint, paint);
     }
     out
 }
 
-fn paragraph(text: &str, look: Look, paint: Paint) -> String {
+fn paragraph(text: &str, style: Style, paint: Paint) -> String {
     const INDENT: &str = "    ";
     let text = printable(text);
     let rows = wrap(&text, "; ", WIDTH, WIDTH - INDENT.len());
-    let rows: Vec<String> = rows.into_iter().map(|row| paint.text(look, row)).collect();
+    let rows: Vec<String> = rows.into_iter().map(|row| paint.text(style, row)).collect();
     rows.join(&format!("\n{INDENT}")) + "\n"
 }
 
