@@ -35,8 +35,8 @@ pub use controllers::{Controller, ControllerSelection, ControllersArg, Selection
 pub use duration::{DurationError, GoDuration};
 pub use explain::{ColorMode, ExplainArgs, ExplainFormat, SubjectError};
 pub use lab::{AllocationMode, LabArgs, LabError, LabSettings};
-pub(crate) use logs::{LogsFlags, Moment};
 pub use logs::{LineLevel, LinesFormat, LogsArgs};
+pub(crate) use logs::{LogsFlags, Moment};
 pub(crate) use optional::{LoadBalancerFlags, OptionalFlags};
 pub(crate) use place::ConnectionFlags;
 pub use place::PlaceArgs;

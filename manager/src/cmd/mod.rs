@@ -189,9 +189,7 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
             trace::start(&args.logging, true, None)?;
             ranges::run(args, flags.output).await
         }
-        Command::Logs(args) => {
-            logs::run(&args, flags.logs, flags.output == Some(ExplainFormat::Yaml)).await
-        }
+        Command::Logs(args) => logs::run(&args, flags.logs, flags.output == Some(ExplainFormat::Yaml)).await,
         Command::Completion(args) => shell::completion(args),
         Command::Man(args) => shell::man(&args),
     }
