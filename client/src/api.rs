@@ -1,7 +1,7 @@
 //! The requests that a controller sends to the API server, and their responses and errors.
 //!
-//! This module defines the narrow trait between the plans and the network, so that tests can substitute a fake server. It does not decide
-//! what to write.
+//! This module defines the narrow trait between the controllers and the network, so that tests can substitute a fake server. It does not
+//! decide what to write.
 
 use std::fmt;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Resource {
         }
     }
 
-    /// Returns the path of the collection in `namespace`, or the cluster-wide path if there is none.
+    /// Returns the path of the collection in `namespace`, or the cluster-wide path if `namespace` is `None`.
     #[must_use]
     pub fn path(self, namespace: Option<&str>) -> String {
         let prefix = match self {
@@ -201,8 +201,8 @@ pub enum RequestError {
     NotLeading(#[from] NotLeading),
 }
 
-// The variants are released, so the enum cannot grow. A case without a variant of its own has a constructor or a predicate here, and no
-// other code depends on how it is represented.
+// This enum is part of a released API, so adding a variant would be a breaking change. Each error case that lacks its own variant has a
+// constructor or a predicate here, so that no other code depends on how the case is represented.
 impl RequestError {
     /// A request that could not be encoded, and so was never sent. It has no HTTP status code.
     #[must_use]
@@ -216,7 +216,7 @@ impl RequestError {
         Self::Busy { message: format!("{PROTOBUF_REJECTED}: {error}"), after: None }
     }
 
-    /// Whether this came from [`protobuf_rejected`](Self::protobuf_rejected).
+    /// Whether this error was created by [`protobuf_rejected`](Self::protobuf_rejected).
     pub(crate) fn is_protobuf_rejected(&self) -> bool {
         matches!(self, Self::Busy { message, .. } if message.starts_with(PROTOBUF_REJECTED))
     }
@@ -226,7 +226,9 @@ impl RequestError {
         matches!(self, Self::Busy { message, .. } if message.contains(WITHHELD))
     }
 
-    /// Whether the server's certificate was rejected. Only the text of rustls' error is kept, so a test compares the wording with rustls'.
+    /// Whether the server's certificate was rejected.
+    ///
+    /// Only the text of the rustls error is kept, so a test checks that rustls still uses this wording.
     pub(crate) fn is_untrusted(&self) -> bool {
         matches!(self, Self::Unreachable(text) if text.contains("invalid peer certificate"))
     }
@@ -280,7 +282,7 @@ pub enum WatchError {
 }
 
 impl WatchError {
-    /// Whether this error means that the server lacks `kind` and that its consumers can run without it.
+    /// Whether this error means that the server does not serve `kind`, and that the consumers of `kind` can run without it.
     #[must_use]
     pub const fn is_not_served(&self, kind: ObjectKind) -> bool {
         matches!(self, Self::Refused(RequestError::NotFound(_))) && kind.if_not_served().is_some()
@@ -304,7 +306,7 @@ pub trait ApiServer: Send + Sync + fmt::Debug {
     fn slices_of<'a>(&'a self, namespace: &'a str, service: &'a str)
     -> BoxFuture<'a, Answer<Vec<SliceWire>>>;
 
-    /// Reads one slice, if there is one of that name.
+    /// Reads the slice called `name`, or returns `None` if it does not exist.
     fn slice<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>>;
 
     /// Reads an `Endpoints` object.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::api::RequestError;
 
-const FIRST: Duration = Duration::from_millis(50);
-const LONGEST: Duration = Duration::from_mins(1);
+const FIRST_DELAY: Duration = Duration::from_millis(50);
+const MAX_DELAY: Duration = Duration::from_mins(1);
 
 /// Exponential backoff from 50 ms to one minute. A delay that the server specifies takes precedence.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,23 +17,23 @@ impl Backoff {
     /// Records another failure and returns the delay before the next attempt.
     #[must_use]
     pub fn after(&mut self, error: &RequestError) -> Duration {
-        self.after_at_most(error, LONGEST)
+        self.after_at_most(error, MAX_DELAY)
     }
 
-    /// Like [`after`](Self::after), but doubling stops at `longest`. Jitter and `Retry-After` may exceed it.
+    /// Like [`after`](Self::after), but doubling stops at `longest`. Jitter and `Retry-After` can make the delay exceed `longest`.
     #[must_use]
     pub fn after_at_most(&mut self, error: &RequestError, longest: Duration) -> Duration {
         if let RequestError::Busy { after: Some(after), .. } = error {
-            // An overloaded server increases `Retry-After` itself. Backing off beyond that would leave its capacity unused.
-            return after.mul_f64(1.0 + 0.25 * rand::random::<f64>()).max(FIRST);
+            // An overloaded server increases `Retry-After` itself. Waiting even longer would leave the server's capacity unused.
+            return after.mul_f64(1.0 + 0.25 * rand::random::<f64>()).max(FIRST_DELAY);
         }
         self.next_delay(longest)
     }
 
-    /// Records a failure for which the server specified no delay, and returns the next one. Doubling stops at `longest`.
+    /// Records a failure for which the server specified no delay, and returns the next delay. Doubling stops at `longest`.
     #[must_use]
     pub fn next_delay(&mut self, longest: Duration) -> Duration {
-        let wait = FIRST.saturating_mul(2_u32.saturating_pow(self.failures.min(16))).min(longest);
+        let wait = FIRST_DELAY.saturating_mul(2_u32.saturating_pow(self.failures.min(16))).min(longest);
         self.failures += 1;
         wait.mul_f64(0.75 + 0.5 * rand::random::<f64>())
     }

@@ -1,4 +1,5 @@
-//! Time limits for requests other than watches, and `Retry-After` for the callers of kube's `Api`. Nothing is retried here.
+//! Sets a time limit on requests other than watches, and passes the `Retry-After` delay on to the callers of kube's `Api`. Nothing is
+//! retried here.
 
 use std::time::Duration;
 

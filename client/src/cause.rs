@@ -36,7 +36,7 @@ pub enum Cause {
     NotLeading,
     /// The server rejected the request. Holds its message without the parts that vary between attempts.
     Rejected(String),
-    /// Shadow mode withheld the write, and reports that itself.
+    /// Shadow mode withheld the write, and reports the withheld write itself.
     Withheld,
 }
 
@@ -100,7 +100,7 @@ impl Cause {
         !self.is_silence() && !matches!(self, Self::Broken | Self::NotLeading | Self::Withheld)
     }
 
-    /// Whether this is one problem for all subjects that it affects, and not a separate problem for each.
+    /// Whether this cause is reported as one problem for all the objects and watches that it affects, instead of once for each of them.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.is_silence()

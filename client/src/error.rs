@@ -3,7 +3,7 @@
 /// An error of the set of controllers.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another process holds the Lease, or may soon hold it, so this one must stop writing.
+    /// Another process holds the Lease, or may soon hold it, so this process must stop writing.
     #[error("the lease {namespace}/{name} was lost: {why}; restart the process to rejoin the election")]
     LeaseLost {
         /// Namespace of the lease.
@@ -32,7 +32,7 @@ impl Error {
 /// The length in bytes at which a message is truncated. The message of an Event is limited to 1024 characters.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// Formats an error with its chain of causes, without repeating any. A client error's own message usually omits the actual reason.
+/// Formats an error with its chain of causes, without repeating a cause. A client error's own message usually omits the actual reason.
 #[must_use]
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();

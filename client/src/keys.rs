@@ -49,7 +49,7 @@ pub const RECONCILE_ID: &str = "service-control-plane.io/reconcile-id";
 /// The user agent of all requests of the controllers.
 pub const USER_AGENT: &str = "service-controller-manager";
 
-/// Whether a slice label is reserved for the controller, and so is neither copied from the Service nor compared with it.
+/// Whether a slice label is reserved for the controller, and so is neither copied from the Service nor compared with the Service's labels.
 #[must_use]
 pub fn is_reserved(label: &str) -> bool {
     label == SERVICE_NAME || label == MANAGED_BY || label == HEADLESS

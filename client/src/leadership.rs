@@ -87,7 +87,7 @@ impl Leadership {
         Self(Some(Arc::default()))
     }
 
-    /// Returns a clone if this state belongs to an election, and a new follower state otherwise.
+    /// Returns a clone of this state if leader election is enabled, and a new follower state otherwise.
     #[must_use]
     pub fn of_an_election(&self) -> Self {
         if self.0.is_some() { self.clone() } else { Self::follower() }

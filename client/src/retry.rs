@@ -9,13 +9,13 @@ use tower::service_fn;
 
 use crate::{bounded::bounded_by, status::retry_after};
 
-/// Time limit of one attempt, including the response body. kube-apiserver has the same.
+/// Time limit of one attempt, including the response body. kube-apiserver has the same limit.
 const ATTEMPT: Duration = Duration::from_mins(1);
-/// No attempt starts later than this after the first.
+/// No attempt starts later than this after the first attempt.
 const BUDGET: Duration = Duration::from_secs(90);
-/// Retries when the server sends `Retry-After`.
+/// The maximum number of retries when the server sends `Retry-After`.
 const REQUESTED_RETRIES: u32 = 10;
-/// Retries otherwise.
+/// The maximum number of retries when the server sends no `Retry-After`.
 const RETRIES: u32 = 5;
 /// The first delay; it doubles with each retry.
 const FIRST_DELAY: Duration = Duration::from_millis(200);

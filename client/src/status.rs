@@ -23,7 +23,8 @@ pub const PROTOBUF_METADATA: &str = "application/vnd.kubernetes.protobuf;as=Part
 
 /// The longest `Retry-After` that is honoured.
 const LONGEST_WAIT: Duration = Duration::from_mins(5);
-/// A wait within a request delays the report of its error, and must end before the time limit for opening a watch.
+/// The longest wait for `Retry-After` inside a request. The wait delays the report of the request's error, and must end before the time
+/// limit for opening a watch.
 const LONGEST_WAIT_IN_REQUEST: Duration = Duration::from_secs(20);
 
 /// The fields of a `Status` that describe the error.
@@ -55,15 +56,15 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 /// Waits for the `Retry-After` of a server error other than 503, as client-go does within the request.
 ///
-/// Such a request may have been carried out, so it cannot become [`RequestError::Busy`], the only error that has a delay.
+/// Such a request may have been carried out, so its error cannot be [`RequestError::Busy`], the only error that has a delay.
 pub async fn wait_after_server_error(code: StatusCode, after: Option<Duration>) {
     if let Some(after) = after.filter(|_| code.is_server_error() && code != StatusCode::SERVICE_UNAVAILABLE) {
         tokio::time::sleep(after.min(LONGEST_WAIT_IN_REQUEST)).await;
     }
 }
 
-/// Moves the `Retry-After` of a 429 or a 503 into a JSON `Status`. kube's errors have no headers, and API Priority and Fairness
-/// sends the delay nowhere else.
+/// Moves the `Retry-After` of a 429 or a 503 into a JSON `Status`. kube's errors have no headers, and API Priority and Fairness sends the
+/// delay only in that header.
 pub(crate) fn with_delay_in_status(mut response: Response<Bytes>) -> Response<Bytes> {
     let code = response.status();
     if code.is_success() {

@@ -18,7 +18,7 @@ use uuid::fmt::Hyphenated;
 /// A string that many objects share.
 pub type Text = Arc<str>;
 
-/// One copy of each string, so that node names, zones, namespaces and label values cost a pointer.
+/// One copy of each string, so that node names, zones, namespaces and label values cost only a pointer per use.
 #[derive(Debug, Default)]
 pub struct Interner {
     texts: HashSet<Text>,
@@ -40,7 +40,7 @@ impl Interner {
 
     /// The shared copy of a set of labels, given as pairs sorted by key.
     pub fn labels(&mut self, pairs: &[(String, String)]) -> Labels {
-        if let Some(known) = self.labels.find(PAIRS.hash_one(pairs), |known| known.are(pairs)) {
+        if let Some(known) = self.labels.find(PAIRS_HASHER.hash_one(pairs), |known| known.are(pairs)) {
             return known.clone();
         }
         let fresh = Labels::new(pairs.iter().map(|(k, v)| (self.text(k), self.text(v))).collect());
@@ -54,7 +54,8 @@ impl Interner {
         entry.or_insert(labels).get().clone()
     }
 
-    /// Drops the strings and label sets that only the interner still references, if their number has doubled since the last time.
+    /// Drops the strings and label sets that only the interner still references, if the number of entries has doubled since the last
+    /// pruning.
     fn prune(&mut self) {
         if self.texts.len() + self.labels.len() < self.prune_at.max(1024) {
             return;
@@ -77,7 +78,7 @@ impl Interner {
     }
 }
 
-/// Labels or annotations, sorted by key and shared between the objects that carry the same ones.
+/// Labels or annotations, sorted by key and shared between the objects that carry the same pairs.
 #[derive(Clone, Debug, Eq, PartialOrd, Ord)]
 pub struct Labels {
     pairs: Arc<[(Text, Text)]>,
@@ -86,7 +87,7 @@ pub struct Labels {
 }
 
 /// Hashes label pairs. `String` and [`Text`] give the same hash.
-static PAIRS: LazyLock<RandomState> = LazyLock::new(RandomState::default);
+static PAIRS_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
 
 impl PartialEq for Labels {
     fn eq(&self, other: &Self) -> bool {
@@ -117,7 +118,7 @@ impl FromIterator<(Text, Text)> for Labels {
 
 impl Labels {
     fn new(pairs: Arc<[(Text, Text)]>) -> Self {
-        Self { hash: PAIRS.hash_one(&pairs), pairs }
+        Self { hash: PAIRS_HASHER.hash_one(&pairs), pairs }
     }
 
     /// The value of `key`.
@@ -126,30 +127,30 @@ impl Labels {
         self.pairs.binary_search_by(|(k, _)| (**k).cmp(key)).ok().map(|i| &self.pairs[i].1)
     }
 
-    /// All pairs, by key.
+    /// All pairs, sorted by key.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &(Text, Text)> {
         self.pairs.iter()
     }
 
-    /// The pairs that have a value, by key.
+    /// The pairs whose value is not empty, sorted by key.
     pub fn valued(&self) -> impl Iterator<Item = &(Text, Text)> {
         self.iter().filter(|(_, value)| !value.is_empty())
     }
 
-    /// Whether there are none.
+    /// Whether there are no pairs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 
-    /// Whether these are the given pairs, sorted by key.
+    /// Whether these labels equal `pairs`, which must be sorted by key.
     #[must_use]
     pub fn are(&self, pairs: &[(String, String)]) -> bool {
         self.pairs.len() == pairs.len()
             && self.iter().zip(pairs).all(|((k, v), (key, value))| **k == **key && **v == **value)
     }
 
-    /// Whether every pair of `wanted` is among these (the meaning of a Service's selector).
+    /// Whether every pair of `wanted` is among these labels, which is how a Service's selector matches.
     #[must_use]
     pub fn contain_all(&self, wanted: &Labels) -> bool {
         wanted.iter().all(|(k, v)| self.get(k) == Some(v))
@@ -281,8 +282,8 @@ impl Address {
         }
     }
 
-    /// Converts the address to its canonical spelling, which is the only one that slices may contain. Leading zeros are dropped, and an
-    /// IPv4-mapped IPv6 address becomes the IPv4 address (KEP-4858).
+    /// Converts the address to its canonical spelling, which is the only spelling that slices may contain. Leading zeros are dropped, and
+    /// an IPv4-mapped IPv6 address becomes the IPv4 address (KEP-4858).
     #[must_use]
     pub fn canonical(self) -> Self {
         match self {
@@ -292,7 +293,7 @@ impl Address {
         }
     }
 
-    /// The bytes of its spelling, by which the API sorts addresses.
+    /// The address as text, in bytes. The API sorts addresses by this text.
     #[must_use]
     pub fn spelling(&self) -> SmallVec<[u8; 40]> {
         match self {

@@ -27,7 +27,7 @@ use super::{ClusterError, Watched, tls, token_file::TokenFile, transport::Transp
 use crate::metrics::RequestMetrics;
 
 pub(super) const USER_AGENT: &str = concat!("service-controller-manager/", env!("CARGO_PKG_VERSION"));
-/// The minimum time between two reloads, which are likely to return the same credentials.
+/// The minimum time between two reloads. An earlier reload would probably return the same credentials.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 const RELOADED: &str = "reloaded the credentials and CA certificates";
@@ -36,17 +36,17 @@ const NOT_RELOADED: &str = "failed to reload the credentials and CA certificates
 /// Builds a session from the current credentials.
 pub(super) type NewSession = Box<dyn Fn() -> BoxFuture<'static, Result<Session, ClusterError>> + Send>;
 
-/// A transport and the token file, which is read separately.
+/// A transport built from one set of credentials, and the token file, which is reread independently of the transport.
 pub(super) struct Session {
     pub(super) transport: Transport,
     pub(super) token: Option<TokenFile>,
 }
 
-/// Reloads the credentials while the server rejects them, and keeps the new session until it is taken.
+/// Reloads the credentials while the server rejects them, and keeps the new session until the connection switches to it.
 struct Renewal {
     make: Mutex<NewSession>,
     state: Mutex<State>,
-    /// Notified when there is a session to take.
+    /// Notified when a new session is ready for the connection to use.
     renewed: Arc<Notify>,
     /// Whether credentials were accepted since the last reload, so that a lasting rejection is logged once.
     accepted: AtomicBool,
@@ -60,7 +60,7 @@ struct State {
 }
 
 impl Renewal {
-    /// Starts a reload as soon as one is allowed.
+    /// Starts a reload as soon as `RELOAD_INTERVAL` has passed since the previous reload.
     fn start(self: &Arc<Self>) {
         let wait = {
             let mut state = self.state.lock();
@@ -112,7 +112,7 @@ impl Reloader {
     }
 }
 
-/// The current session.
+/// Sends requests through the current session, and replaces the session after a reload.
 pub(super) struct Connection {
     session: Session,
     renewal: Arc<Renewal>,
@@ -121,7 +121,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Creates a connection with an initial session. `make` builds the later ones.
+    /// Creates a connection with an initial session. `make` builds the later sessions.
     pub(super) fn new(session: Session, make: NewSession, watched: Watched) -> Self {
         let Watched { requests, renewed } = watched;
         let renewal = Renewal {
@@ -157,7 +157,7 @@ impl Service<Request<Body>> for Connection {
         self.session.transport.poll_ready(context)
     }
 
-    /// A request keeps its own user agent. One in kube's configuration would be sent in addition.
+    /// Sets the user agent only if the request has none. A user agent in kube's configuration would be sent as a second header.
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let headers = request.headers_mut();
         headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));

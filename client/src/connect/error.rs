@@ -99,7 +99,8 @@ impl ClusterError {
         matches!(self, Self::Unreachable { url, .. } | Self::Silent { url } if !address_hint(url).is_empty())
     }
 
-    /// Adds the faults of the credentials to an error that they can have caused. A server says only "Unauthorized", or sends a TLS alert.
+    /// Adds `faults`, such as an expired certificate, to an error that invalid credentials can cause. The server itself says only
+    /// "Unauthorized", or sends a TLS alert.
     pub(super) fn with_faults(self, faults: &[String]) -> Self {
         if faults.is_empty() {
             return self;
@@ -116,7 +117,7 @@ impl ClusterError {
     }
 }
 
-/// kube's own messages repeat the path in debug notation, and the parser's `error:` prefix.
+/// Describes a kubeconfig error. kube's own messages repeat the path in debug notation, and include the parser's `error:` prefix.
 fn describe_kubeconfig(error: &FileError) -> String {
     match error {
         FileError::Read(KubeconfigError::ReadConfig(source, _)) => {
@@ -158,7 +159,7 @@ fn invalid_server(server: &str) -> String {
     }
 }
 
-/// kube prints a `Status` in its debug form.
+/// Describes a client error. kube's own message would print a `Status` in its debug form.
 fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => format!("HTTP {}: {}", status.code, in_a_line(&status.message)),

@@ -1,4 +1,4 @@
-//! Finds the credentials of a client that expire, and notices when their files have been renewed.
+//! Finds out when a client's credentials expire, and notices when their files have been renewed.
 
 use std::path::{Path, PathBuf};
 
@@ -16,10 +16,10 @@ use service_tls::{
 
 use super::{kubeconfig::Origins, tls, token_file};
 
-/// The credentials of a client that expire.
+/// A client's credentials that have an expiry time.
 #[derive(Debug, Default)]
 pub(super) struct Expiring {
-    /// Those that only a new session replaces.
+    /// The credentials that can be replaced only by building a new session.
     fixed: Vec<Credential>,
     /// The CA file and the token file, which a session rereads by itself.
     reread: Vec<RereadFile>,
@@ -28,7 +28,8 @@ pub(super) struct Expiring {
 }
 
 impl Expiring {
-    /// Reads the credentials that `config` names, without running its plugin. It skips unusable ones, which building a session reports.
+    /// Reads the credentials that `config` names, without running its plugin. Skips unusable credentials, because they are reported when
+    /// the session is built.
     pub(super) fn of(config: &Config, origins: &Origins) -> Self {
         let mut found = Self::default();
         let user = &config.auth_info;
@@ -73,7 +74,7 @@ impl Expiring {
 struct RereadFile {
     usage: Usage,
     path: PathBuf,
-    /// `None` for a token that does not reveal its end.
+    /// `None` for a token that does not reveal when it expires.
     validity: Option<Validity>,
 }
 
@@ -109,7 +110,7 @@ fn inline_token(user: &AuthInfo) -> Option<&str> {
     }
 }
 
-/// The validity of a JSON Web Token, such as a service account's. Other tokens do not reveal their end.
+/// The validity of a JSON Web Token, such as a service account token. Other tokens do not reveal when they expire.
 fn token_validity(token: &str) -> Option<Validity> {
     #[derive(Deserialize)]
     struct Claims {
@@ -157,7 +158,7 @@ impl InUse {
         in_files.fixed.iter().any(|new| !in_use.fixed.contains(new) && new.validity.contains(now))
     }
 
-    /// Whether the certificate from a plugin ends before the next check.
+    /// Whether the certificate from a plugin expires before the next check.
     pub(super) fn is_plugin_due(&self, now: Timestamp) -> bool {
         let next_check = now.saturating_add(FILE_PERIOD).unwrap_or(now);
         let in_use = self.credentials.lock();

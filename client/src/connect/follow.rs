@@ -1,4 +1,4 @@
-//! Switches a long-running client to renewed credentials before its old ones expire, and warns while there are none.
+//! Switches a long-running client to renewed credentials before its old credentials expire, and warns until they are renewed.
 
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use jiff::Timestamp;
@@ -13,7 +13,7 @@ use super::{
     session,
 };
 
-/// Checks the files of `source` every minute. Ends with the client.
+/// Checks the files of `source` every minute. Returns once the client has been dropped.
 pub(super) async fn files(mut source: Source, reloader: Reloader) {
     let mut logged = None;
     loop {
@@ -41,10 +41,10 @@ pub(super) async fn files(mut source: Source, reloader: Reloader) {
     }
 }
 
-/// Whether a new session would have better credentials. Fails if the files have new ones that do not work.
+/// Whether a new session would have better credentials. Fails if the files have new credentials that do not work.
 ///
-/// While a cluster's CA is being replaced, the files can be ahead of the server. So valid credentials are given up only for ones
-/// that the server has accepted.
+/// While a cluster's CA is being replaced, the files can contain new certificates that do not work with the server yet. So valid
+/// credentials are replaced only after the server has accepted the new credentials.
 pub(super) async fn needs_new_session(source: &mut Source, now: Timestamp) -> Result<bool, ClusterError> {
     if source.in_use.is_plugin_due(now) {
         return Ok(true);

@@ -25,7 +25,7 @@ pub enum FileError {
     /// The file cannot be read or parsed.
     #[error(transparent)]
     Read(#[from] KubeconfigError),
-    /// It selects no context.
+    /// The kubeconfig selects no context.
     #[error(
         "no current-context is set; use --context or `kubectl config use-context NAME` (available: {})",
         listed(.0)
@@ -62,7 +62,7 @@ fn listed(names: &[String]) -> String {
 /// The result of reading a kubeconfig.
 #[derive(Debug)]
 pub(super) struct Read {
-    /// The settings of its context.
+    /// The settings of the selected context.
     pub(super) config: Config,
     /// The name of that context.
     pub(super) context: String,
@@ -99,7 +99,7 @@ impl Read {
     }
 }
 
-/// Merges `files` as kubectl does (the first to set a value wins) and selects a context. An error names the files at fault.
+/// Merges `files` as kubectl does (the first file to set a value wins) and selects a context. An error names the files at fault.
 pub(super) fn read(
     files: &[PathBuf],
     context: Option<&str>,
@@ -126,7 +126,7 @@ pub(super) fn read(
     })
 }
 
-/// Reads one file, in UTF-8 or in UTF-16 with a byte order mark. It is read only once, because it may be a pipe.
+/// Reads one file, in UTF-8 or in UTF-16 with a byte order mark. The file is read only once, because it may be a pipe.
 fn read_file(file: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let text = File::open(file)
         .and_then(|opened| {
@@ -220,7 +220,7 @@ fn cluster_config(cluster: &Cluster, environment: &Environment) -> Result<Config
     }
     // This conversion loads the CA bundle from either field.
     if let Some(bundle) = ExecAuthCluster::try_from(cluster)?.certificate_authority_data {
-        // kube uses this parser too. That of rustls rejects a bundle with a byte order mark or an incomplete last block.
+        // kube uses this parser too. The rustls parser rejects a bundle with a byte order mark or an incomplete last block.
         let blocks = pem::parse_many(bundle).map_err(KubeconfigError::ParseCertificates)?;
         let certificates = blocks.into_iter().filter(|block| block.tag() == "CERTIFICATE");
         config.root_cert = Some(certificates.map(pem::Pem::into_contents).collect());

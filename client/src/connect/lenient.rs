@@ -1,7 +1,7 @@
-//! Accepts the kubeconfigs and `ExecCredential`s that kubectl accepts and the strict parsers reject.
+//! Accepts the kubeconfigs and `ExecCredential`s that kubectl accepts but the strict parsers reject.
 //!
 //! kubectl reads only the first YAML document, takes the last of duplicate keys, and treats a missing or null field as empty. It
-//! validates only the entries that it uses. Callers try the strict parser first, whose errors name a line.
+//! validates only the entries that it uses. Callers try the strict parser first, because its errors include a line number.
 
 use kube::config::Kubeconfig;
 use serde_json::{Map, Value};

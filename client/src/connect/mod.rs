@@ -54,14 +54,14 @@ use kubeconfig::Origins;
 use plugin::PluginToken;
 use token_file::TokenFile;
 
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The oldest supported Kubernetes release.
 const OLDEST_SUPPORTED: (u32, u32) = (1, 30);
 
 /// Where the connection settings come from.
 #[derive(Debug, Clone, Default)]
 struct Source {
-    /// Kubeconfig files to merge; with none, the pod's environment is used.
+    /// Kubeconfig files to merge. If the list is empty, the pod's environment is used.
     files: Vec<PathBuf>,
     /// The context. It is fixed at the first read, so a later change of the kubeconfig's current context has no effect.
     context: Option<String>,
@@ -155,7 +155,8 @@ pub struct Place {
     pub file: Option<PathBuf>,
     /// The context; defaults to the current one.
     pub context: Option<String>,
-    /// The API server's address. It overrides the kubeconfig's or the pod's; without either, no credentials are sent.
+    /// The API server's address. It overrides the address in the kubeconfig or in the pod's environment. If there is neither a kubeconfig
+    /// nor a service account, no credentials are sent.
     pub server: Option<String>,
 }
 
@@ -176,16 +177,16 @@ impl Place {
     }
 }
 
-/// Connects a long-running component: by the given file, `KUBECONFIG`, or the pod's service account.
+/// Connects a long-running component, using the given kubeconfig file, `KUBECONFIG`, or the pod's service account.
 ///
 /// `~/.kube/config` is read only when a context is named, so that a component never writes to a cluster by accident.
-/// A server that is unreachable or still starting is only logged, and the component's watches wait for it.
+/// If the server is unreachable or still starting, this function only logs a warning, and the component's watches wait for the server.
 /// The client does not retry: a create that is sent twice may be applied twice.
 pub async fn connect(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
     connect_with(place, watched, ContentType::default()).await
 }
 
-/// Like [`connect`]. With [`ContentType::Json`], no request accepts protobuf, and so none sends it.
+/// Like [`connect`]. With [`ContentType::Json`], no request accepts protobuf, and so no request body is sent as protobuf either.
 pub async fn connect_with(
     place: impl Into<Place>,
     watched: Watched,
@@ -198,7 +199,8 @@ pub async fn connect_with(
         .await
         .map_err(|error| error.with_faults(&in_use.faults(Timestamp::now())))
     {
-        // The server, or the node's Service proxy, may not run yet. A restart would only add the kubelet's backoff to the wait.
+        // The server, or the node's Service proxy, may not be running yet. Exiting and restarting would only add the kubelet's backoff to
+        // the wait.
         Err(error @ (ClusterError::Unreachable { .. } | ClusterError::Silent { .. })) => {
             tracing::warn!(%error, "waiting for the API server");
         }
@@ -227,7 +229,7 @@ async fn build(mut source: Source, watched: Watched) -> Result<(Client, String),
     Ok((client(config, source, watched).await?, url))
 }
 
-/// The files of `KUBECONFIG` that exist, if the variable is set. kubectl skips missing ones too.
+/// The files of `KUBECONFIG` that exist, if the variable is set. kubectl skips missing files too.
 fn listed_files() -> Option<Vec<PathBuf>> {
     let list = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty())?;
     Some(std::env::split_paths(&list).filter(|file| file.exists()).collect())
@@ -240,7 +242,7 @@ fn is_unsupported(version: &str) -> bool {
     numbers.next().zip(numbers.next()).is_some_and(|release| ((1, 0)..OLDEST_SUPPORTED).contains(&release))
 }
 
-/// What to do while nothing listens at the API server's address, or it denies requests because it is starting.
+/// What to do while nothing listens at the API server's address, or while the server denies requests because it is starting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WhenRefused {
     Wait,
@@ -285,18 +287,18 @@ async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> 
                 if when_refused == WhenRefused::Fail || denied_for >= REACHABLE_WITHIN {
                     return match status.code {
                         401 => Err(ClusterError::Refused { url: url.to_owned(), message: status.message }),
-                        // Nothing depends on the version.
+                        // A 403 only hides the server's version, and nothing depends on the version.
                         _ => Ok(()),
                     };
                 }
             }
-            // A restart would only add to its load.
+            // Exiting and restarting would only add to the server's load.
             Err(kube::Error::Api(status)) if status.code == 429 => {
                 tracing::info!(url, "API server is busy");
                 return Ok(());
             }
             Err(source)
-                if Instant::now() + RETRY >= deadline
+                if Instant::now() + RETRY_DELAY >= deadline
                     || (when_refused == WhenRefused::Fail
                         && (is_refused(&source) || tls::cause(&source).is_some())) =>
             {
@@ -304,11 +306,12 @@ async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> 
             }
             Err(error) => tracing::debug!(%error, url, "waiting for the API server"),
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-/// A client that reloads its credentials when the server rejects them. That of a long-running component also follows their files.
+/// Builds a client that reloads its credentials when the server rejects them. The client of a long-running component also checks the
+/// credential files for renewals.
 async fn client(config: Config, source: Source, watched: Watched) -> Result<Client, ClusterError> {
     let (namespace, content_type) = (config.default_namespace.clone(), source.content_type);
     let trusted = watch::Sender::new(0);
@@ -331,7 +334,7 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
     Ok(Client::new(connection, namespace))
 }
 
-/// Builds a session from the files as they are now. The credentials that are in use afterwards are reported even if that fails, so
+/// Builds a session from the files as they are now. The credentials that are in use afterwards are reported even if the build fails, so
 /// that the log names an expired certificate as soon as the server rejects it.
 async fn reloaded_session(mut source: Source, trusted: watch::Sender<u64>) -> Result<Session, ClusterError> {
     let reloaded = match source.read() {
@@ -342,7 +345,7 @@ async fn reloaded_session(mut source: Source, trusted: watch::Sender<u64>) -> Re
     reloaded
 }
 
-/// A transport with the current credentials. It is built on another thread, so that a slow plugin cannot delay a shutdown.
+/// Builds a session with the current credentials. The work runs on another thread, so that a slow plugin cannot delay a shutdown.
 async fn session(
     config: Config,
     source: &Source,
@@ -397,7 +400,7 @@ fn build_session_blocking(
 }
 
 /// Removes the token file from the credentials, because kube would send its line ending too. As in client-go, an inline token
-/// is used only if the file has none.
+/// is used only if the file has no usable token.
 fn token_file(credentials: &mut AuthInfo) -> Result<Option<TokenFile>, TokenFileError> {
     let Some(path) = credentials.token_file.take() else { return Ok(None) };
     match TokenFile::open(path, std::time::Instant::now()) {

@@ -1,13 +1,13 @@
 //! Keeps credentials from crossing a network without TLS.
 //!
-//! kubectl sends none to any `http://` server. We make an exception for loopback addresses.
+//! kubectl sends no credentials to any `http://` server. We make an exception for loopback addresses.
 
 use http::Uri;
 use kube::{Config, config::AuthInfo};
 
 use super::proxy::is_loopback;
 
-/// A TokenReview contains the token of a client of the secure port.
+/// A TokenReview was not sent without TLS, because it contains the token of a client that called this process's secure port.
 #[derive(Debug, thiserror::Error)]
 #[error("tokens are not sent for review over plain HTTP to another host; use an https:// API server")]
 pub(super) struct TokenReviewWithheld;
@@ -50,8 +50,8 @@ pub(super) fn warn_about_credentials(config: &Config) {
     }
 }
 
-/// Removes the credentials if they would be exposed. Impersonation stays: without it, requests through `kubectl proxy` would have
-/// all the permissions of that proxy's user.
+/// Removes the credentials if they would be exposed. The impersonation settings are kept: without them, requests through `kubectl proxy`
+/// would have all the permissions of that proxy's user.
 pub(super) fn withhold_credentials(config: &mut Config) {
     if is_exposed(config) {
         let user = std::mem::take(&mut config.auth_info);

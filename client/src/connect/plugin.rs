@@ -19,7 +19,7 @@ use tower::BoxError;
 use super::lenient;
 use crate::error::in_a_line;
 
-/// Why a plugin provided no credentials. Each message follows the name of the command.
+/// Why a plugin provided no credentials. Each message is worded to be printed after the name of the command.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PluginError {
     #[error("cannot be started: {source}{}", detail(hint))]
@@ -52,7 +52,8 @@ pub(super) struct Credentials {
     client_key_data: Option<String>,
 }
 
-/// Go accepts times that jiff does not, such as `9999-12-31T23:59:59Z`. Such credentials are used until the server rejects them.
+/// Go accepts times that jiff does not, such as `9999-12-31T23:59:59Z`. Credentials with such an expiry time are used until the server
+/// rejects them.
 fn expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, D::Error> {
     let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
     let has_date = text.split_once('T').is_some_and(|(date, _)| date.parse::<Date>().is_ok());
@@ -130,7 +131,7 @@ impl PluginToken {
         Some(Self { exec: Arc::new(exec), latest: Arc::new(Mutex::new(first)) })
     }
 
-    /// The value of `Authorization`. Concurrent requests share one run of the plugin, which outlives a caller that gives up.
+    /// The value of `Authorization`. Concurrent requests share one run of the plugin, which continues even if a caller gives up.
     pub(super) async fn authorization(self) -> Result<HeaderValue, BoxError> {
         let mut latest = self.latest.lock_owned().await;
         let is_valid = latest.expiration_timestamp.is_none_or(|expiry| Timestamp::now() < expiry);

@@ -61,7 +61,7 @@ fn redacted(url: &str) -> String {
     url.rsplit_once('@').map_or_else(|| url.to_owned(), |(_, host)| format!("***@{host}"))
 }
 
-/// Whether a URL names this host by `localhost` or a loopback address.
+/// Whether a URL refers to the local machine, by `localhost` or a loopback address.
 pub(super) fn is_loopback(url: &Uri) -> bool {
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     host.eq_ignore_ascii_case("localhost")

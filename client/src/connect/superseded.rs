@@ -1,7 +1,8 @@
 //! Ends silent watches on the connections of a pool that was replaced.
 //!
-//! An API server that has lost etcd still answers pings, and its watches look like those of a quiet cluster. Once other requests
-//! go to another server, nothing would reveal the fault: a leader would renew its Lease there and publish nothing.
+//! An API server that has lost etcd still answers pings, and its watches look like the watches of a quiet cluster. Once other requests
+//! go to another server, nothing would reveal the fault: a leader would renew its Lease on the other server, but receive no events and so
+//! publish nothing.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use tokio::sync::watch;
 /// How long a watch may be silent once a newer pool works. The consumer then resumes it at its last version.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Wraps the body of a watch that was opened on pool `generation`. `trusted` is the oldest pool whose watches may stay silent.
-/// `on_silence` is called if the watch is ended for that reason.
+/// Wraps the body of a watch that was opened on pool `generation`. `trusted` is the generation of the oldest pool whose watches may stay
+/// silent. `on_silence` is called if the watch is ended because it was silent.
 pub(super) fn end_when_silent(
     body: Box<DynBody>,
     generation: u64,

@@ -32,7 +32,7 @@ pub(super) enum IdentityError {
     Mismatch,
 }
 
-/// Removes the client certificate from `user` and loads it. kube would reject one of X.509 version 1.
+/// Removes the client certificate from `user` and loads it. kube would reject an X.509 version 1 certificate.
 pub(super) fn take_identity(user: &mut AuthInfo) -> Result<Option<CertifiedKey>, IdentityError> {
     let key_data = user.client_key_data.take();
     let key_file = user.client_key.take();
@@ -89,7 +89,7 @@ pub(super) fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::
     causes.find_map(|error| error.downcast_ref())
 }
 
-/// The date on which the server's certificate expired, as the end of a message. rustls gives it only in seconds.
+/// Returns a suffix for an error message, with the date on which the server's certificate expired. rustls prints only a Unix time.
 pub(super) fn server_expiry(error: &kube::Error) -> Option<String> {
     let rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) = cause(error)?
     else {
@@ -99,7 +99,8 @@ pub(super) fn server_expiry(error: &kube::Error) -> Option<String> {
     Some(format!("; the server's certificate expired at {date}"))
 }
 
-/// The limit that can cause this error with a kubeconfig that works with kubectl, as the end of a message.
+/// Returns a suffix for an error message, which names the rustls limitation that can cause `error` although the same kubeconfig works with
+/// kubectl.
 pub(super) fn limit(error: &kube::Error) -> &'static str {
     match cause(error) {
         Some(rustls::Error::InvalidCertificate(

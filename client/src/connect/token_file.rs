@@ -61,7 +61,7 @@ struct Last {
 }
 
 impl TokenFile {
-    /// Reads the file for the first time. Fails if it has no valid token, because there is no earlier one to fall back on.
+    /// Reads the file for the first time. Fails if it has no valid token, because there is no earlier token to fall back on.
     pub(super) fn open(path: impl Into<PathBuf>, now: Instant) -> Result<Self, TokenFileError> {
         let path = path.into();
         let header = read(&path)?;

@@ -1,7 +1,7 @@
 //! The HTTP stack under every request: TCP, proxies, TLS and the detection of dead connections.
 //!
 //! Reads, watches, Leases and protobuf writes share one HTTP/2 connection, checked with pings. Other writes
-//! use a pool of HTTP/1.1 connections. All have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
+//! use a pool of HTTP/1.1 connections. All connections have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
 
 use std::{error::Error, sync::Arc, time::Duration};
 
@@ -40,7 +40,7 @@ use tower::{BoxError, Service, ServiceBuilder, service_fn, util::BoxService};
 use super::{plain_http, plugin::PluginToken, superseded::end_when_silent};
 use crate::{error::with_causes, protobuf::ContentType};
 
-/// Idle time before a TCP keepalive probe, and the time between probes. A rebooted peer resets the connection at the next one.
+/// Idle time before a TCP keepalive probe, and the time between probes. A rebooted peer resets the connection at the next probe.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Unanswered probes after which a connection is closed.
 const KEEPALIVE_PROBES: u32 = 2;
@@ -52,23 +52,24 @@ const TCP_CONNECT: Duration = Duration::from_secs(5);
 const CONNECT: Duration = Duration::from_secs(20);
 /// Limit for response headers. kube-apiserver gives up on a request after 60 s.
 const HEADERS: Duration = Duration::from_secs(65);
-/// A request that its caller abandons after this long is taken to have met a dead connection.
+/// A request that its caller abandons after this long is assumed to have been sent on a dead connection.
 const SUSPECT_AFTER: Duration = Duration::from_secs(2);
 /// Minimum time between two warnings about lost connections.
 const WARN_EVERY: Duration = Duration::from_mins(1);
 /// HTTP/2 receive window of one response, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// Large enough that watches which are not being read cannot block the others.
+/// HTTP/2 receive window of the connection. It is large enough that watches which are not being read cannot block the other responses.
 const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 /// Concurrent writes on the HTTP/2 connection. A server may allow only 100 streams, and slow writes must not delay the Lease.
 const MULTIPLEXED_WRITES: usize = 32;
-/// How often a request is sent again because its connection closed before the server accepted it.
+/// The maximum number of times that a request is resent because its connection closed before the server accepted it.
 const RESENDS: usize = 5;
 
 /// Sends requests to one server, adding its base URL and credentials.
 pub(super) type Transport = BoxService<Request<Body>, Response<Box<DynBody>>, BoxError>;
 
-/// Builds the transport for `config`. The transports of one client share `trusted`, so that its watches move to the newest.
+/// Builds the transport for `config`. The transports of one client share `trusted`, so that the client's watches move to the newest
+/// transport.
 pub(super) fn build(
     config: &Config,
     identity: Option<CertifiedKey>,
@@ -210,7 +211,7 @@ where
     })
 }
 
-/// The connection pool. It is replaced when one connection fails, because its idle ones lead to the same peer.
+/// The connection pool. It is replaced when one connection fails, because the pool's idle connections lead to the same peer.
 struct Connections {
     new_pool: NewPool,
     state: Mutex<State>,
@@ -218,7 +219,7 @@ struct Connections {
     plugin: Option<PluginToken>,
     /// Whether requests reach another host without TLS.
     is_exposed: bool,
-    /// The oldest generation whose watches may stay open. It advances only after a successful response.
+    /// The generation of the oldest pool whose watches may stay open. It advances only after a successful response.
     trusted: watch::Sender<u64>,
 }
 
@@ -226,7 +227,7 @@ struct State {
     pool: Pool,
     /// Counts replacements, so that many failures of one pool replace it once.
     generation: u64,
-    /// The generation after the last one on which a request hung. Older pools may lead to a server that has lost etcd.
+    /// One more than the generation of the newest pool on which a request hung. Older pools may lead to a server that has lost etcd.
     first_trusted: u64,
     warned: Option<Instant>,
 }
@@ -263,7 +264,7 @@ impl Connections {
         waiting.since = None;
         drop((waiting, stream));
         let response = response.inspect_err(|_| self.replace_pool(generation))?;
-        // Whatever caused a new HTTP/2 connection, the Lease uses it from now on, so the watches follow.
+        // Whatever the reason for a new HTTP/2 connection, Lease renewals use it from now on, so the watches must move to it too.
         let first_trusted = if response.version() == Version::HTTP_2 { generation } else { first_trusted };
         if response.status().is_success() && *self.trusted.borrow() < first_trusted {
             self.trusted.send_modify(|oldest| *oldest = first_trusted.max(*oldest));
@@ -283,7 +284,7 @@ impl Connections {
         }))
     }
 
-    /// Requests in flight keep their connections.
+    /// Replaces the pool of `generation`, unless it was already replaced. Requests in flight keep their connections.
     fn replace_pool(&self, generation: u64) {
         let mut state = self.state.lock();
         if state.generation == generation {
@@ -299,7 +300,8 @@ impl Connections {
         state.first_trusted = state.first_trusted.max(generation + 1);
     }
 
-    /// A silent watch has left its connection. That is a fault only if a request hung there, and not after a graceful `GOAWAY`.
+    /// Called when a silent watch on a replaced pool was ended. Reports a lost connection only if a request hung on that pool, and not if
+    /// the pool was replaced after a graceful `GOAWAY`.
     fn report_silence(&self, generation: u64) {
         let has_hung = generation < self.state.lock().first_trusted;
         if has_hung {
@@ -333,15 +335,15 @@ async fn until_accepted(
     send(Request::from_parts(parts, body)).await
 }
 
-/// A graceful `GOAWAY` fails only the streams after the last one that the server accepted. kube-apiserver sends one when it
-/// shuts down, and at random with `--goaway-chance`.
+/// Whether a request failed because of a graceful `GOAWAY`, which fails only the streams that the server has not accepted. kube-apiserver
+/// sends a `GOAWAY` when it shuts down, and at random with `--goaway-chance`.
 fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(error), |&error| error.source())
         .filter_map(|error| error.downcast_ref::<h2::Error>())
         .any(|error| error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR))
 }
 
-/// A request without a response. Callers have their own timeouts, which show here only as a drop.
+/// A request that is waiting for its response. When a caller's own timeout expires, the only sign here is that this value is dropped.
 struct Waiting<'a> {
     connections: &'a Connections,
     generation: u64,
@@ -365,7 +367,7 @@ mod tests {
 
     use super::*;
 
-    /// Ends the first connection with a `GOAWAY` once its request has arrived, and responds on the second.
+    /// Ends the first connection with a `GOAWAY` once its request has arrived, and responds on the second connection.
     async fn serve(listener: TcpListener, last_accepted_stream: u8) {
         let (mut first, _) = listener.accept().await.unwrap();
         let mut received = Vec::new();

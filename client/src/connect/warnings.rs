@@ -1,4 +1,4 @@
-//! Logs the `Warning` headers of responses, in which the API server reports deprecations and the warnings of admission.
+//! Logs the `Warning` headers of responses, in which the API server reports deprecations and admission warnings.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,7 +10,7 @@ use crate::error::in_a_line;
 
 /// A warning is logged once in this period.
 const PERIOD: Duration = Duration::from_hours(1);
-/// The most warnings in one period. A policy may word its warning differently for every object.
+/// The maximum number of warnings that are logged in one period. A policy may word its warning differently for every object.
 const LIMIT: usize = 100;
 
 /// The start of the current period, and the warnings that were logged in it.
@@ -18,7 +18,7 @@ const LIMIT: usize = 100;
 pub(super) struct Warnings(Mutex<Option<(Instant, BTreeSet<String>)>>);
 
 impl Warnings {
-    /// The level is client-go's. Since Kubernetes 1.33, every request for Endpoints gets a warning.
+    /// Logs new warnings at info level, as client-go does. Since Kubernetes 1.33, every request for Endpoints gets a warning.
     pub(super) fn log(&self, url: &Uri, headers: &HeaderMap) {
         for value in headers.get_all(header::WARNING) {
             if let Some(text) = text(&String::from_utf8_lossy(value.as_bytes()))

@@ -1,4 +1,4 @@
-//! Requests to the API server, under client-go's names.
+//! Metrics of requests to the API server, with the same names as in client-go.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -98,7 +98,7 @@ impl RequestMetrics {
         let _ = self.host.set(host.into());
     }
 
-    /// Exports the counters of common failures at zero, so that `rate` shows the first one. Call it after [`Self::name_host`].
+    /// Exports the counters of common failures at zero, so that `rate` shows the first failure. Call it after [`Self::name_host`].
     pub fn export_failures(&self) {
         for code in ["<error>", "401", "403", "404", "409", "422", "429", "500", "503", "504"] {
             for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {

@@ -29,15 +29,16 @@ pub enum ObjectKind {
     Pools,
 }
 
-/// The names of a custom resource. [`ObjectKind`] is exhaustive and released, so newer kinds have one of these instead.
+/// The names of a custom resource. [`ObjectKind`] is a released, exhaustive enum that cannot gain variants, so newer kinds are described by
+/// a `CustomKind` instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CustomKind {
     /// The API group.
     pub group: &'static str,
-    /// The version that it is read in.
+    /// The API version in which the kind is read.
     pub version: &'static str,
-    /// The name of the kind in objects.
+    /// The value of the `kind` field in objects.
     pub kind: &'static str,
     /// The resource, as paths, roles and metrics name it.
     pub plural: &'static str,
@@ -55,7 +56,7 @@ impl ObjectKind {
         }
     }
 
-    /// The version that it is read in.
+    /// The API version in which the kind is read.
     #[must_use]
     pub const fn version(self) -> &'static str {
         match self {
@@ -64,7 +65,7 @@ impl ObjectKind {
         }
     }
 
-    /// The name of the kind in objects.
+    /// The value of the `kind` field in objects.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -100,7 +101,7 @@ impl ObjectKind {
         }
     }
 
-    /// For a kind that a supported server may lack: what is off without it, and the remedy.
+    /// For a kind that a supported server may lack: which feature is disabled without the kind, and the remedy.
     #[must_use]
     pub const fn if_not_served(self) -> Option<(&'static str, &'static str)> {
         const UPGRADE: &str = "it needs Kubernetes 1.33 or later";
@@ -130,7 +131,7 @@ impl ObjectKind {
     #[must_use]
     pub const fn page_size(self) -> u32 {
         match self {
-            // A pod has 5 KB, a full slice or Endpoints object much more.
+            // A pod is about 5 KB. A full slice or Endpoints object is much larger.
             Self::Pods => 200,
             Self::Slices => 100,
             Self::Endpoints => 20,

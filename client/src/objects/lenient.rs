@@ -1,8 +1,8 @@
 //! An object that a watch can always deliver, even if it cannot be decoded.
 //!
-//! kube's watcher fails a list on an undecodable object, and loses one in a watch. [`Lenient`] is normally decoded in one
-//! pass. After a failure, the watch's guard quotes each object as a string, from which decoding cannot fail: the
-//! object is [repaired](super::stored) if possible, and otherwise becomes its name and the error.
+//! kube's watcher fails a whole list if one object is undecodable, and drops such an object from a watch. [`Lenient`] is normally decoded
+//! in one pass. After a failure, the watch's guard quotes each object as a string, from which decoding cannot fail: the object is
+//! [repaired](super::stored) if possible, and otherwise is delivered as its name and the decoding error.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -22,17 +22,17 @@ use crate::protobuf::{Decoder, decode};
 
 /// An object that can be watched.
 pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'static {
-    /// Its kind.
+    /// The object's kind.
     const KIND: ObjectKind;
 
-    /// The names of a custom resource that [`ObjectKind`] lacks. They replace those of [`KIND`](Self::KIND), which then only determines how
-    /// the watch behaves.
+    /// The names of a custom resource that [`ObjectKind`] lacks. They replace the names of [`KIND`](Self::KIND), which then only determines
+    /// how the watch behaves.
     const CUSTOM: Option<CustomKind> = None;
 
     /// Whether lists and watches request `PartialObjectMetadata` instead of whole objects.
     const METADATA_ONLY: bool = false;
 
-    /// Decodes its protobuf form. Without a decoder, lists and watches request JSON.
+    /// Decodes the object's protobuf form. Without a decoder, lists and watches request JSON.
     const PROTOBUF: Option<Decoder<Self>> = None;
 
     /// Returns the object's resource version.
@@ -168,7 +168,8 @@ impl<K: Watched> Lenient<K> {
         Self::of(read.unwrap_or_else(|error| unreadable(error.to_string())))
     }
 
-    /// Like [`Self::of_protobuf`], but `None` if a string is not UTF-8. The server stores those, and repairs them in JSON.
+    /// Like [`Self::of_protobuf`], but `None` if a string is not UTF-8. The server stores such strings, and repairs them only when it
+    /// encodes JSON.
     pub(crate) fn of_protobuf_text(raw: &[u8], partial: bool) -> Option<Self> {
         let object = Self::of_protobuf(raw, partial);
         // prost exposes the kind of an error only in its message.

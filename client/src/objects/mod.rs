@@ -1,7 +1,7 @@
 //! The fields of each kind that the controllers read, decoded directly from the response.
 //!
 //! A pod is about 5 KB of JSON, of which an endpoint needs a twentieth. The parser skips everything else without allocating. These types
-//! live for one event, and the caches keep smaller ones.
+//! live for one event, and the caches keep smaller types.
 
 pub mod kind;
 pub(crate) mod lenient;
@@ -40,7 +40,7 @@ pub use self::stored::Stored;
 pub use self::watched_pod::WatchedPod;
 pub use crate::compat::endpoint_pod::EndpointPodWire;
 
-/// String pairs in the order of their keys, as labels and annotations are read.
+/// Key-value pairs, sorted by key. Labels and annotations are decoded into this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pairs(pub Vec<(String, String)>);
 
@@ -182,7 +182,7 @@ impl From<IdentityWire> for MetaWire {
 /// An object's `kind` field, reduced to whether the object has only metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KindWire {
-    /// Its kind is `PartialObjectMetadata`.
+    /// Whether the object's kind is `PartialObjectMetadata`.
     pub is_partial: bool,
 }
 

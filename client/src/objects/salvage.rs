@@ -1,12 +1,14 @@
 //! Reads the usable part of a Service that does not decode as a whole.
 //!
-//! A process that starts without knowing a Service would give its load balancer address to another one, or stop announcing it.
+//! A process that starts without knowing a Service would give that Service's load balancer address to another Service, or stop announcing
+//! the address.
 
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
-/// Without one of these, a Service could seem to have given up its addresses, or to be another controller's.
+/// The fields that must not be dropped. If one of them were missing, a Service could seem to have given up its addresses, or to belong to
+/// another controller.
 const REQUIRED: [&str; 6] =
     ["name", "namespace", "resourceVersion", "type", "loadBalancerClass", "loadBalancer"];
 

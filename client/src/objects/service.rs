@@ -23,7 +23,7 @@ pub struct ServiceWire {
 pub struct ServiceSpecWire {
     /// Type.
     pub r#type: String,
-    /// First cluster IP, `None` for headless.
+    /// The first cluster IP, or the string `None` for a headless Service.
     #[serde(rename = "clusterIP")]
     pub cluster_ip: String,
     /// Families.

@@ -78,7 +78,7 @@ pub struct EndpointConditionsWire {
     /// Ready for traffic.
     #[prost(bool, optional, tag = 1)]
     pub ready: Option<bool>,
-    /// Serving, terminating or not.
+    /// Whether the endpoint can serve traffic, regardless of whether it is terminating.
     #[prost(bool, optional, tag = 2)]
     pub serving: Option<bool>,
     /// Terminating.

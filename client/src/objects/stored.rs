@@ -1,4 +1,4 @@
-//! Decodes whatever kube-apiserver stores, although k8s-openapi's types are stricter than its validation.
+//! Decodes whatever kube-apiserver stores, although k8s-openapi's types are stricter than kube-apiserver's validation.
 //!
 //! | kube-apiserver stores | It is read as |
 //! | --- | --- |
@@ -25,7 +25,7 @@ const LATEST_TIME: &str = "9999-12-30T00:00:00Z";
 /// The length of a date and a time of day, without a fraction or an offset.
 const CIVIL_TIME_LENGTH: usize = "2006-01-02T15:04:05".len();
 
-/// The times that clients can set in the kinds that are read. `*` stands for each item of a list.
+/// The paths of the time fields that clients can set, in the kinds that this project reads. `*` stands for each item of a list.
 const TIME_FIELDS: &[&[&str]] = &[
     &["metadata", "creationTimestamp"],
     &["metadata", "deletionTimestamp"],
@@ -43,13 +43,13 @@ const TIME_FIELDS: &[&[&str]] = &[
     &["lastTimestamp"],
 ];
 
-/// How many levels of a document that is nested too deeply are kept. That includes the first four of `fieldsV1`.
+/// The number of levels that are kept if a document is nested too deeply. They include the first four levels of `fieldsV1`.
 const KEPT_LEVELS: usize = 8;
 
 /// Decodes an object as kube-apiserver returns it.
 ///
 /// # Errors
-/// If the object does not decode even after its repair. The error is that of the original text, so it has a position.
+/// If the object does not decode even after its repair. The error comes from decoding the original text, so it has a position.
 pub fn from_slice<K: DeserializeOwned>(json: &[u8]) -> Result<K, Error> {
     serde_json::from_slice(json).or_else(|error| from_repaired(json).map_err(|_| error))
 }
@@ -88,7 +88,7 @@ fn upper_levels(raw: &RawValue, levels: usize) -> Value {
     Value::Object(serde_json::Map::new())
 }
 
-/// Replaces the times of an object that k8s-openapi would reject.
+/// Replaces each time in `object` that k8s-openapi would reject.
 pub fn repair(object: &mut Value) {
     for_each_at(object, &["status", "conditions", "*"], &|condition| {
         if condition.is_object() && condition["lastTransitionTime"].is_null() {
@@ -120,7 +120,8 @@ fn for_each_at(value: &mut Value, path: &[&str], change: &impl Fn(&mut Value)) {
     }
 }
 
-/// `None` if the time is valid, or if it is text that kube-apiserver would not store either.
+/// Returns a valid time to use instead of `time`. Returns `None` if `time` is valid, or if it is text that kube-apiserver would not store
+/// either.
 fn replacement_for(time: &str) -> Option<String> {
     if time.parse::<Timestamp>().is_ok() {
         return None;

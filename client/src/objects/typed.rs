@@ -75,7 +75,7 @@ impl Watched for Service {
         identity(&self.metadata)
     }
 
-    /// Repairs the status in the first pass, because conditions without a time are too common to restart a watch for.
+    /// Repairs the status in the first pass, because conditions without a time are common, and a decoding failure restarts the watch.
     fn decode_inline<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Default, Deserialize)]
         #[serde(default)]

@@ -34,7 +34,8 @@ impl ContentType {
         }
     }
 
-    /// The encoding of a request or response body. Watches have no prefix; use their header.
+    /// The encoding of a request or response body. A watch body does not start with the magic number, so check its `Content-Type` header
+    /// instead.
     pub fn of(body: &[u8]) -> Self {
         if body.starts_with(MAGIC) { Self::Protobuf } else { Self::Json }
     }
@@ -43,7 +44,7 @@ impl ContentType {
 impl FromStr for ContentType {
     type Err = UnknownContentType;
 
-    /// Ignores parameters. Empty text is the default, as in Kubernetes' component configurations.
+    /// Ignores parameters. Empty text selects the default encoding, as in Kubernetes' component configurations.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let media = text.split(';').next().unwrap_or_default().trim();
         [Self::Protobuf, Self::Json]

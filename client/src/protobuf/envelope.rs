@@ -46,7 +46,7 @@ impl Envelope {
         Err(DecodeError::Content(in_a_line(&format!("{} {}", self.content_type, self.content_encoding))))
     }
 
-    /// Whether it holds metadata instead of whole objects.
+    /// Whether the envelope holds metadata instead of whole objects.
     pub(crate) fn is_partial(&self) -> bool {
         self.types.kind.starts_with("PartialObjectMetadata")
     }

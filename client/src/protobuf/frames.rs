@@ -1,6 +1,6 @@
 //! The frames of a watch: a 32-bit big-endian length, then an event.
 //!
-//! tokio-util's `LengthDelimitedCodec` is not used because it reserves the length that a frame claims.
+//! tokio-util's `LengthDelimitedCodec` is not used because it allocates memory for whatever length that a frame claims.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::Message;
@@ -8,7 +8,7 @@ use prost::Message;
 use super::DecodeError;
 
 const HEADER: usize = size_of::<u32>();
-/// Far above etcd's default limit of 1.5 MiB for an object.
+/// The maximum size of an event, which is far above etcd's default limit of 1.5 MiB for an object.
 pub(crate) const LONGEST_EVENT: usize = 64 << 20;
 
 /// `meta.v1.WatchEvent`.

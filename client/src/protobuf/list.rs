@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-/// The items stay encoded, so that a bad one affects only itself.
+/// A page of a list. The items stay encoded, so that a malformed item does not affect the other items.
 #[derive(Message)]
 pub(crate) struct List {
     #[prost(message, required, tag = 1)]

@@ -1,8 +1,8 @@
-//! Kubernetes' protobuf encoding, for the built-in kinds that are numerous.
+//! Kubernetes' protobuf encoding, for the built-in kinds that have many objects.
 //!
 //! This module has the envelope and the framing; [`crate::objects::messages`] has the kinds.
 //!
-//! Requests accept both encodings, and each response is decoded as whichever the server chose. See
+//! Requests accept both encodings, and each response is decoded in the encoding that the server chose. See
 //! `docs/decisions/0018-protobuf.md`.
 
 mod content_type;
@@ -20,7 +20,7 @@ pub(crate) use list::List;
 #[allow(deprecated, reason = "its released path")]
 pub use crate::compat::writer::Writer;
 
-/// Starts the error of a protobuf write that got status 415, and is retried in JSON.
+/// The prefix of the error message for a protobuf write that got status 415. Such a write is retried in JSON.
 pub const PROTOBUF_REJECTED: &str = "the API server rejects protobuf requests";
 
 /// Decodes an object that has no envelope.
@@ -36,10 +36,10 @@ pub enum DecodeError {
     /// The envelope holds something other than plain protobuf.
     #[error("unsupported content in a protobuf envelope: {0}")]
     Content(String),
-    /// A watch frame claims more than the limit.
+    /// The declared length of a watch frame exceeds the limit.
     #[error("a watch event exceeds 64 MiB")]
     Oversized,
-    /// An item of a list claims more than the limit.
+    /// The declared length of a list item exceeds the limit.
     #[error("an object exceeds 64 MiB")]
     OversizedItem,
     /// The response ends inside a frame or a list.
@@ -58,7 +58,7 @@ pub fn decode<M: prost::Message + Default, T: From<M>>(raw: &[u8]) -> Result<T, 
     Ok(M::decode(raw)?.into())
 }
 
-/// `None` for a zero value. Kubernetes encodes the zero values in protobuf that it omits from JSON.
+/// `None` for a zero value. Kubernetes omits zero values from JSON, but includes them in protobuf.
 pub fn non_zero<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }

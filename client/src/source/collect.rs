@@ -1,4 +1,5 @@
-//! The last step: decides what is an object, unrelated or damaged, and passes objects to the sink in input order.
+//! The last step of reading input. It decides whether each document is a Kubernetes object, is unrelated or is damaged, and passes the
+//! objects to the sink in input order.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use super::piece::{Entry, Object, Origin, with_comment};
 use super::summary::{Summary, Unread};
 use super::{limits, locate};
 
-/// These are taken to be `v1` if they lack an `apiVersion`.
+/// Objects of these kinds are assumed to be `v1` if they lack an `apiVersion`.
 const CORE_KINDS: [&str; 5] = ["Service", "Pod", "Node", "Endpoints", "Event"];
 
 /// One object and where it came from.
@@ -46,7 +47,7 @@ impl Item<'_> {
     }
 }
 
-/// An [`Item`] that outlives the read.
+/// An [`Item`] that owns its data, so that it can be kept after reading has finished.
 #[derive(Debug, Clone)]
 pub struct OwnedItem {
     group: String,
@@ -127,10 +128,10 @@ pub(super) struct Collector {
     /// The continue token of the last list.
     pub(super) next_page: Option<String>,
     origin: Arc<Origin>,
-    /// Items that wait for the end of their list, where kubectl prints `kind`.
+    /// Items whose type is not known yet. They are held until the end of their list, where kubectl prints the list's `kind`.
     untyped: Vec<Object>,
     untyped_bytes: usize,
-    /// Whether the open list has had a Kubernetes object.
+    /// Whether a Kubernetes object has been found in the current list.
     has_items: bool,
     merged_at: Option<usize>,
 }
@@ -225,7 +226,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Delivers a document if it is a Kubernetes object; returns whether it was one.
+    /// Passes a document to the sink if it is a Kubernetes object. Returns whether the document was passed on.
     fn offer(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<bool, DumpError> {
         let head = &object.head;
         if !head.is_complete() {

@@ -75,7 +75,7 @@ pub(super) enum Problem {
 }
 
 impl Problem {
-    /// Whether the text took long to reject, so that reading must not continue with more of the same.
+    /// Whether the text took long to reject, so that reading must not continue with more text that could be equally slow.
     pub(super) const fn is_costly(&self) -> bool {
         matches!(self, Self::Aliases | Self::TooManyNodes | Self::TreeTooLarge)
     }

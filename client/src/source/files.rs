@@ -19,7 +19,7 @@ use super::piece::{Converter, Entry, Origin, Piece};
 use super::summary::{Summary, Unread};
 use super::{limits, stream};
 
-/// Bytes of pieces that go to a worker together.
+/// Pieces are collected until they have this many bytes, and are then sent to a worker as one batch.
 const BATCH_BYTES: usize = 256 << 10;
 /// Bytes that count as one job in the queue.
 const JOB_BYTES: usize = 2 << 20;
@@ -37,7 +37,8 @@ const UNSUPPORTED: [(&str, &[u8]); 4] =
 pub struct Options<'a> {
     /// Whether to leave out a file, a directory or a member of an archive.
     pub is_excluded: &'a (dyn Fn(&Path) -> bool + Sync),
-    /// Whether the caller renders the kustomization in a directory. Its files are then read, unless they are excluded.
+    /// Whether the caller renders the kustomization in a directory. If so, the directory is not skipped, and its files are read unless they
+    /// are excluded.
     pub is_rendered: &'a (dyn Fn(&Path) -> bool + Sync),
     /// Lists damaged files and documents in [`Summary::unread`] instead of failing, unless the input is one plain file.
     pub keep_going: bool,
@@ -110,7 +111,7 @@ fn run(
         |entries: Vec<Entry>| entries.into_iter().try_for_each(|entry| collector.take(entry, sink)),
     )
     .map_err(DumpError::Thread)?;
-    // The collector's error is the earlier one in the input.
+    // If both failed, report the collector's error, because it occurred earlier in the input.
     collected.and(walked)?;
     let summary = collector.summary;
     let lists_unread = options.keep_going && !summary.unread.is_empty();
@@ -175,7 +176,7 @@ impl Walker<'_, '_> {
         Ok(())
     }
 
-    /// Whether a path is excluded, or is a kustomization that changes its files.
+    /// Whether a path is excluded, or is a kustomization that has to be rendered first. Such a kustomization is recorded as unread.
     fn skip_if_excluded(&mut self, path: &Path) -> bool {
         if (self.options.is_excluded)(path) {
             return true;
@@ -225,7 +226,7 @@ impl Walker<'_, '_> {
             .map_err(|source| DumpError::Read { file: origin.name.clone(), source })
     }
 
-    /// Removes one layer, recognized by content, or splits the text if there is none.
+    /// Unpacks one layer of gzip or tar, which is recognized by its content. If the input is neither, splits it as text.
     fn unpack(
         &mut self,
         reader: &mut dyn Read,
@@ -264,7 +265,7 @@ impl Walker<'_, '_> {
                 continue;
             }
             if is_kustomization_file(&path) {
-                // Its files may have been read already.
+                // The kustomization cannot be skipped, because its files may have been read from the archive already.
                 let message =
                     "the files of this kustomization are read unrendered; extract it for `kubectl kustomize`";
                 self.add(Piece::Entry(Entry::Start(Arc::new(self.discovered(name)))))?;
@@ -280,12 +281,12 @@ impl Walker<'_, '_> {
         io::copy(&mut reader, &mut io::sink()).map(drop)
     }
 
-    /// Fails once the collector has stopped.
+    /// Adds a piece to the batch, and submits the batch when it is full. Fails once the collector has stopped.
     fn add(&mut self, piece: Piece) -> io::Result<()> {
         self.weight += piece.weight();
         self.batch.push(piece);
         if self.weight >= BATCH_BYTES {
-            // The queue is bounded in jobs, so empty ones make a large batch take up more of it.
+            // The queue limits the number of jobs, not bytes. So a large batch is followed by empty jobs, which fill more of the queue.
             let jobs = std::mem::take(&mut self.weight).div_ceil(JOB_BYTES);
             if !(0..jobs).all(|_| (self.submit)(std::mem::take(&mut self.batch))) {
                 return Err(io::ErrorKind::BrokenPipe.into());
@@ -334,7 +335,7 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     Ok(if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) })
 }
 
-/// The first bytes of a reader, and a reader that still has them.
+/// The first bytes of a reader, and a new reader that starts again at the first byte.
 fn sniff(mut reader: impl Read, length: usize) -> io::Result<(Vec<u8>, impl Read)> {
     let mut start = Vec::with_capacity(length);
     reader.by_ref().take(length as u64).read_to_end(&mut start)?;

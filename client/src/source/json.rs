@@ -21,7 +21,7 @@ fn plain(text: &[u8]) -> usize {
     at
 }
 
-/// How far a chunk took the splitter.
+/// The splitter's progress after it has read a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     NeedsMore,
@@ -45,7 +45,8 @@ pub(super) struct JsonSplitter {
     items_depth: Option<usize>,
     is_list: bool,
     item_head: Option<Head>,
-    /// Whether the text has had managed fields. kube-apiserver stores them at any depth, so their deepest levels are dropped.
+    /// Whether managed fields were found in the text. kube-apiserver stores them however deeply they are nested, so the levels beyond the
+    /// depth limit are dropped instead of causing an error.
     has_managed_fields: bool,
     is_dropping: bool,
 }
@@ -89,7 +90,7 @@ impl JsonSplitter {
                 continue;
             }
             let opens = matches!(byte, b'{' | b'[');
-            // The depth outside this bracket. Pieces start and end only near the top.
+            // The depth outside this bracket. Pieces start and end only near the top level.
             let outside = if opens { self.depth } else { self.depth.saturating_sub(1) };
             self.depth = outside + usize::from(opens);
             if outside > 2 && outside != limits::DEPTH {
@@ -111,7 +112,7 @@ impl JsonSplitter {
         self.store(&chunk[stored..]).map(|()| Step::NeedsMore)
     }
 
-    /// Advances inside a string; returns the bytes passed.
+    /// Advances inside a string; returns the number of bytes consumed.
     fn string(&mut self, text: &[u8]) -> usize {
         if std::mem::take(&mut self.escaped) {
             return 1;
@@ -139,7 +140,7 @@ impl JsonSplitter {
         Ok(())
     }
 
-    /// Opens a bracket at the limit of depth, and drops the text up to the matching one.
+    /// Opens a bracket at the depth limit, and drops the text up to the matching closing bracket.
     fn start_dropping(&mut self, bracket: u8) -> Result<(), Problem> {
         let text = &self.item.as_ref().unwrap_or(&self.outer).bytes;
         self.has_managed_fields =

@@ -1,4 +1,5 @@
-//! Recognizes kustomizations, whose files are not what reaches a cluster. Rendering them is left to kubectl.
+//! Recognizes kustomizations, whose files can differ from the objects that are applied to a cluster. Rendering a kustomization is left to
+//! kubectl.
 
 use std::collections::HashSet;
 use std::io;
@@ -24,7 +25,7 @@ pub(super) fn is_kustomization_file(path: &Path) -> bool {
 }
 
 impl Kustomization {
-    /// The kustomization of a directory, or the one that a file defines.
+    /// The kustomization of a directory, or the kustomization that a file defines.
     #[must_use]
     pub fn at(path: &Path) -> Option<Self> {
         let mut files = FILE_NAMES.iter().map(|name| path.join(name)).chain([path.to_owned()]);
@@ -49,7 +50,8 @@ impl Kustomization {
         self.file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
-    /// Whether it only lists files and directories below it, so that reading them gives the same Services.
+    /// Whether the kustomization only lists files and directories below its own directory, so that reading them directly gives the same
+    /// Services as rendering it.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         let is_neutral = |field: &String| {
@@ -59,7 +61,7 @@ impl Kustomization {
             && self.inputs().all(|input| !input.contains("..") && self.directory().join(input).exists())
     }
 
-    /// Whether it is a component, which only another kustomization can render.
+    /// Whether this is a component, which can be rendered only as part of another kustomization.
     #[must_use]
     pub fn is_component(&self) -> bool {
         self.content["kind"] == "Component"
@@ -98,7 +100,7 @@ impl Kustomization {
     }
 }
 
-/// The kustomizations at and below `root` that no other one builds on, in name order.
+/// The kustomizations at and below `root` that no other kustomization builds on, in name order.
 pub fn kustomizations(root: &Path, is_excluded: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Kustomization>> {
     Ok(top_level(&all_kustomizations(root, is_excluded)?))
 }

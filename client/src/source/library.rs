@@ -1,4 +1,4 @@
-//! Any YAML, parsed by the library with kubectl's rules and within the limits.
+//! Parses any YAML with the `serde_saphyr` library, following kubectl's rules and enforcing the input limits.
 
 use serde_json::Value;
 use serde_saphyr::budget::BudgetBreach;
@@ -48,7 +48,7 @@ pub(super) fn parse(text: &str) -> Result<Value, (usize, Problem)> {
     })
 }
 
-/// kubectl sends `80.0` as `80`.
+/// Converts whole floating-point numbers to integers, because kubectl sends `80.0` as `80`.
 fn with_integers(mut value: Value) -> Value {
     let mut open = vec![&mut value];
     while let Some(value) = open.pop() {
@@ -66,7 +66,7 @@ fn with_integers(mut value: Value) -> Value {
     value
 }
 
-/// Text copied from a web page can have one in its indentation or after a key.
+/// Whether a line has a no-break space in its indentation or after a key, as text copied from a web page can.
 fn has_misplaced_no_break_space(line: &str) -> bool {
     line.trim_start_matches([' ', '-']).starts_with('\u{a0}')
         || line.split_once(':').is_some_and(|(_, value)| value.starts_with('\u{a0}'))

@@ -2,7 +2,7 @@
 
 /// Bytes of one document or list item. etcd stores at most 1.5 MiB per object.
 pub(super) const OBJECT_BYTES: usize = 64 << 20;
-/// Estimated bytes of one document as a tree of values, which can be 100 times its text.
+/// Estimated bytes of one document as a tree of values, which can be 100 times the size of its text.
 pub(super) const TREE_BYTES: usize = 512 << 20;
 /// Levels of nested mappings and sequences.
 pub(super) const DEPTH: usize = 100;
@@ -16,7 +16,7 @@ pub(super) const UNTYPED_BYTES: usize = 256 << 20;
 pub(super) const LAYERS: usize = 6;
 /// Decompressed bytes of one file.
 pub(super) const INFLATED_BYTES: u64 = 16 << 30;
-/// Decompressed bytes per compressed byte. A run of one byte reaches about 1,000.
+/// Decompressed bytes per compressed byte. A file that repeats a single byte reaches a ratio of about 1,000.
 pub(super) const INFLATION_RATIO: u64 = 400;
-/// Decompressed bytes to which the ratio does not apply.
+/// Decompressed bytes that are always allowed, regardless of `INFLATION_RATIO`.
 pub(super) const INFLATION_ALLOWANCE: u64 = 64 << 20;

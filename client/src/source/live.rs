@@ -15,8 +15,8 @@ use super::piece::Converter;
 use crate::error::{in_a_line, with_causes};
 
 /// Objects per request, as in kubectl.
-const PAGE: usize = 500;
-/// Bytes read of an error response.
+const PAGE_SIZE: usize = 500;
+/// The maximum number of bytes that are read from an error response.
 const STATUS_BYTES: usize = 1 << 20;
 
 /// What to read.
@@ -55,7 +55,7 @@ impl Query {
         }
     }
 
-    /// Whether it names one object.
+    /// Whether the query names one object.
     pub fn is_one(&self) -> bool {
         self.extent == Extent::One
     }
@@ -84,7 +84,7 @@ impl Query {
         match self.extent {
             Extent::One => {}
             Extent::First(limit) => parameters.push(format!("limit={limit}")),
-            Extent::All => parameters.push(format!("limit={PAGE}")),
+            Extent::All => parameters.push(format!("limit={PAGE_SIZE}")),
         }
         parameters.extend(token.map(|token| parameter("continue", token)));
         let uri = format!("{}?{}", self.path, parameters.join("&"));
@@ -145,7 +145,7 @@ pub enum FetchError {
     },
 }
 
-/// Passes the objects of a query to `sink`. Timeouts and retries are those of `client`.
+/// Passes the objects of a query to `sink`. Timeouts and retries are left to `client`.
 pub async fn fetch<S>(client: &Client, query: &Query, sink: &mut S) -> Result<Fetched, FetchError>
 where
     S: FnMut(Item<'_>) -> Result<(), serde_json::Error> + ?Sized,
@@ -176,7 +176,7 @@ where
         match (code.as_u16(), status["metadata"]["continue"].as_str()) {
             (404, _) if token.is_none() => return Ok(Fetched::NotFound),
             (401 | 403, _) if token.is_none() => return Ok(Fetched::Refused(message)),
-            // After a compaction the server offers the rest at a newer revision. Starting over would repeat objects.
+            // After a compaction the server offers the rest of the list at a newer revision. Starting over would repeat objects.
             (410, Some(next)) if !resumed => (token, resumed) = (Some(next.to_owned()), true),
             (code, _) => return Err(FetchError::Status { path: path(), code, message }),
         }

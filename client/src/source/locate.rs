@@ -10,7 +10,7 @@ type Position = (usize, usize);
 /// An open mapping or sequence.
 struct Level {
     is_mapping: bool,
-    /// The length of its own path.
+    /// The length of the path of this mapping or sequence.
     path: usize,
     /// Children so far; in a mapping, keys and values alternate.
     children: usize,
@@ -74,7 +74,7 @@ pub(super) fn field_of(json: &[u8], error: &serde_json::Error) -> String {
     field
 }
 
-/// The number of lines above a field, or above its closest ancestor that the text has.
+/// The number of lines above a field, or above the field's closest ancestor if the text lacks the field.
 pub(super) fn lines_above(text: &str, field: &str) -> usize {
     let (mut longest, mut above) = (0, 0);
     walk(text, &mut |path, (line, _)| {

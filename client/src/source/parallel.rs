@@ -14,7 +14,7 @@ const STACK_BYTES: usize = 16 << 20;
 /// Submits a job; returns false once the consumer has failed.
 pub(super) type Submit<'a, T> = dyn FnMut(T) -> bool + 'a;
 
-/// Runs `produce` on one thread, `work` on several, and `consume` on this one, in the order of the jobs.
+/// Runs `produce` on one thread, `work` on several, and `consume` on the calling thread, in the order of the jobs.
 /// Returns the results of `produce` and `consume`, or an error if a thread cannot start.
 pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
     produce: impl FnOnce(&mut Submit<'_, T>) -> G + Send,

@@ -18,9 +18,9 @@ const REDACTED: &str = "***HIDDEN***";
 pub(super) struct Origin {
     /// Printable; empty for a response.
     pub(super) name: String,
-    /// It was found in a directory or archive, so it may have nothing to do with Kubernetes.
+    /// Whether the file was found in a directory or archive, so it may have nothing to do with Kubernetes.
     pub(super) discovered: bool,
-    /// Damage is recorded in the summary, and reading continues.
+    /// Whether reading continues after damaged input, which is then recorded in the summary.
     pub(super) keep_going: bool,
 }
 
@@ -46,15 +46,15 @@ pub(super) enum Role {
 #[derive(Debug, Default)]
 pub(super) struct Text {
     pub(super) bytes: Vec<u8>,
-    /// The line on which it starts.
+    /// The line on which the text starts.
     pub(super) line: usize,
     pub(super) is_json: bool,
 }
 
-/// What pieces turn into.
+/// The result of converting a piece.
 #[derive(Debug)]
 pub(super) enum Entry {
-    /// The following entries come from here.
+    /// The following entries come from this origin.
     Start(Arc<Origin>),
     Document(Object),
     Item(Object),
@@ -68,7 +68,7 @@ pub(super) enum Entry {
         line: usize,
         message: String,
     },
-    /// The next document is followed by another on this line, with no `---` between them.
+    /// The next document is followed by another document that starts on this line, with no `---` between them.
     MergedAt(usize),
     Unread(Unread),
     SkippedFile,
@@ -97,7 +97,7 @@ impl Object {
 }
 
 impl Piece {
-    /// Roughly the bytes it occupies.
+    /// The approximate number of bytes that the piece occupies.
     pub(super) fn weight(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -146,7 +146,7 @@ impl Converter {
             Ok(None) => (without_indentation(text.bytes), None),
             Err((above, problem)) => {
                 let has = |word: &str| memchr::memmem::find(&text.bytes, word.as_bytes()).is_some();
-                // These are ordinary words too, which the comments of a tsconfig.json have.
+                // Match these names only as keys. They are also ordinary words, which occur in the comments of a tsconfig.json.
                 let has_key = |key: &str| has(&format!("{key}:")) || has(&format!("\"{key}\""));
                 let resembles_object =
                     has("apiVersion") || (has_key("metadata") && (has_key("kind") || has_key("namespace")));
@@ -209,7 +209,9 @@ impl Converter {
     }
 }
 
-/// Blames a syntax error on a comment at or above it, as in JSON written for editors. Lines count from 0.
+/// If there is a `//` or `/*` comment on or above the line of a syntax error, reports the comment instead of the error.
+///
+/// JSON configuration files for editors often have such comments. Lines count from 0.
 pub(super) fn with_comment(text: &[u8], line: usize, problem: Problem) -> (usize, Problem) {
     if !matches!(problem, Problem::Json(_) | Problem::Yaml(_)) {
         return (line, problem);
@@ -217,7 +219,7 @@ pub(super) fn with_comment(text: &[u8], line: usize, problem: Problem) -> (usize
     let text = String::from_utf8_lossy(text);
     let is_json = text.trim_start().starts_with(['{', '[']);
     let opens_comment = |word: &str| word.starts_with("//") || word.starts_with("/*");
-    // In YAML, only one at the margin cannot be part of a value.
+    // In YAML, `//` and `/*` can be part of a value, so they count as a comment only at the start of a line.
     let has_comment = |own: &str| {
         let mut outside_strings =
             own.split('"').step_by(2).flat_map(|part| part.split([' ', '\t', ',', '{', '[']));
@@ -226,8 +228,10 @@ pub(super) fn with_comment(text: &[u8], line: usize, problem: Problem) -> (usize
     text.lines().take(line + 1).position(has_comment).map_or((line, problem), |line| (line, Problem::Comment))
 }
 
-/// Two thirds of kubectl's JSON is indentation, which every later parse would skip byte by byte on one thread.
-/// Line breaks stay, so that line numbers do. A JSON string cannot span lines.
+/// Removes the indentation from JSON.
+///
+/// Two thirds of kubectl's JSON is indentation, which every later parse would skip byte by byte on one thread. Line breaks are kept, so
+/// that line numbers stay correct. No value changes, because a JSON string cannot span lines.
 fn without_indentation(mut json: Vec<u8>) -> Vec<u8> {
     const INDENT: &[u8; 4] = b"    ";
     let (mut from, mut to) = (0, 0);
@@ -245,7 +249,7 @@ fn without_indentation(mut json: Vec<u8>) -> Vec<u8> {
 
 /// Whether JSON stays within [`limits::TREE_BYTES`] when it is parsed.
 fn fits_as_tree(json: &[u8]) -> bool {
-    /// The first node of a map, and a value with room for its vector to grow.
+    /// Estimated sizes in bytes. `MAP` is the first node of a map. `VALUE` is one value, including spare capacity in its vector.
     const MAP: usize = 700;
     const VALUE: usize = 128;
     if json.len() < limits::TREE_BYTES / MAP {

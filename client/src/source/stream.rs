@@ -12,9 +12,9 @@ use super::yaml::YamlSplitter;
 const CHUNK: u64 = 64 << 10;
 /// Bytes examined to tell JSON from YAML.
 const LOOKAHEAD: usize = 256;
-/// Concatenated files have one at the start of each.
+/// In concatenated files, a byte order mark can appear at the start of each file.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-/// How the messages of kubectl and Helm start, and the Markdown fence around a pasted manifest.
+/// The prefixes of messages from kubectl and Helm, and the Markdown fence around a pasted manifest.
 const MESSAGES: [&str; 9] = [
     "Warning: ",
     "WARNING: ",
@@ -26,7 +26,7 @@ const MESSAGES: [&str; 9] = [
     "No resources found",
     "Cluster info dumped",
 ];
-/// How the messages start that mean that objects are missing.
+/// The prefixes of error messages, which mean that objects are missing from the input.
 const FAILURES: [&str; 3] = ["Error from server", "Error: ", "error: "];
 
 /// Takes pieces out of the vector. An error stops the reading.
@@ -191,7 +191,7 @@ impl Input<'_> {
         Ok(&self.buffer[self.at..])
     }
 
-    /// The next line without its line break. One that exceeds the size limit comes in parts.
+    /// The next line without its line break. A line that exceeds the size limit is returned in parts.
     fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         let mut length = 0;
         let has_break = loop {

@@ -6,7 +6,7 @@ use std::fmt;
 use super::error::{DumpError, printable};
 use crate::error::in_a_line;
 
-/// Further warnings are only counted.
+/// The number of warnings that are shown. Further warnings are only counted.
 const SHOWN_WARNINGS: usize = 5;
 
 /// Input that may define objects, but was not read.
@@ -17,7 +17,7 @@ pub struct Unread {
     pub file: String,
     /// The line, from 1.
     pub line: Option<usize>,
-    /// Why, and what to do.
+    /// Why the input was not read, and what to do about it.
     pub message: String,
     /// The kind of reason.
     pub cause: UnreadCause,
@@ -47,7 +47,7 @@ impl Unread {
         Self { file, line: None, message, cause: UnreadCause::Kustomization }
     }
 
-    /// Returns the error itself if it is not about one file.
+    /// Converts an error about one file. Any other error is returned unchanged as `Err`.
     pub(super) fn of_error(error: DumpError) -> Result<Self, DumpError> {
         let (file, line, message) = match error {
             DumpError::Text { file, line, reason } => (file, Some(line), reason),
@@ -87,7 +87,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Whether the input covers a kind: it has such an object, or a list of that kind, even an empty one.
+    /// Whether the input covers a kind: it has such an object, or a list of that kind, even an empty list.
     #[must_use]
     pub fn has(&self, group: &str, kind: &str) -> bool {
         self.kinds.get(group).is_some_and(|kinds| kinds.contains(kind))

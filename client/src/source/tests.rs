@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::json::{JsonSplitter, Step};
 use super::*;
 
-/// Replaces `$Y` with a Pod in three lines of YAML, `$F` with one in flow style and `$J` with one in JSON.
+/// Replaces `$Y` with a Pod in three lines of YAML, `$F` with a Pod in flow style and `$J` with a Pod in JSON.
 fn expand(text: &str) -> String {
     text.replace("$Y", "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\n")
         .replace("$F", "{apiVersion: v1, kind: Pod, metadata: {name: a}}")

@@ -4,7 +4,7 @@ use super::error::Problem;
 use super::piece::{Entry, Piece, Role, Text};
 use super::{limits, locate};
 
-/// A top-level key that every object has once.
+/// The top-level keys that occur exactly once in every object.
 const TYPE_KEYS: [&[u8]; 2] = [b"apiVersion:", b"kind:"];
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -16,7 +16,7 @@ enum State {
     /// Among items whose dashes have this indentation.
     Items(usize),
     AfterItems,
-    /// The rest stays together, because later items may refer to an anchor.
+    /// The rest of the document is not split, because later items may refer to an anchor.
     Whole,
 }
 
@@ -89,7 +89,7 @@ impl YamlSplitter {
         }
         if let Some(key) = TYPE_KEYS.iter().position(|key| content.starts_with(key)) {
             if self.seen[key] && self.has_body {
-                // `kubectl get -o yaml >> file` writes no separator; in a manifest it is a mistake.
+                // `kubectl get -o yaml >> file` writes no separator; in a manifest, a missing separator is a mistake.
                 if self.state == State::Document {
                     pieces.push(Piece::Entry(Entry::MergedAt(number)));
                 }

@@ -6,7 +6,8 @@ use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::objects::ObjectKind;
 
-/// Longest backoff while the server is unreachable. Such attempts cost it nothing, and recovery waits for the next one.
+/// Longest backoff while the server is unreachable. It is short, because such attempts cost the server nothing, and the watch cannot
+/// recover before the next attempt.
 const UNREACHABLE: Duration = Duration::from_secs(3);
 /// Longest backoff before a watch is reopened, or after 401 or 403, which cost the server almost nothing.
 const REOPEN: Duration = Duration::from_secs(6);
@@ -35,7 +36,7 @@ impl Backoffs {
         if responded {
             self.unreachable.reset();
         }
-        // A successful list proves nothing about the watch: RBAC may allow one and deny the other.
+        // A successful list proves nothing about the watch: RBAC may allow `list` and deny `watch`.
         if healthy {
             *self = Self::default();
         }
@@ -51,7 +52,7 @@ impl Backoffs {
         self.unreachable.is_stuck()
     }
 
-    /// The wait after `error`. `listing` is true if it is the error of a list.
+    /// The wait after `error`. `listing` is true if the error came from a list request.
     pub(super) fn after(&mut self, kind: ObjectKind, error: &WatchError, listing: bool) -> Duration {
         if error.is_not_served(kind) {
             return if kind.group() == service_api::crds::GROUP { MISSING_CRD } else { MISSING_BUILT_IN };

@@ -1,7 +1,7 @@
 //! Carries protobuf objects past kube's watcher, which parses only JSON.
 //!
 //! The watcher needs nothing but event types, resource versions and continue tokens. It gets those as JSON, with a
-//! placeholder for each event or page. The objects wait in the guard, still encoded, until the placeholder comes out.
+//! placeholder for each event or page. The objects wait in the guard, still encoded, until the watcher yields the placeholder.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -31,7 +31,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(super) objects: Vec<Bytes>,
-    /// Whether they are `PartialObjectMetadata`.
+    /// Whether the objects are `PartialObjectMetadata`.
     pub(super) partial: bool,
 }
 
@@ -73,7 +73,7 @@ pub(super) fn event(frame: Bytes, batch: &mut Batch) -> Result<Line, DecodeError
 pub(super) enum Item<O> {
     /// An object of a JSON response.
     Object(O),
-    /// Written as `["RESOURCE_VERSION"]`.
+    /// A placeholder for protobuf objects, written as `["RESOURCE_VERSION"]`.
     Placeholder(ObjectMeta),
 }
 

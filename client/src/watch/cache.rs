@@ -20,7 +20,7 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
-    /// From its parts.
+    /// Creates an object name from a namespace and a name.
     pub fn new(namespace: impl Into<Text>, name: impl Into<Text>) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
     }
@@ -64,7 +64,7 @@ impl<V: PartialEq> Cache<V> {
     /// Applies an event. `keep` returns what to cache of an object, or `None` to treat it as absent.
     ///
     /// Returns the objects whose value changed, each with its previous value. An object that cannot be decoded
-    /// stays as it was.
+    /// keeps its cached value.
     pub fn apply<K: Watched>(
         &mut self,
         event: WatchEvent<Lenient<K>>,

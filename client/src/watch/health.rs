@@ -1,6 +1,6 @@
 //! The state of a process's watches: which caches are stale, and which kinds the server does not serve.
 //!
-//! Readiness, leader election and metrics read it. It also logs a missing kind, once per process.
+//! Readiness, leader election and metrics read this state. This module also logs a missing kind, once per process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -43,7 +43,7 @@ struct Watch {
 #[error("cannot list or watch {resource}: {error}")]
 #[non_exhaustive]
 pub struct WatchFailure {
-    /// The kind. Several custom resources share one.
+    /// The kind. Several custom resources share the same `ObjectKind`.
     pub kind: ObjectKind,
     /// The resource, as paths, roles and metrics name it.
     pub resource: &'static str,
@@ -99,7 +99,7 @@ impl WatchHealth {
         guard
     }
 
-    /// Logs missing kinds as information instead of warnings.
+    /// Logs missing kinds at info level instead of as warnings.
     pub fn expect_missing_kinds(&self) {
         self.0.lock().missing_is_expected = true;
     }
@@ -126,7 +126,8 @@ impl WatchHealth {
             .collect()
     }
 
-    /// Waits until a watch is rejected outright or has been failing for `patience`. For commands, which must not wait forever.
+    /// Waits until a watch is rejected outright or has been failing for `patience`. This is meant for one-off commands, which must not wait
+    /// forever.
     pub async fn gives_up(&self, patience: Duration) -> WatchFailure {
         let is_final = |failure: &WatchFailure| {
             failure.duration >= patience
@@ -184,7 +185,7 @@ impl Collector for WatchHealth {
             }
         }
         drop(state);
-        // Of several watches of one kind, the one that is furthest behind counts.
+        // If a kind has several watches, report the version of the watch that is furthest behind.
         let mut versions = BTreeMap::new();
         for (resource, guard) in self.guards() {
             let version = guard.resource_version().unwrap_or_default();

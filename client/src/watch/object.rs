@@ -7,11 +7,11 @@ use kube::api::{WatchEvent, WatchParams};
 use kube::{Api, Client};
 
 /// The pause before a watch that failed or closed is opened again.
-const REOPEN: Duration = Duration::from_secs(3);
+const REOPEN_DELAY: Duration = Duration::from_secs(3);
 
 /// Returns when the cluster-scoped object `name` satisfies `holds`.
 ///
-/// Failures are retried but not reported, so the caller needs a timer and requests of its own to notice those that last.
+/// Failures are retried but not reported, so the caller needs a timer and requests of its own to notice persistent failures.
 pub async fn until<K>(client: &Client, name: &str, holds: impl Fn(K) -> bool)
 where
     K: kube::Resource<DynamicType = ()> + Clone + serde::de::DeserializeOwned + std::fmt::Debug,
@@ -20,7 +20,7 @@ where
     // With bookmarks, Kubernetes 1.34 takes this for a streaming list, which fails on older versions of etcd.
     let params = WatchParams::default().fields(&format!("metadata.name={name}")).disable_bookmarks();
     loop {
-        // A watch from version 0 begins with the current state, so no change is missed in between.
+        // A watch from version 0 begins with the current state, so no change is missed between two watches.
         if let Ok(events) = api.watch(&params, "0").await {
             let mut events = std::pin::pin!(events);
             while let Some(Ok(event)) = events.next().await {
@@ -31,7 +31,7 @@ where
                 }
             }
         }
-        tokio::time::sleep(REOPEN).await;
+        tokio::time::sleep(REOPEN_DELAY).await;
     }
 }
 

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A response ends an outage only after this long without one. Otherwise one client's successes would cancel the backoff
-/// of another whose requests keep failing.
+/// A response ends an outage only after this long without any response. Otherwise one client's successes would cancel the backoff
+/// of another client whose requests keep failing.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// For this long after an outage, a 403 is not taken for a missing permission: kube-apiserver denies requests until it has loaded
@@ -16,7 +16,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 pub const SERVER_START: Duration = Duration::from_secs(10);
 
 /// How often an unreachable server is probed.
-const PROBE: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether the API server responds.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// Records a response. Returns whether it ends an outage, and with it every [wait](Self::wait).
+    /// Records a response. Returns whether the response ends an outage, in which case every [wait](Self::wait) ends too.
     pub fn answered(&self) -> bool {
         self.silent.store(false, Relaxed);
         let now = Instant::now();
@@ -52,13 +52,15 @@ impl Outage {
 
     /// Probes an unreachable server with `send_probe`, and calls `answered` when it responds. Never returns.
     ///
-    /// Backoffs grow with an outage and would outlast it.
+    /// Backoffs grow during an outage, so without probes they would continue long after the server is back.
     pub async fn probe<F: Future<Output = bool>>(&self, send_probe: impl Fn() -> F, answered: impl Fn()) {
         loop {
             self.became_unreachable.notified().await;
             while self.silent.load(Relaxed) {
-                sleep(PROBE).await;
-                if self.silent.load(Relaxed) && timeout(PROBE, send_probe()).await.unwrap_or_default() {
+                sleep(PROBE_INTERVAL).await;
+                if self.silent.load(Relaxed)
+                    && timeout(PROBE_INTERVAL, send_probe()).await.unwrap_or_default()
+                {
                     answered();
                 }
             }

@@ -9,7 +9,7 @@ use super::backoffs::Backoffs;
 use super::guard::Guard;
 use super::request::current_version;
 
-/// Returns when a list has been requested and the server has served a list of one object at `path`.
+/// Returns when a list has been requested and the server has responded to a test list of `path` with `limit=1`.
 ///
 /// An overloaded server throttles lists while its watches still work. Closing the watch then would freeze the cache.
 pub(super) async fn due(client: kube::Client, guard: Arc<Guard>, path: String, fields: Option<String>) {

@@ -16,16 +16,17 @@ use crate::protobuf::ContentType;
 use crate::status::{request_error, retry_after, wait_after_server_error};
 
 pub(super) const JSON: &str = "application/json";
-/// Limit for one page of a list. kube-apiserver has the same.
-const PAGE: Duration = Duration::from_mins(1);
+/// Limit for one page of a list. kube-apiserver has the same limit.
+const PAGE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Limit for requests that cost the server little.
-const QUICK: Duration = Duration::from_secs(25);
+const CHEAP_REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Requests one page of a list.
 ///
-/// It is routine for a watch to expire, but a list that does has failed. So its 410 is a rejection, which every consumer warns of.
+/// An expired watch is routine, but an expired list is a failure. So a 410 for a list is returned as a rejection, which every consumer logs
+/// as a warning.
 pub(super) async fn page(client: &kube::Client, uri: &str, accept: &str) -> Result<Bytes, WatchError> {
-    match within(PAGE, async { collect(get(client, uri, accept).await?.into_body()).await }).await {
+    match within(PAGE_TIMEOUT, async { collect(get(client, uri, accept).await?.into_body()).await }).await {
         Err(WatchError::Expired(message)) => {
             let message = format!("the list expired before it was complete: {message}");
             Err(RequestError::Rejected { code: 410, message }.into())
@@ -34,7 +35,8 @@ pub(super) async fn page(client: &kube::Client, uri: &str, accept: &str) -> Resu
     }
 }
 
-/// The resource version of a JSON list. A body without one is rejected: as an empty list, it would delete every object.
+/// The resource version of a JSON list. A body without a version is rejected, because treating it as an empty list would delete every
+/// cached object.
 pub(super) fn list_version(body: &[u8]) -> Result<String, WatchError> {
     let version = partial::metadata::<IdentityWire>(body).map_err(unreadable)?.resource_version;
     if version.is_empty() { Err(unreadable("the list has no resourceVersion")) } else { Ok(version) }
@@ -51,14 +53,17 @@ pub(super) fn is_protobuf(response: &Response<Body>) -> bool {
 
 /// The server's current version, from a list of at most one object.
 ///
-/// The watch's field selector is kept because RBAC may allow only one name. A label selector would make the server scan.
+/// The watch's field selector is kept because RBAC may allow only one name. A label selector would make the server scan the collection for
+/// a match.
 pub(super) async fn current_version(
     client: &kube::Client,
     path: &str,
     field_selector: Option<&str>,
 ) -> Result<String, WatchError> {
     let selector = field_selector.map(|selector| format!("fieldSelector={selector}&")).unwrap_or_default();
-    list_version(&within(QUICK, page(client, &format!("{path}?{selector}limit=1"), JSON)).await?)
+    list_version(
+        &within(CHEAP_REQUEST_TIMEOUT, page(client, &format!("{path}?{selector}limit=1"), JSON)).await?,
+    )
 }
 
 /// Opens a watch.
@@ -67,7 +72,7 @@ pub(super) async fn open(
     uri: &str,
     accept: &str,
 ) -> Result<Response<Body>, WatchError> {
-    within(QUICK, get(client, uri, accept)).await
+    within(CHEAP_REQUEST_TIMEOUT, get(client, uri, accept)).await
 }
 
 async fn within<T>(

@@ -21,7 +21,7 @@ pub struct WatchSet {
 }
 
 impl WatchSet {
-    /// An empty set, whose watches end at `shutdown`. The client needs no timeout, because each watch has its own.
+    /// An empty set, whose watches end at `shutdown`. The client needs no timeout, because each watch has its own timeout.
     pub fn new(client: kube::Client, outage: Arc<Outage>, shutdown: CancellationToken) -> Self {
         Self { client, outage, shutdown, tasks: JoinSet::new() }
     }
@@ -48,7 +48,8 @@ impl WatchSet {
         let shutdown = self.shutdown.clone();
         self.spawn(async move {
             prerequisite.await;
-            // The lab stops together with its controllers and closes their watches, which deserves no warning.
+            // Check for shutdown first. The lab's API server stops together with its controllers and closes their watches, which should not
+            // be logged as a warning.
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {}

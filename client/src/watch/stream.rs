@@ -57,10 +57,11 @@ pub trait Followed:
     + for<'de> Deserialize<'de>
     + 'static
 {
-    /// Decodes its protobuf form. Without a decoder, lists and watches request JSON.
+    /// Decodes the object's protobuf form. Without a decoder, lists and watches request JSON.
     const FROM_PROTOBUF: Option<FromProtobuf<Self>> = None;
 
-    /// Its name and the error, if it stands for an object that could not be decoded. The watch logs and counts those.
+    /// The object's name and the error, if this value stands for an object that could not be decoded. The watch logs and counts such
+    /// objects.
     fn decoding_error(&self) -> Option<(IdentityWire, &str)> {
         None
     }
@@ -68,7 +69,7 @@ pub trait Followed:
 
 /// Decodes an object that has no envelope. `partial` is true for a `PartialObjectMetadata`.
 ///
-/// `None` means that only its JSON form can be decoded, and switches the watch to JSON.
+/// `None` means that only the object's JSON form can be decoded, and switches the watch to JSON.
 pub type FromProtobuf<O> = fn(raw: &[u8], partial: bool) -> Option<O>;
 
 impl<K: Watched> Followed for Lenient<K> {
@@ -137,11 +138,11 @@ struct Follower<O> {
     /// Completes when a requested list is due. `None` after a list has begun.
     relist: Option<BoxFuture<'static, ()>>,
     backoffs: Backoffs,
-    /// An event that waits behind [`WatchEvent::Restored`].
+    /// An event that is held back until [`WatchEvent::Restored`] has been delivered.
     held: Option<Event<O>>,
     /// The version of the event that the consumer is processing.
     delivered: Option<String>,
-    /// The last failed attempt of an outage.
+    /// The time of the last attempt that failed during an outage.
     last_outage: Option<Instant>,
 }
 
@@ -182,7 +183,7 @@ impl<O: Followed> Follower<O> {
             event = self.receive(outage) => event,
         };
         if matches!(event, Event::Init) {
-            // This list serves all requests so far, whatever caused it.
+            // Whatever caused this list, it satisfies all earlier calls of `request_list`.
             drop(relist);
             self.guard.list_requested.notified().now_or_never();
         } else {
@@ -191,7 +192,7 @@ impl<O: Followed> Follower<O> {
         self.deliver(event)
     }
 
-    /// The watcher's next event. That of a new watcher is always [`Event::Init`].
+    /// The watcher's next event. The first event of a new watcher is always [`Event::Init`].
     async fn receive(&mut self, outage: &Outage) -> Event<O> {
         loop {
             let watcher =
@@ -249,7 +250,7 @@ impl<O: Followed> Follower<O> {
         let guard = &self.guard;
         let kind = guard.kind();
         self.backoffs.progress(guard.take_progress());
-        // As in client-go, repeated lists keep the cache nearly current while the server serves only those.
+        // As in client-go, repeated lists keep the cache nearly current while the server serves lists but rejects watches.
         let only_lists = std::mem::take(&mut guard.state.lock().only_lists);
         let falls_back = only_lists && self.backoffs.keeps_being_rejected();
         let listing = falls_back || matches!(error, watcher::Error::InitialListFailed(_));
@@ -266,7 +267,7 @@ impl<O: Followed> Follower<O> {
         if matches!(error, WatchError::Unreadable(_)) {
             guard.cut();
         }
-        // A kind that returns is a new collection.
+        // If a missing kind is served again, it is a new collection, so it has to be listed.
         let must_list =
             matches!(error, WatchError::Expired(_) | WatchError::Back { .. }) || error.is_not_served(kind);
         if must_list || falls_back {
@@ -320,7 +321,7 @@ fn resolve<O: Followed>(guard: &Guard, event: watcher::Result<Event<Item<O>>>) -
     stream::iter(objects).map(move |raw| decode(raw).map(wrap).ok_or(Failure::NeedsJson)).boxed()
 }
 
-/// Whether kube failed to decode a page or a line. It takes a line that is not an event for a `Status` without a code.
+/// Whether kube failed to decode a page or a line. kube reports a line that is not an event as a `Status` without a code.
 fn is_undecodable(error: &watcher::Error) -> bool {
     match error {
         watcher::Error::InitialListFailed(error) | watcher::Error::WatchFailed(error) => match error {

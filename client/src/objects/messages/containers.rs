@@ -1,4 +1,4 @@
-//! The statuses of a pod's containers, reduced to the reason why one is not ready.
+//! The statuses of a pod's containers, reduced to the reason why a container is not ready.
 
 use prost::Message;
 use serde::Deserialize;
@@ -53,15 +53,15 @@ struct Terminated {
 }
 
 impl ContainerStatus {
-    /// The reason why this container is not ready, in a pod that has been unready since the second `unready_since`.
+    /// The reason why this container is not ready, in a pod that has been unready since `unready_since` (Unix seconds).
     ///
-    /// A container that runs and fails its readiness probe has none.
+    /// A container that runs and fails its readiness probe has no reason.
     pub(super) fn reason(&self, unready_since: Option<i64>) -> Option<&str> {
         let state = self.state.as_ref().filter(|_| !self.ready)?;
         match (&state.waiting, &state.terminated, &state.running) {
             (Some(waiting), ..) => Some(waiting.reason.as_str()),
             (_, Some(terminated), _) => Some(terminated.reason.as_str()),
-            // `lastState` stays until the next restart. It is the cause only if the pod has not been ready since then.
+            // `lastState` stays until the next restart. It is the cause only if the pod has not been ready since the container restarted.
             (.., Some(running)) => {
                 let restarted = running.started_at.second()?;
                 self.last_exit()

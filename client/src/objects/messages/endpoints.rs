@@ -66,7 +66,7 @@ impl From<EndpointSubset> for SubsetWire {
     }
 }
 
-/// A port of Endpoints. Its field numbers differ from those of a slice's port.
+/// A port of Endpoints. Its field numbers differ from the field numbers of a slice's port.
 #[derive(Message)]
 pub struct EndpointPort {
     #[prost(string, tag = 1)]

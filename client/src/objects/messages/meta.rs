@@ -1,4 +1,4 @@
-//! `meta.v1`.
+//! The protobuf messages of `meta.v1`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::{
     protobuf::non_zero,
 };
 
-/// An empty message is JSON's `null`.
+/// A timestamp. An empty message corresponds to `null` in JSON.
 #[derive(Message)]
 pub struct Time {
     #[prost(int64, optional, tag = 1)]
@@ -174,7 +174,7 @@ pub(crate) struct Identity {
 }
 
 impl Identified {
-    /// As much of an object's identity as precedes any damage.
+    /// Returns the identity fields that can be decoded before the first malformed part of `raw`.
     pub(crate) fn salvage(raw: &[u8]) -> IdentityWire {
         let mut object = Self::default();
         // A failed merge keeps the fields that it has read.

@@ -11,7 +11,7 @@ use crate::objects::{
 };
 use crate::protobuf::DecodeError;
 
-/// The longest reason that is kept for the log. The API limits neither its length nor its characters.
+/// The longest reason that is kept for the log. The API restricts neither the length nor the characters of a reason.
 const LONGEST_REASON: usize = 64;
 
 #[derive(Message)]
@@ -81,7 +81,7 @@ struct PodStatus {
     init_container_statuses: Vec<ContainerStatus>,
 }
 
-/// The place for new fields of a pod, which the released [`PodWire`] and its cached form cannot gain.
+/// Additional fields of a pod. New fields go here, because [`PodWire`] and its cached form are released types that cannot gain fields.
 ///
 /// Only details that differ from the default are cached, so the default should be what most pods have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,9 +89,9 @@ struct PodStatus {
 pub struct PodDetails {
     /// Whether the phase is Failed.
     pub has_failed: bool,
-    /// `status.reason`, such as `Evicted`, or else the reason of the condition `DisruptionTarget`, if that is one word.
+    /// `status.reason`, such as `Evicted`, or else the reason of the condition `DisruptionTarget`, if the reason is a single word.
     pub reason: Option<String>,
-    /// Why the pod is not ready, in the reason words of its containers or its conditions, such as `OOMKilled` or `Unschedulable`.
+    /// Why the pod is not ready, taken from the `reason` of a container or a condition, such as `OOMKilled` or `Unschedulable`.
     pub unready_reason: Option<String>,
 }
 
@@ -130,7 +130,7 @@ impl PodStatus {
         })
     }
 
-    /// The reason of the first container that has failed, or else of the first that has not started or has completed.
+    /// The reason of the first container that has failed, or else of the first container that has not started or has completed.
     fn container_reason(&self) -> Option<String> {
         let unready_since =
             self.condition("Ready", "False").and_then(|ready| ready.last_transition_time.second());
@@ -164,7 +164,7 @@ pub(crate) struct PodParts {
 }
 
 impl PodParts {
-    /// Converts the pod to the public types, with all its conditions or with those of one type.
+    /// Converts the pod to the public types. If `condition_type` is set, only the conditions of that type are kept.
     pub(crate) fn split(self, condition_type: Option<&str>) -> (PodWire, PodDetails) {
         let Self { metadata, spec, mut status } = self;
         let details = status.details();
@@ -186,7 +186,7 @@ impl PodParts {
     }
 }
 
-/// Decodes a pod with all its conditions, or with those of one type.
+/// Decodes a pod. If `condition_type` is set, only the conditions of that type are kept.
 pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<(PodWire, PodDetails), DecodeError> {
     let Pod { metadata, spec, status } = Pod::decode(raw)?;
     let metadata = PodMetaWire {

@@ -147,7 +147,7 @@ impl From<Service> for api::Service {
         let affinity = |config: SessionAffinityConfig| api::SessionAffinityConfig {
             client_ip: config.client_ip.map(|ip| api::ClientIPConfig { timeout_seconds: ip.timeout_seconds }),
         };
-        // Every field is named, so that a new one in k8s-openapi fails to compile.
+        // Every field is named, so that this code fails to compile when k8s-openapi adds a field.
         let spec = api::ServiceSpec {
             ports: non_zero(convert(spec.ports)),
             selector: map(spec.selector),

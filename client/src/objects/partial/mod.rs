@@ -1,8 +1,8 @@
 //! Decodes an object's metadata without parsing the rest of the object.
 //!
-//! The API server sends the metadata near the start of an object. It is enough to decide whether an event or a response is relevant, so an
-//! EndpointSlice of a hundred endpoints can be dropped without parsing them. This module only stops the parser early. The caller decides
-//! what is relevant.
+//! The API server sends the metadata near the start of an object. The metadata is enough to decide whether an event or a response is
+//! relevant, so an EndpointSlice of a hundred endpoints can be dropped without parsing the endpoints. This module only stops the parser
+//! early. The caller decides what is relevant.
 
 mod pod;
 

@@ -8,7 +8,7 @@ use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 
 use crate::objects::{PodMetaWire, PodWire};
 
-/// Decodes the pod in `json`, and returns it with whether its metadata is `wanted`. If it is not, only the metadata is decoded.
+/// Decodes the pod in `json`, and also returns whether `wanted` accepts its metadata. For an unwanted pod, only the metadata is decoded.
 ///
 /// # Errors
 /// Fails if a part that has to be decoded is invalid.

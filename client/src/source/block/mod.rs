@@ -1,6 +1,6 @@
 //! A fast path from kubectl's YAML to JSON: block mappings and sequences, one-line scalars and literal blocks.
 //!
-//! It returns what the library would return, or `None`, and then the library parses the text.
+//! The fast path returns either the same result as the YAML library, or `None`. After `None`, the library parses the text.
 
 mod scalar;
 
@@ -13,7 +13,7 @@ const MAX_DEPTH: usize = 64;
 /// YAML limits a key without `?` to 1,024 characters.
 const LONGEST_KEY: usize = 1000;
 
-/// An object as JSON, if it is written plainly enough.
+/// Converts a YAML object to JSON. Returns `None` if the text uses syntax that the fast path does not support.
 pub(super) fn to_json(text: &str) -> Option<Vec<u8>> {
     // The value of a final literal block depends on its line break.
     if !text.ends_with('\n') {

@@ -78,7 +78,7 @@ fn has_non_numeric_letter(bytes: &[u8]) -> bool {
     !dashed_time && !other_base && bytes.iter().any(letter)
 }
 
-/// Whether it is a UUID.
+/// Whether `bytes` is a UUID.
 fn is_uid(bytes: &[u8]) -> bool {
     let right = |(at, byte): (usize, &u8)| match at {
         8 | 13 | 18 | 23 => *byte == b'-',

@@ -1,7 +1,7 @@
 //! The body of a watch, as kube's watcher reads it.
 //!
-//! Each frame is one event, and the watcher requests the next only when the consumer has processed it. So a bookmark is
-//! never ahead of the consumer, and no event follows once the guard has closed the watch.
+//! Each frame is one event, and the watcher requests the next frame only when the consumer has processed the previous event. So a bookmark
+//! is never ahead of the consumer, and no event follows once the guard has closed the watch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Reader {
         while matches!(self.guard.state.lock().phase, Phase::Watching { .. }) {
             match self.pop()? {
                 Some(Line { json, bookmark }) => {
-                    // The watcher would resume at an outdated bookmark.
+                    // Drop a bookmark that is older than the current version, because the watcher would resume from it.
                     if bookmark.is_none_or(|version| self.guard.state.lock().advance(&version)) {
                         return Ok(Some(json));
                     }

@@ -1,7 +1,7 @@
 //! Prepares JSON lists and events for kube's watcher.
 //!
-//! One undecodable object fails a whole page or event. A quoted object does not, because [`Lenient`] decodes it from
-//! the string. Quoting costs another pass, so it starts only after such a failure.
+//! One undecodable object fails a whole page or event. An object that is quoted as a JSON string causes no such failure, because
+//! [`Lenient`] decodes it separately from that string. Quoting costs another pass, so it starts only after such a failure.
 //!
 //! [`Lenient`]: crate::objects::Lenient
 
@@ -20,7 +20,7 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// Removes the first line from `buffer`, if it is complete. At the end of the response it needs no newline.
+    /// Removes the first line from `buffer`, if it is complete. At the end of the response, the last line needs no newline.
     pub(super) fn pop(&mut self, buffer: &mut BytesMut, at_end: bool) -> Result<Option<Bytes>, DecodeError> {
         let newline = memchr::memchr(b'\n', &buffer[self.searched..]);
         let length = newline.map_or(buffer.len(), |at| self.searched + at + 1);
@@ -33,7 +33,7 @@ impl Lines {
     }
 }
 
-/// The event of a line, whatever the order of its fields. A line that is not an event is left for the watcher to report.
+/// Parses the event in a line, whatever the order of its fields. A line that is not an event is left for the watcher to report.
 pub(super) fn event(line: &[u8], quote: bool) -> Line {
     #[derive(Deserialize)]
     struct Event<'a> {

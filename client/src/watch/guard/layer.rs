@@ -1,4 +1,4 @@
-//! Handles the list and watch requests of kube's watcher, and responds in the JSON that it reads.
+//! Handles the list and watch requests of kube's watcher, and responds in JSON, which is all that the watcher reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use crate::protobuf::{ContentType, accept_both};
 use crate::status::METADATA;
 use crate::watch::{bypass, request};
 
-/// client-go's page size. It replaces the smaller ones that bound the memory of JSON pages.
+/// client-go's page size. Protobuf lists use it instead of the smaller page sizes, which exist to limit the memory that JSON pages need.
 const PROTOBUF_PAGE_SIZE: u32 = 500;
 
 /// A request of the watcher.
@@ -102,7 +102,8 @@ impl Guard {
         let is_unpaged = self.state.lock().token_expired;
         let uri = if is_unpaged { get.uri_without_limit() } else { get.uri() };
         let result = request::page(get.client, &uri, &self.accept(get.accept)).await;
-        // A throttled request is repeated as it is. After any other failure, pages are tried again, because one response may be too large.
+        // A throttled request is repeated as it is. After any other failure, a paged list is tried again, because the whole list may be too
+        // large for one response.
         let is_throttled = matches!(result, Err(WatchError::Refused(RequestError::Busy { .. })));
         self.state.lock().token_expired = is_unpaged && is_throttled;
         result
@@ -114,7 +115,7 @@ impl Guard {
             let limit = |size| format!("limit={size}&");
             uri = uri.replacen(&limit(self.kind.page_size()), &limit(PROTOBUF_PAGE_SIZE), 1);
         }
-        // An error would make the watcher request the earlier pages again.
+        // Retry a throttled page here, because returning the error would make the watcher request the earlier pages again.
         let mut backoff = Backoff::default();
         loop {
             match request::page(get.client, &uri, &accept).await {
@@ -144,7 +145,7 @@ impl Guard {
         }
         let metadata_only = self.metadata_only.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
         let accept = self.accept(if metadata_only { METADATA } else { get.accept });
-        // As in client-go, each watch has another timeout, so that processes that connected together drift apart.
+        // As in client-go, each watch has a random timeout, so that processes that connected together drift apart.
         let seconds = rand::random_range(WATCH.as_secs() / 2..=WATCH.as_secs());
         let timeout = |seconds| format!("timeoutSeconds={seconds}");
         let uri = get.uri().replacen(&timeout(WATCH.as_secs()), &timeout(seconds), 1);
@@ -157,7 +158,8 @@ impl Guard {
                 WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::Unknown(_))
             );
         })?;
-        // While watches fail to open, checking before each attempt would double the requests.
+        // While watches fail to open, checking for a restore before each attempt would double the requests. So a retry checks only after
+        // the watch has opened.
         self.state.lock().failed_to_open = false;
         if was_interrupted && is_retry {
             self.check_restore(get, version).await?;
@@ -167,6 +169,8 @@ impl Guard {
         Ok(body::events(response, Arc::clone(self)))
     }
 
+    /// Fails if the server was restored to a version before `version`.
+    ///
     /// A restored server accepts a watch from a version that it has not reached, and then stays silent.
     async fn check_restore(&self, get: &Get<'_>, version: &str) -> Result<(), WatchError> {
         let current = request::current_version(get.client, get.path, get.parameter("fieldSelector")).await?;
@@ -179,7 +183,7 @@ impl Guard {
     }
 }
 
-/// The controllers store versions as 64-bit numbers, like etcd. Logs once if the server's do not fit.
+/// The controllers store versions as 64-bit numbers, like etcd. Logs once if the server's versions are not such numbers.
 fn check_width(version: &str) {
     static LOGGED: AtomicBool = AtomicBool::new(false);
     if version.parse::<u64>().is_err() && !LOGGED.swap(true, Ordering::Relaxed) {

@@ -1,19 +1,19 @@
-//! Closes the gaps in kube's watcher. `docs/decisions/0021-watches.md` has the reasons.
+//! Handles the cases that kube's watcher misses. `docs/decisions/0021-watches.md` has the reasons.
 //!
 //! A [`Guard`] holds the state of one watch. `layer` handles the watcher's requests, `body` translates the events of a
 //! watch, and `state` has the transitions. None of them decodes an object.
 //!
 //! | kube's watcher (5.3) | With the guard |
 //! | --- | --- |
-//! | Parses only JSON | The watcher gets only event types, resource versions and continue tokens as JSON, while protobuf objects bypass it |
+//! | Parses only JSON | Protobuf objects bypass the watcher, which gets only event types, versions and continue tokens as JSON |
 //! | Ignores `Retry-After` and restarts a throttled list | Waits, then repeats only the rejected page |
 //! | Restarts a paged list each time its continue token expires | Repeats the list as one request, as client-go does |
 //! | Gives every watch the same timeout | Chooses between 145 and 290 s each time, so that processes do not reconnect in step |
 //! | Reopens a closed watch immediately | Backs off if the watch delivered nothing |
 //! | Retries the same resource version after HTTP 410, or after an `Expired` error without a status code | Relists |
 //! | Retries a denied or failing watch for ever | Falls back to repeated lists, as client-go does |
-//! | Does not notice that etcd was restored from a backup | Checks the server's resource version when a watch closes early, and relists if that version has decreased |
-//! | Fails a list on one undecodable object | Switches to decoding each object separately, and names the bad one |
+//! | Does not notice an etcd restore | When a watch closes early, relists if the server's resource version has decreased |
+//! | Fails a list on one undecodable object | Switches to decoding each object separately, and names the bad object |
 //! | Continues after a malformed line, losing its event | Reopens the watch at the last good version |
 //! | Buffers a line of any length | Fails the watch after 64 MiB |
 
@@ -32,7 +32,7 @@ use self::state::{HEALTHY_AFTER, Phase, State};
 use crate::api::WatchError;
 use crate::objects::ObjectKind;
 
-/// The server closes a watch after this long at most, and the next one resumes where it ended.
+/// The server closes a watch after this long at most, and the next watch resumes where the closed watch ended.
 pub const WATCH: Duration = Duration::from_secs(290);
 
 /// Receives the health of a watch.
@@ -77,7 +77,7 @@ impl std::fmt::Debug for Guard {
 }
 
 impl Guard {
-    /// A guard for one watch. Watches that open while `partial` is true deliver only metadata; lists never do.
+    /// A guard for one watch. Watches that open while `partial` is true deliver only metadata; lists always deliver whole objects.
     #[must_use]
     pub fn new(kind: ObjectKind, observer: Arc<dyn Observer>, partial: Option<Arc<AtomicBool>>) -> Arc<Self> {
         let (state, phase_changed, list_requested) = Default::default();
@@ -98,8 +98,8 @@ impl Guard {
 
     /// The resource version that the consumer's cache has reached, or `None` while a list is incomplete.
     ///
-    /// It is the list's version from the delivery of [`ListEnds`](super::stream::WatchEvent::ListEnds) on. An event or a
-    /// bookmark counts once the consumer has processed it and all earlier events.
+    /// Once [`ListEnds`](super::stream::WatchEvent::ListEnds) has been delivered, this is the list's version. An event or a bookmark
+    /// advances the version once the consumer has processed it and all earlier events.
     #[must_use]
     pub fn resource_version(&self) -> Option<u64> {
         let state = self.state.lock();
@@ -117,8 +117,8 @@ impl Guard {
         self.state.lock().format.listed_in_protobuf
     }
 
-    /// Records that the consumer has processed an event. One that is older than the last means that the server was
-    /// restored from a backup, and causes a list.
+    /// Records that the consumer has processed an event. If `version` is older than the last version, the server was restored from a
+    /// backup, and the kind is listed again.
     pub fn saw(&self, version: &str) {
         let mut state = self.state.lock();
         if !state.advance(version) {
@@ -127,17 +127,17 @@ impl Guard {
         }
     }
 
-    /// Closes the open watch after an unreadable event. The next one resumes before that event.
+    /// Closes the open watch after an unreadable event. The next watch resumes before that event.
     pub fn cut(&self) {
         self.leave_watch(Phase::Interrupted);
     }
 
-    /// Closes the open watch, although it has not failed. The next one resumes at the last version.
+    /// Closes the open watch, although it has not failed. The next watch resumes at the last version.
     pub fn reopen(&self) {
         self.leave_watch(Phase::Idle);
     }
 
-    /// Causes a new list, in any phase. The watch continues for as long as the server does not serve lists.
+    /// Causes a new list, in any phase. The open watch continues until the server responds successfully to a list request.
     pub fn request_list(&self) {
         self.list_requested.notify_one();
     }
@@ -150,7 +150,7 @@ impl Guard {
         }
     }
 
-    /// Whether the current list is the first after a restore. True only once.
+    /// Whether the current list is the first after a restore. Returns true only once for each restore.
     #[must_use]
     pub fn take_restored(&self) -> bool {
         std::mem::take(&mut self.state.lock().restored)
@@ -176,7 +176,8 @@ impl Guard {
         self.observer.answered(self.kind);
     }
 
-    /// Quotes JSON objects from now on, so that an undecodable one affects only itself. Returns whether that is new.
+    /// Quotes JSON objects from now on, so that an undecodable object does not affect other objects. Returns whether quoting was off
+    /// before.
     pub(crate) fn quote_objects(&self) -> bool {
         !std::mem::replace(&mut self.state.lock().format.quoted, true)
     }

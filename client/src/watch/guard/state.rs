@@ -83,7 +83,8 @@ impl State {
         self.phase = Phase::Idle;
     }
 
-    /// Ends the previous watch before one that resumes at `version`. Fails if that one must not open yet, or at all.
+    /// Ends the previous watch before a new watch resumes at `version`. Fails if the new watch must wait for a backoff, or if a list is
+    /// needed instead.
     pub(super) fn close_watch(&mut self, version: &str) -> Result<(), WatchError> {
         match &self.phase {
             Phase::Watching { opened, from, timeout } => {
@@ -105,17 +106,21 @@ impl State {
         self.phase = Phase::Watching { opened: Instant::now(), from: version.to_owned(), timeout };
     }
 
-    /// Fails and requires a list if the server is at a version before `ours`.
-    pub(super) fn check_restore(&mut self, ours: &str, servers: &str) -> Result<(), WatchError> {
-        if !is_before(servers, ours) {
+    /// Fails and requires a list if the server is at an earlier version than `our_version`.
+    pub(super) fn check_restore(
+        &mut self,
+        our_version: &str,
+        server_version: &str,
+    ) -> Result<(), WatchError> {
+        if !is_before(server_version, our_version) {
             return Ok(());
         }
-        let error = WatchError::Back { from: ours.to_owned(), to: servers.to_owned() };
+        let error = WatchError::Back { from: our_version.to_owned(), to: server_version.to_owned() };
         self.phase = Phase::Invalid(error.clone());
         Err(error)
     }
 
-    /// Moves forward to `version`. Returns false if that would be a move back.
+    /// Moves forward to `version`. Returns false if `version` is older than the current version.
     pub(super) fn advance(&mut self, version: &str) -> bool {
         let is_forward = !is_before(version, &self.version);
         if is_forward && !version.is_empty() {

@@ -1,4 +1,4 @@
-//! The records that a Service should have. Pure.
+//! The records (IPAddress and NodePort objects) that a Service should have. Pure.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ pub(crate) struct DesiredRecord {
     pub(crate) parent: ServiceKey,
     /// The UID of that Service.
     pub(crate) parent_uid: Uid,
-    /// The spec, if it is a NodePort.
+    /// The spec, if the record is a NodePort.
     pub(crate) port: Option<Box<NodePortSpec>>,
 }
 
@@ -34,7 +34,7 @@ impl DesiredRecord {
         }
     }
 
-    /// The address or port that it records.
+    /// The address or port that this object records.
     pub(crate) fn value(&self) -> Option<Value> {
         self.kind.value_of(&self.name)
     }
@@ -44,12 +44,12 @@ impl DesiredRecord {
         self.kind == record.kind && self.name == record.name
     }
 
-    /// Whether `record` belongs to the same Service, and not just to one of the same name.
+    /// Whether `record` belongs to the same Service, and not just to a Service of the same name.
     pub(crate) fn has_parent_of(&self, record: &Record) -> bool {
         record.parent.as_ref() == Some(&self.parent) && record.parent_uid.as_ref() == Some(&self.parent_uid)
     }
 
-    /// The record as it is cached until its create gets a response. See [`Record::is_assumed`].
+    /// The record as it is cached until the request that creates it gets a response. See [`Record::is_assumed`].
     pub(crate) fn assumed(&self, now: Seconds) -> Record {
         Record {
             kind: self.kind,
@@ -67,7 +67,7 @@ impl DesiredRecord {
     }
 }
 
-/// One record for each value of a Service, of the kinds that the API server serves.
+/// One record for each cluster IP and node port of a Service. Kinds of record that the API server does not serve are left out.
 pub(crate) fn desired_records(
     cache: &LedgerCache,
     key: &ServiceKey,

@@ -7,7 +7,7 @@
 //! | `ranges` | The controllers of NodePortRanges and ServicePools | Maintain finalizers, conditions and usage |
 //!
 //! Every replica keeps the ledger up to date, but only the leader writes. `desired` has the records that a Service should have,
-//! `writes` the requests, and `work` the queues.
+//! `writes` has the requests to the API server, and `work` has the queues.
 
 mod audit;
 mod desired;

@@ -10,7 +10,7 @@ use super::plan::{AuditPlan, is_about_to_be_assigned, limits};
 use crate::allocation::desired::DesiredRecord;
 use crate::ledger::{CachedService, LedgerCache, Record, RecordKind};
 
-/// How long an IPAddress that an API server created may exist without its Service. Upstream allows the same.
+/// How long an IPAddress that an API server created may exist without its Service. Upstream allows the same time.
 pub(super) const LEAK_GRACE: Seconds = 60;
 
 /// Audits the addresses of a Service. With `protect`, a finalizer keeps each IPAddress for as long as the Service has the address.
@@ -33,8 +33,8 @@ pub(super) fn audit_addresses(
     plan
 }
 
-/// Whether a Service has exactly the addresses of its records, and all of them are in a range. That holds for nearly every
-/// Service.
+/// Whether a Service has exactly the addresses of the IPAddresses that name it, and all those addresses are in a range. That holds for
+/// nearly every Service.
 fn is_consistent(cache: &LedgerCache, key: &ServiceKey) -> bool {
     let Some(service) = cache.service(key) else { return false };
     let addresses = service.addresses();
@@ -46,7 +46,8 @@ fn is_consistent(cache: &LedgerCache, key: &ServiceKey) -> bool {
             .all(|ip| recorded.contains(&Some(*ip)) && cache.allocations().addresses.is_usable(*ip))
 }
 
-/// Compares the Service with the IPAddresses that have its addresses or name it, except those that a request in flight may need.
+/// Compares the Service with the IPAddresses that record its addresses or name it as their parent. Skips the IPAddresses that a request in
+/// flight may need.
 fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, plan: &mut AuditPlan) {
     let service = cache.service(key);
     let addresses = service.map(CachedService::addresses).unwrap_or_default();
@@ -62,8 +63,8 @@ fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, pla
         }
         let grace_left = LEAK_GRACE - (now - record.created);
         if is_unused && record.managed && grace_left > 0 {
-            // The grace period protects kube-apiserver's requests in flight. They never depend on a record that we created, so
-            // ours is released immediately. Such a record is left over if a slow update deletes an IPAddress, we recreate it as
+            // The grace period protects kube-apiserver's requests in flight. Those requests never depend on a record that we created, so a
+            // record of ours is released immediately. Such a record is left over if a slow update deletes an IPAddress, we recreate it as
             // missing, and the update is then stored without the address.
             if record.parent_uid.is_some() && !record.is_assumed() && !record.is_being_deleted() {
                 plan.releases.push(record.clone());
@@ -82,7 +83,7 @@ fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, pla
     });
 }
 
-/// Plans the two repairs that cannot harm a Service: creating a missing IPAddress, and deleting a leaked one.
+/// Plans the two repairs that cannot harm a Service: creating a missing IPAddress, and deleting a leaked IPAddress.
 fn plan_repairs(cache: &LedgerCache, key: &ServiceKey, plan: &mut AuditPlan) {
     for finding in &plan.findings {
         match finding {
@@ -99,7 +100,7 @@ fn plan_repairs(cache: &LedgerCache, key: &ServiceKey, plan: &mut AuditPlan) {
     }
 }
 
-/// Plans the finalizers. An IPAddress loses its finalizer without `protect`, or if it is being deleted and no longer in use.
+/// Plans the finalizers. An IPAddress loses its finalizer if `protect` is false, or if the IPAddress is being deleted and no longer in use.
 fn plan_finalizers(cache: &LedgerCache, key: &ServiceKey, protect: bool, plan: &mut AuditPlan) {
     let is_in_use =
         |address| cache.service(key).is_some_and(|service| service.has_value(Value::Address(address)));

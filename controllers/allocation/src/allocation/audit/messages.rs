@@ -12,7 +12,7 @@ pub(crate) fn reason(cache: &LedgerCache, finding: &Finding) -> &'static str {
     }
 }
 
-/// The message of a finding's Event. It mentions the repair only if the audit makes it.
+/// The message of a finding's Event. It describes the repair only if `repairs` is true, which means that the audit makes the repair.
 pub(crate) fn message(cache: &LedgerCache, finding: &Finding, repairs: bool) -> String {
     let message = if repairs || finding.remedy().is_none() {
         finding.repair_message()
@@ -31,7 +31,8 @@ pub(crate) fn message(cache: &LedgerCache, finding: &Finding, repairs: bool) -> 
     message
 }
 
-/// Two findings about a Service are the same if this is equal. It omits the list of ranges, which may change meanwhile.
+/// The identity of a finding: two findings about a Service are the same if their identities are equal. The identity omits the list of
+/// ranges, which may change while the finding persists.
 pub(crate) fn identity(finding: &Finding) -> String {
     match finding {
         Finding::PortOutOfRange { port, .. } => format!("{} {port}", finding.reason()),

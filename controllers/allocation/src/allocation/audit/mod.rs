@@ -1,10 +1,10 @@
 //! The audit controllers: they compare Services with IPAddresses and ServiceCIDRs, and with NodePorts and their ranges.
 //!
-//! kube-apiserver creates an IPAddress before it stores the Service, and an update also deletes one before it is stored. So a
-//! record that appears or disappears does not show how a request ended. An audit therefore reports and repairs a finding only
-//! after it has persisted for `REPORT_DELAY`, and a fresh read has confirmed it.
+//! kube-apiserver creates an IPAddress before it stores the Service, and it also deletes an IPAddress before it stores an update that drops
+//! the address. So a record (an IPAddress or a NodePort) that appears or disappears does not show how a request ended. An audit therefore
+//! reports and repairs a finding only after it has persisted for `REPORT_DELAY`, and a fresh read has confirmed it.
 //!
-//! Routine upkeep, such as recording a new node port or releasing an unused one, is not a finding. It waits only for the fresh read.
+//! Routine upkeep, such as recording a new node port or releasing an unused node port, is not a finding. It waits only for the fresh read.
 
 mod addresses;
 mod messages;

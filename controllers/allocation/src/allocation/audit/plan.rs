@@ -19,7 +19,7 @@ pub(super) struct AuditPlan {
     pub(super) creates: Vec<DesiredRecord>,
     /// The records whose content is wrong, each with the content that it should have.
     pub(super) reclaims: Vec<(Record, DesiredRecord)>,
-    /// The records whose value no Service has.
+    /// The records whose address or port is not used by any Service.
     pub(super) releases: Vec<Record>,
     /// The IPAddresses that get the finalizer.
     pub(super) add_finalizers: Vec<Record>,
@@ -57,14 +57,14 @@ pub(super) fn names(records: &[Record]) -> Vec<&str> {
 }
 
 /// Whether the allocation controller created the record for a Service that is still pending. However old the record is, that
-/// controller may be assigning its value just now.
+/// controller may be about to assign the record's address or port to the Service.
 pub(super) fn is_about_to_be_assigned(service: Option<&CachedService>, record: &Record) -> bool {
     service.is_some_and(|service| {
         service.pending().is_some() && record.parent_uid.as_ref() == Some(&service.uid)
     })
 }
 
-/// The ranges in which values are valid, including those that are being deleted.
+/// The ranges in which values are valid, including ranges that are being deleted.
 pub(super) fn limits(cache: &LedgerCache) -> Limits {
     let mut limits = Limits::of(cache.allocations());
     let prefixes =

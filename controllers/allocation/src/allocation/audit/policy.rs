@@ -15,14 +15,14 @@ use crate::allocation::writes::now;
 use crate::controller::Controller;
 use crate::ledger::{Ledger, LedgerCache};
 
-/// Violations, each with the time at which its Event is due; `None` once it is emitted.
+/// Violations, each with the time at which its Event is due; the time is `None` once the Event has been emitted.
 type Schedule = Vec<(Violation, Option<Instant>)>;
 
 /// The violations that an audit has seen.
 #[derive(Debug, Default)]
 pub(crate) struct PolicyAudit(Mutex<HashMap<ServiceKey, Schedule>>);
 
-/// Each audit reports its own kind of value.
+/// The Service's violations that this controller reports: port violations for the node port audit, and all others for the address audit.
 fn violations(controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> Vec<Violation> {
     let mut found = cache.violations_of(key, now());
     found.retain(|violation| (violation.value.kind() == Kind::Port) == (controller == Controller::NodePorts));
@@ -35,7 +35,7 @@ impl PolicyAudit {
         self.0.lock().clear();
     }
 
-    /// Whether the Service has violations, or had some.
+    /// Whether the Service has violations, or had violations at its last audit.
     pub(crate) fn concerns(&self, controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> bool {
         !violations(controller, cache, key).is_empty() || self.0.lock().contains_key(key)
     }
@@ -50,7 +50,7 @@ impl PolicyAudit {
         let uid = uid.filter(|_| !found.is_empty())?;
         let (mut schedule, now) = (Schedule::new(), Instant::now());
         for violation in found {
-            // The delay lets the watches of namespaces and pools catch up with that of Services.
+            // The delay lets the watches of namespaces and pools catch up with the watch of Services.
             let mut due = before
                 .iter()
                 .find(|(seen, _)| *seen == violation)

@@ -44,7 +44,7 @@ fn find_conflicts(cache: &LedgerCache, key: &ServiceKey, service: &CachedService
     let audit_port = |(port, _): &(u16, _)| audit(&claims_by_precedence(cache, key, *port), &[], &limits);
     let mut findings: Vec<Finding> = service.ports().iter().flat_map(audit_port).collect();
     findings.retain(|finding| finding.service() == Some(key));
-    // A user's NodePort may name a holder that is not a stored Service with this port.
+    // A NodePort that a user created may name a holder that is not an existing Service with this port. The audit above misses that.
     for (port, _) in service.ports().iter().filter(|(port, _)| cache.manual_port(*port, key).is_some()) {
         let holder = cache.allocations().ports.holders(*port).iter().find(|holder| holder.owner != *key);
         let finding = holder.map(|holder| Finding::PortOfAnother {
@@ -57,10 +57,10 @@ fn find_conflicts(cache: &LedgerCache, key: &ServiceKey, service: &CachedService
     findings
 }
 
-/// Plans the write, if any, that makes the NodePort of a port match `desired`. That of another Service is left alone.
+/// Plans the write, if any, that makes the NodePort of a port match `desired`. A NodePort that belongs to another Service is left alone.
 fn ensure_record(cache: &LedgerCache, desired: &DesiredRecord, plan: &mut AuditPlan) {
     let Some(record) = cache.record(RecordKind::Port, &desired.name) else {
-        // kube-apiserver creates no NodePorts, so a missing one is a finding only if it was deleted.
+        // kube-apiserver creates no NodePorts, so a missing NodePort is a finding only if it was deleted.
         if cache.was_lost(RecordKind::Port, &desired.name)
             && let Some(port) = port_of(&desired.name)
         {
@@ -76,8 +76,8 @@ fn ensure_record(cache: &LedgerCache, desired: &DesiredRecord, plan: &mut AuditP
     }
 }
 
-/// The claims to one port by this Service and the others that have it, in order of precedence: the holder of the port's record,
-/// then the older Service.
+/// The claims to one port by this Service and by the other Services that use the port, in order of precedence. The Service that holds the
+/// port's record comes first, then the other Services from oldest to newest.
 fn claims_by_precedence(cache: &LedgerCache, key: &ServiceKey, port: u16) -> Vec<Claim> {
     let holders = cache.allocations().ports.holders(port).iter().map(|holder| &holder.owner);
     let keys: BTreeSet<&ServiceKey> = holders.chain([key]).collect();
@@ -95,7 +95,8 @@ fn claims_by_precedence(cache: &LedgerCache, key: &ServiceKey, port: u16) -> Vec
     services.into_iter().map(claim).collect()
 }
 
-/// Whether a NodePort that the Service needs for this port belongs to another object. With `PerProtocol`, it can need several.
+/// Whether a NodePort that the Service needs for this port belongs to another object. With `PerProtocol`, one port can need several
+/// NodePorts.
 fn is_recorded_for_another(
     cache: &LedgerCache,
     key: &ServiceKey,

@@ -1,5 +1,5 @@
 //! The reconciler of an audit: wait until a finding persists, confirm it with fresh reads, report it once, and repair it.
-//! A write without a finding skips the wait.
+//! A write that repairs no finding, such as recording a new node port, skips the wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,11 +30,11 @@ use crate::ledger::{Ledger, LedgerCache, Record, RecordKind};
 /// What an audit does about its findings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Repair {
-    /// Count them in a metric.
+    /// Count the findings in a metric.
     Off,
     /// Also emit Events.
     Report,
-    /// Also repair those whose repair cannot harm an existing object.
+    /// Also repair the findings whose repair cannot harm an existing object.
     #[default]
     Safe,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Audit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TrackedFinding {
     reason: &'static str,
-    /// When it has persisted long enough to be reported and repaired.
+    /// The time at which the finding will have persisted long enough to be reported and repaired.
     due: Instant,
     reported: bool,
     /// Whether its Event is about to expire and has to be emitted again.
@@ -112,7 +112,7 @@ impl Audit {
         }
     }
 
-    /// Enqueues the Services that have findings or violations, or had some.
+    /// Enqueues the Services that have findings or violations, or had some at their last audit.
     fn enqueue_affected(&self, event: Event) {
         let with_findings: HashSet<ServiceKey> = self.findings.lock().keys().cloned().collect();
         self.queues.enqueue_services(self.controller, &self.ledger, event, |cache, service| {
@@ -157,7 +157,8 @@ impl Audit {
         Ok(recheck_after)
     }
 
-    /// Tracks the current findings of a Service. Returns how much longer the newest of them has to persist, if at all.
+    /// Tracks the current findings of a Service. Returns how much longer the newest finding has to persist before it is reported, or `None`
+    /// if no wait is needed.
     fn track(&self, key: &ServiceKey, findings: &[Finding]) -> Option<Duration> {
         let now = Instant::now();
         let mut current: BTreeMap<String, TrackedFinding> = self.ledger.with(|cache| {

@@ -13,8 +13,8 @@ use service_api::crds::{BandFill, Fill, NodePortRange, NodePortRangeStatus, Role
 
 use crate::ledger::LedgerCache;
 
-/// How many Services a condition names.
-const NAMED: usize = 3;
+/// The maximum number of Services that a condition's message names.
+const MAX_NAMED_SERVICES: usize = 3;
 const COMPLIANT: &str = "Compliant";
 /// The reason of the Ready condition of a range that is being deleted.
 pub(crate) const TERMINATING: &str = "Terminating";
@@ -36,7 +36,7 @@ pub(crate) struct Write {
     pub(crate) summary: String,
 }
 
-/// Decides for one range.
+/// Decides the finalizer, the status and the Event of one range.
 pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp) -> RangeDecision {
     let is_being_deleted = range.metadata.deletion_timestamp.is_some();
     // Inside kube-apiserver's range every port stays valid without this object. A finalizer would only block an uninstall.
@@ -84,7 +84,7 @@ fn event_for(
     became_full.then(|| ("PortRangeFull", full_message(range, ports)))
 }
 
-/// Every range has `Ready`, and an excluded one also has `Compliant`.
+/// Every range has `Ready`, and an excluded range also has `Compliant`.
 fn conditions(
     cache: &LedgerCache,
     range: &NodePortRange,
@@ -105,7 +105,8 @@ fn conditions(
     with_condition(&conditions, compliance(&own), generation, now)
 }
 
-/// Whether this is the default range, and `--service-node-port-range`, which applies without it, has all its ports.
+/// Whether this is the default range, and all its ports are within `--service-node-port-range`. That flag applies when there is no default
+/// range.
 fn is_within_flag(cache: &LedgerCache, range: &NodePortRange) -> bool {
     range.metadata.name.as_deref() == Some(DEFAULT_RANGE) && is_within(range, cache.flag_ports())
 }
@@ -126,11 +127,11 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCond
     };
     let mut named: Vec<String> = violations
         .iter()
-        .take(NAMED)
+        .take(MAX_NAMED_SERVICES)
         .map(|(service, violation)| format!("Service {service}: {violation}"))
         .collect();
-    if violations.len() > NAMED {
-        named.push(format!("and {} more", violations.len() - NAMED));
+    if violations.len() > MAX_NAMED_SERVICES {
+        named.push(format!("and {} more", violations.len() - MAX_NAMED_SERVICES));
     }
     WantedCondition {
         kind: COMPLIANT,
@@ -149,7 +150,7 @@ fn status_summary(wanted: &WantedCondition, ports: Option<BandFill>) -> String {
     format!("{}{used}", wanted.summary())
 }
 
-/// The write that adds or removes our finalizer, unless it is already as wanted.
+/// The write that adds or removes our finalizer, or `None` if no change is needed.
 fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<Write> {
     let mut finalizers = meta.finalizers.clone().unwrap_or_default();
     if finalizers.iter().any(|name| name == FINALIZER) == is_wanted {
@@ -177,7 +178,7 @@ impl WantedCondition {
     }
 }
 
-/// The conditions with one of them set. Its transition time is kept unless its status changes.
+/// Returns `before` with the condition `wanted` added or updated. That condition's transition time is kept unless its status changes.
 pub(crate) fn with_condition(
     before: &[Condition],
     wanted: WantedCondition,
@@ -272,7 +273,7 @@ fn blockers(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, String)> {
     }
     let name = range.metadata.name.as_deref().unwrap_or_default();
     let is_in_another_range = |port: u16| {
-        // Without the default range, the flag applies.
+        // Without the default range, `--service-node-port-range` applies.
         (name == DEFAULT_RANGE && cache.flag_ports().contains(port))
             || cache.port_ranges().iter().any(|(other, object)| {
                 other != name
@@ -290,8 +291,8 @@ fn blockers(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, String)> {
 /// The Ready condition of a range whose deletion is blocked by these ports.
 fn terminating_condition(blockers: &[(u16, String)]) -> WantedCondition {
     let owners: BTreeSet<&str> = blockers.iter().map(|(_, owner)| owner.as_str()).collect();
-    let named: Vec<&str> = owners.iter().copied().take(NAMED).collect();
-    let more = match owners.len().saturating_sub(NAMED) {
+    let named: Vec<&str> = owners.iter().copied().take(MAX_NAMED_SERVICES).collect();
+    let more = match owners.len().saturating_sub(MAX_NAMED_SERVICES) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
