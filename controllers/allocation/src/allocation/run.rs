@@ -48,11 +48,12 @@ pub struct Settings {
     pub kube_api_burst: u32,
     /// The metrics of the process.
     pub metrics: Metrics,
-    /// Waits for the ledger's first lists.
+    /// The readiness of the process, which is not ready until the ledger's first lists are complete.
     pub readiness: Readiness,
     /// What the audits do about their findings.
     pub repair: Repair,
-    /// Whether IPAddresses get a finalizer while a Service has them, so that a deleted one cannot be allocated again.
+    /// Whether IPAddresses get a finalizer while a Service has them, so that deleting an IPAddress does not let its address be allocated
+    /// again.
     pub protect: bool,
     /// The metrics of the ledger's usage.
     pub gauges: Gauges,
@@ -101,7 +102,7 @@ impl LedgerControllers {
         }
         let queues = Queues(runtime.queues());
         let listener = queues.clone();
-        // A standby needs no changes, because each controller starts from the whole ledger.
+        // A standby replica needs no change notifications, because each controller examines the whole ledger when it starts.
         let ledger = Ledger::new(settings.node_ports, settings.sharing, move |changes| {
             listener.ledger_changed(&changes);
         })
@@ -130,12 +131,12 @@ impl LedgerControllers {
         self.filled.clone().cancelled_owned()
     }
 
-    /// Waits until a watch has panicked. The owner awaits this until it calls [`run`](Self::run).
+    /// Waits until a watch has panicked. The caller should await this until it calls [`run`](Self::run).
     pub async fn panicked(&mut self) -> JoinError {
         self.runtime.panicked().await
     }
 
-    /// Runs the controllers from the first lists until `stop`.
+    /// Waits for the ledger's first lists, and then runs the controllers until `stop` is cancelled.
     ///
     /// # Errors
     /// If a controller or a watch panics.

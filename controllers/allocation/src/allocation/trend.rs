@@ -18,8 +18,8 @@ pub(super) struct Trend {
 }
 
 impl Trend {
-    /// Records the number of allocated values at `now`, which is a monotonic time. Returns how long it will take to allocate
-    /// `free` more at the rate of the last day. There is no prediction if usage is not growing, or during the first half hour.
+    /// Records the number of allocated values at `now`, which is a monotonic time. Returns how long it will take to allocate `free` more
+    /// values at the rate of the last day. There is no prediction if usage is not growing, or during the first half hour.
     pub(super) fn full_in(&mut self, now: Duration, used: u64, free: u64) -> Option<Duration> {
         while self.counts.front().is_some_and(|(when, _)| *when + RETENTION < now) {
             self.counts.pop_front();
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn full_in_extrapolates_a_steady_rate() {
-        // Two a minute, a hundred left: 50 minutes.
+        // At two allocations a minute, the remaining 100 values last 50 minutes.
         let estimate = after((0..120).map(|minute| 1_000_000 + 2 * minute), 100).unwrap();
         assert!(estimate.abs_diff(minutes(50)) < Duration::from_secs(1), "{estimate:?}");
     }

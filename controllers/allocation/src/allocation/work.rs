@@ -19,7 +19,7 @@ const SERVICES_PER_LOCK: usize = 512;
 
 /// The work queues of the enabled controllers.
 ///
-/// A key with an empty name stands for all keys of its controller. It is debounced, and its reconcile enqueues them.
+/// A key with an empty name stands for all keys of its controller. That key is debounced, and its reconcile enqueues all the other keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Queues(pub(super) BTreeMap<Controller, Arc<WorkQueue>>);
 
@@ -57,8 +57,8 @@ impl Queues {
         }
     }
 
-    /// Enqueues the Services that need work, including deleted ones that still hold values. Most Services need none, and
-    /// queueing all of them would take more memory than the ledger.
+    /// Enqueues the Services that need work, including deleted Services that still hold values. Most Services need no work, and queueing
+    /// all of them would take more memory than the ledger.
     pub(crate) fn enqueue_services(
         &self,
         controller: Controller,

@@ -1,4 +1,4 @@
-//! The requests of the ledger's controllers. Each patch and delete has the planned version as a precondition.
+//! The requests of the ledger's controllers. Each patch and delete has a precondition: the resource version that the plan was based on.
 
 use std::net::IpAddr;
 
@@ -140,8 +140,8 @@ impl Server {
         .await
     }
 
-    /// Patches an existing record so that it stays with the Service of `desired`, and matches it.
-    /// The time in its annotation always gives it a new version.
+    /// Patches an existing record so that it matches `desired` and stays with that Service. The patch writes the current time into an
+    /// annotation, so the record always gets a new resource version.
     pub(crate) async fn reclaim(
         &self,
         attempt: &Attempt,

@@ -1,4 +1,4 @@
-//! The released names of renamed items. New code uses the items that they forward to.
+//! Aliases that keep the names from earlier releases working after items were renamed. New code uses the items that they forward to.
 
 use std::collections::BTreeSet;
 
@@ -14,64 +14,64 @@ pub use super::{
 use super::{CachedService, CachedVersion, LedgerCache, Record, RecordKind};
 
 impl CachedService {
-    /// The released name of [`Self::pending`].
+    /// The name that earlier releases used for [`Self::pending`].
     pub fn lacking(&self) -> Option<&Service> {
         self.pending()
     }
 }
 
 impl LedgerCache {
-    /// The released name of [`Self::pending_services`].
+    /// The name that earlier releases used for [`Self::pending_services`].
     pub fn lacking(&self) -> &BTreeSet<ServiceKey> {
         self.pending_services()
     }
 
-    /// The released name of [`Self::record`].
+    /// The name that earlier releases used for [`Self::record`].
     pub fn entry(&self, kind: RecordKind, name: &str) -> Option<&Record> {
         self.record(kind, name)
     }
 
-    /// The released name of [`Self::records`].
+    /// The name that earlier releases used for [`Self::records`].
     pub fn entries(&self) -> impl Iterator<Item = &Record> {
         self.records()
     }
 
-    /// The released name of [`Self::records_of`].
+    /// The name that earlier releases used for [`Self::records_of`].
     pub fn entries_of(&self, key: &ServiceKey) -> impl Iterator<Item = &Record> {
         self.records_of(key)
     }
 
-    /// The released name of [`Self::set_record`].
+    /// The name that earlier releases used for [`Self::set_record`].
     pub fn set_entry(&mut self, record: Record, now: Seconds) {
         self.set_record(record, now);
     }
 
-    /// The released name of [`Self::remove_record`].
+    /// The name that earlier releases used for [`Self::remove_record`].
     pub fn remove_entry(&mut self, kind: RecordKind, name: &str, now: Seconds) {
         self.remove_record(kind, name, now);
     }
 
-    /// The released name of [`Self::apply_service_response`].
+    /// The name that earlier releases used for [`Self::apply_service_response`].
     pub fn answer_service(&mut self, service: &Service, now: Seconds) -> bool {
         self.apply_service_response(service, now)
     }
 
-    /// The released name of [`Self::apply_record_response`].
+    /// The name that earlier releases used for [`Self::apply_record_response`].
     pub fn answer_entry(&mut self, record: Record, now: Seconds) -> bool {
         self.apply_record_response(record, now)
     }
 
-    /// The released name of [`Self::service_version`].
+    /// The name that earlier releases used for [`Self::service_version`].
     pub fn mark_of_service(&self, key: &ServiceKey) -> CachedVersion {
         self.service_version(key)
     }
 
-    /// The released name of [`Self::record_version`].
+    /// The name that earlier releases used for [`Self::record_version`].
     pub fn mark_of_entry(&self, kind: RecordKind, name: &str) -> CachedVersion {
         self.record_version(kind, name)
     }
 
-    /// The released name of [`Self::record_not_found`].
+    /// The name that earlier releases used for [`Self::record_not_found`].
     pub fn entry_not_found(
         &mut self,
         kind: RecordKind,

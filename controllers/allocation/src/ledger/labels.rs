@@ -1,11 +1,11 @@
-//! The labels of a Service, packed: the ledger keeps those of every Service, and reads them only to match pools.
+//! The labels of a Service, packed to save memory. The ledger keeps the labels of every Service, and reads them only to match pools.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use foldhash::HashSet;
 
-/// Valid label keys and values never contain it.
+/// Valid label keys and values never contain this separator.
 const SEPARATOR: &str = "\0";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +21,7 @@ impl PackedLabels {
         Self { keys: keys.join(SEPARATOR).into(), values: values.join(SEPARATOR).into() }
     }
 
-    /// Shares the keys with other Services; a cluster has few distinct sets of them.
+    /// Shares the memory of the label keys with other Services. A cluster has few distinct sets of label keys.
     pub(super) fn share_keys(&mut self, sets: &mut HashSet<Arc<str>>) {
         if let Some(keys) = sets.get(&self.keys) {
             self.keys = Arc::clone(keys);

@@ -45,7 +45,7 @@ pub(super) fn changed_values(
     }
 }
 
-/// The record of a value as the log field `objects` names it, by which `logs --object` finds the line.
+/// The name of a value's record, as it appears in the log field `objects`. `logs --object` finds the line by this name.
 pub(crate) fn object_name(value: Value) -> String {
     match value {
         Value::Address(address) => format!("ipaddresses/{address}"),

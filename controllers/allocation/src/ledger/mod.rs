@@ -6,8 +6,8 @@
 //!                   +--> Changes, passed to the listener, which enqueues the affected keys
 //! ```
 //!
-//! [`Ledger`] is a shared handle to the [`LedgerCache`]. In the cache, an `AllocationTracker` keeps the `Allocations` current,
-//! which consist of an `AddressLedger` and a `PortLedger`. All of these are in memory; only the API objects are durable.
+//! [`Ledger`] is a shared handle to the [`LedgerCache`]. In the cache, an `AllocationTracker` keeps the `Allocations` current. The
+//! `Allocations` consist of an `AddressLedger` and a `PortLedger`. All of these are in memory; only the API objects are durable.
 //!
 //! A *value* is a cluster IP or a node port, and its *record* is the IPAddress or NodePort object that is named after it.
 //!

@@ -69,7 +69,7 @@ impl RecordKind {
 pub struct Record {
     /// Its kind.
     pub kind: RecordKind,
-    /// Its name, which is the value. That of a NodePort may end in a protocol, as in `30005-tcp`.
+    /// Its name, which is the value. The name of a NodePort may end in a protocol, as in `30005-tcp`.
     pub name: Box<str>,
     /// Its UID, which is absent while it is [assumed](Self::is_assumed).
     pub uid: Uid,
@@ -79,7 +79,7 @@ pub struct Record {
     pub parent: Option<ServiceKey>,
     /// The UID of that Service, on records that our controllers created.
     pub parent_uid: Option<Uid>,
-    /// Whether an allocator created it, either ours or an API server's. Otherwise a user did.
+    /// Whether an allocator created it, either our allocator or an API server's. Otherwise a user created it.
     pub managed: bool,
     /// When it was created.
     pub created: Seconds,
@@ -148,8 +148,8 @@ impl Record {
         self.guarded
     }
 
-    /// Whether its create is still waiting for a response. Like a pod that kube-scheduler assumes, it is cached in advance, so that no
-    /// other reconcile chooses its value.
+    /// Whether the request that creates the record is still waiting for a response. Like a pod that kube-scheduler assumes, such a record
+    /// is cached in advance, so that no other reconcile chooses its value.
     pub const fn is_assumed(&self) -> bool {
         self.version == 0
     }
@@ -170,7 +170,8 @@ impl Record {
     }
 }
 
-/// The resource version of an object. One that is not a number counts as the largest, so that it never seems stale.
+/// The resource version of an object. A version that is not a number counts as the largest possible version, so that it never seems
+/// stale.
 pub(crate) fn version_of(meta: &ObjectMeta) -> u64 {
     version_in(meta.resource_version.as_deref().unwrap_or_default())
 }

@@ -80,7 +80,7 @@ impl CachedService {
         self.going
     }
 
-    /// Rebuilds a Service that has only the name, the labels, the cluster IPs and the node ports of this one.
+    /// Rebuilds a Service that has only the name, the labels, the cluster IPs and the node ports of this cached Service.
     pub(crate) fn to_service(&self) -> Service {
         let mut service = self.port_spec().cloned().unwrap_or_default();
         service.metadata.namespace = Some(self.service.namespace().to_owned());
@@ -118,12 +118,12 @@ impl CachedService {
         &self.addresses
     }
 
-    /// Those of its cluster IPs that are not valid addresses.
+    /// The cluster IPs in its spec that are not valid addresses.
     pub fn invalid(&self) -> &[String] {
         self.extras.as_ref().map_or(&[], |extras| &extras.invalid)
     }
 
-    /// How its spec writes one of its cluster IPs, if not in canonical form.
+    /// The text of this cluster IP in the spec, if that text is not in canonical form.
     pub(crate) fn non_canonical_spelling(&self, address: IpAddr) -> Option<&str> {
         let (_, text) = self.extras.as_ref()?.non_canonical.iter().find(|(own, _)| *own == address)?;
         Some(text)
@@ -176,7 +176,7 @@ fn needs_values(spec: &ServiceSpec) -> bool {
         || (needs_health_check(spec) && is_unset(spec.health_check_node_port))
 }
 
-/// A Service reduced to the fields that concern node ports, or `None` if it has none.
+/// A Service reduced to the fields that concern node ports, or `None` if it has no node ports.
 fn reduce_to_node_ports(service: &Service) -> Option<Service> {
     let spec = spec_of(service);
     let port = |port: &ServicePort| ServicePort {

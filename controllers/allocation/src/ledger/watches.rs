@@ -1,7 +1,7 @@
 //! The watches that fill the ledger, one for each kind.
 //!
-//! A completed list replaces the cached objects, whatever their versions; only writes that are newer than the list survive it.
-//! An object that cannot be decoded stays as it was cached. Everything else works without a kind that the server does not serve.
+//! A completed list replaces the cached objects, whatever their versions; only writes that are newer than the list survive it. An object
+//! that cannot be decoded stays as it was cached. If the server does not serve a kind, the watches of the other kinds still work.
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
@@ -51,12 +51,12 @@ struct Handlers<K> {
 /// A list in progress.
 #[derive(Default)]
 struct List {
-    /// The objects that were cached when it began.
+    /// The objects that were cached when the list began.
     before: HashMap<Name, u64>,
     listed: HashSet<Name>,
-    /// How many listed objects are older than the cached ones were.
+    /// How many listed objects have an older version than the cache had when the list began.
     older: usize,
-    /// Whether it follows a restore that set resource versions back.
+    /// Whether the list follows a restore of etcd that set resource versions back.
     restored: bool,
 }
 
@@ -252,7 +252,7 @@ impl SharedState {
                     }
                     cache.releases.list_ended(K::KIND, version.unwrap_or_default(), restored);
                 });
-                // Lists are consistent reads, so only a restore of etcd makes one return older objects.
+                // Lists are consistent reads, so only a restore of etcd makes a list return older objects.
                 if older > 0 {
                     self.metrics.restored(K::KIND);
                 }
@@ -277,7 +277,7 @@ impl SharedState {
         }
     }
 
-    /// Records that a kind is listed or is not served, and reports when that holds for every kind.
+    /// Records that a kind is listed or is not served, and signals completion once every kind is listed or not served.
     fn finish_list(&self, kind: ObjectKind, mark: fn(&mut LedgerCache, &'static str)) {
         let complete = self.ledger.with(|cache| {
             mark(cache, kind.resource());

@@ -71,7 +71,8 @@ pub fn add_to(runtime: &mut Runtime, settings: Settings) {
 struct Services {
     state: Arc<Mutex<State>>,
     patcher: Patcher,
-    /// The last Event of each Service. A Service that was never ours gets no condition that would record it.
+    /// The message of the last Event about each Service. It is kept here because a Service that never had an address from this controller
+    /// gets no condition that would record the message.
     reported: Mutex<BTreeMap<ObjectName, String>>,
 }
 
@@ -116,7 +117,7 @@ impl Reconciler<ObjectName> for Services {
 }
 
 impl Services {
-    /// Decides, and claims the chosen addresses before another reconcile can choose.
+    /// Decides the patch of a Service, and claims the chosen addresses before another reconcile can choose them.
     fn decide(&self, name: &ObjectName, now: Timestamp) -> Option<(Arc<Service>, Decision)> {
         let state = &mut *self.state.lock();
         state.caches.allocator(now.as_second());
@@ -154,7 +155,7 @@ impl Services {
 struct Pools {
     state: Arc<Mutex<State>>,
     patcher: Patcher,
-    /// The faults and the level that the last Events of each pool named.
+    /// The faults and the level of usage that the last Events of each pool named.
     reported: Mutex<BTreeMap<ObjectName, (Vec<String>, Level)>>,
 }
 
@@ -201,7 +202,7 @@ impl Reconciler<ObjectName> for Pools {
 }
 
 impl Pools {
-    /// The Events about faults that are new, and about a level that has risen.
+    /// The Events about faults that are new, and about a level of usage that has risen.
     fn new_events(
         &self,
         name: &ObjectName,

@@ -17,7 +17,7 @@ pub struct LoadBalancerMetrics {
 }
 
 impl LoadBalancerMetrics {
-    /// Registers them.
+    /// Creates the metrics and adds them to `registry`.
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self::default();
         for (name, help, family) in [
@@ -34,7 +34,7 @@ impl LoadBalancerMetrics {
         new
     }
 
-    /// Sets the series of a pool, or removes them if it is gone.
+    /// Sets the series of a pool, or removes them if the pool is gone.
     pub(super) fn set_pool(&self, kind: PoolKind, name: &str, usage: Option<&Usage>) {
         let pool = vec![("kind", format!("{kind:?}")), ("pool", name.to_owned())];
         let set = |gauges: &Gauges, labels: &Vec<_>, value: Option<i64>| match value {
@@ -54,7 +54,7 @@ impl LoadBalancerMetrics {
         }
     }
 
-    /// Adds 1 or -1 to the Services in the state of this one.
+    /// Adds `change` (1 or -1) to the gauge that counts Services in this Service's state.
     pub(super) fn count_service(&self, service: &Service, change: i64) {
         if let Some(condition) = condition(service, ASSIGNED_CONDITION) {
             // Other clients can write the condition, and label values are not escaped.

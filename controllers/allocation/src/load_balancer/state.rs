@@ -28,8 +28,8 @@ use service_controllers_runtime::report::trigger::{Event, Trigger};
 use super::metrics::LoadBalancerMetrics;
 use super::plan::ownership::{Ownership, other_manager};
 
-/// For how long an address is chosen last after another host has answered for it.
-const AVOID: Seconds = 3600;
+/// For how long an address is chosen only as a last resort after another host has answered for it.
+const AVOID_PERIOD: Seconds = 3600;
 
 type Watched<K> = WatchEvent<Lenient<K>>;
 
@@ -53,12 +53,13 @@ pub(super) struct Caches {
     pub(super) namespaces: Cache<Labels>,
     nodes: Cache<Vec<IpAddr>>,
     cidrs: Cache<Vec<IpNet>>,
-    /// Only of the Services that this controller serves.
+    /// The ownership of each Service that this controller serves.
     pub(super) ownership: BTreeMap<ObjectName, Ownership>,
     /// The Services that would take an address that became free.
     pub(super) waiting: BTreeSet<ObjectName>,
     allocator: LoadBalancers,
-    /// Whether the allocator has the cached pools and exclusions. It is updated on its next use, so a list costs one update.
+    /// Whether the allocator has the cached pools and exclusions. The allocator is updated on its next use, so a whole list of objects
+    /// causes only one update.
     is_current: bool,
 }
 
@@ -120,7 +121,7 @@ impl State {
                 None => Ownership::of(new),
             };
             for address in ownership.addresses.iter().filter(|_| ownership.should_replace(new, now)) {
-                self.caches.allocator.avoid(*address, now + AVOID);
+                self.caches.allocator.avoid(*address, now + AVOID_PERIOD);
             }
             self.caches.ownership.insert(name.clone(), ownership);
         }

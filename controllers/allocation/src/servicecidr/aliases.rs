@@ -1,15 +1,15 @@
-//! The released names of renamed methods. New code uses the methods that they forward to.
+//! Aliases that keep the names from earlier releases working after methods were renamed. New code uses the methods that they forward to.
 
 use super::object::{Ready, ServiceCidr};
 
 impl ServiceCidr {
-    /// The released name of [`Self::has_condition`].
+    /// The name that earlier releases used for [`Self::has_condition`].
     #[must_use]
     pub fn says(&self, wanted: &Ready) -> bool {
         self.has_condition(wanted)
     }
 
-    /// The released name of [`Self::condition_patch`].
+    /// The name that earlier releases used for [`Self::condition_patch`].
     #[must_use]
     pub fn saying(&self, wanted: &Ready, now: jiff::Timestamp) -> serde_json::Value {
         self.condition_patch(wanted, now)

@@ -21,7 +21,8 @@ pub(super) struct CidrCache {
     addresses: Cache<(IpAddr, Parent)>,
     /// The ServiceCIDRs whose cached version we have replaced. They are skipped until their next event.
     outdated: BTreeSet<Text>,
-    /// The ServiceCIDRs whose finalizer we have decided to remove. No other range may rely on them until their next event.
+    /// The ServiceCIDRs whose finalizer we have decided to remove. No other range may count on them to cover its addresses until their
+    /// next event.
     released: BTreeSet<Text>,
 }
 
@@ -66,7 +67,7 @@ impl CidrCache {
         }
     }
 
-    /// Decides whether a ServiceCIDR that is being deleted can lose its finalizer, and remembers it if so.
+    /// Decides whether a ServiceCIDR that is being deleted can lose its finalizer, and if so, remembers that decision.
     pub(super) fn decide_removal(&mut self, cidr: &Arc<ServiceCidr>, grace: Duration, now: f64) -> Hold {
         let range = Range::of(cidr);
         let remains = |other: &&Arc<ServiceCidr>| {

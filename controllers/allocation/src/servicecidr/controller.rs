@@ -28,10 +28,12 @@ use super::cache::CidrCache;
 use super::object::{Ready, ServiceCidr};
 use super::plan::{self, Hold};
 
-/// The condition of a blocked deletion names Services, which may be deleted one after the other. It is updated at most this often.
+/// The condition of a blocked deletion names Services, which may be deleted one after the other. The condition is updated at most this
+/// often.
 const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Adds the controller and its watches to `runtime`, if it has a queue there. Allocators get `grace` to notice a deletion.
+/// Adds the controller and its watches to `runtime`, if `runtime` has a queue for it. `grace` is the time that allocators get to notice
+/// the deletion of a ServiceCIDR.
 pub fn add_to(runtime: &mut Runtime, grace: Duration) {
     let Some(queue) = runtime.queues().remove(&Controller::Cidrs) else { return };
     let (addresses, cidrs) = (runtime.watch(ObjectKind::Addresses), runtime.watch(ObjectKind::Cidrs));
@@ -93,7 +95,8 @@ impl CidrController {
     fn on_cidr_event(&self, event: WatchEvent<Lenient<ServiceCidr>>) {
         let is_listed = matches!(event, WatchEvent::ListEnds);
         let has_changed = self.cache.lock().apply_cidr_event(event);
-        // Ranges cover each other's addresses, and there are few of them.
+        // A change of one ServiceCIDR can affect the others, because they may cover the same addresses. There are few, so all are
+        // enqueued.
         if is_listed || has_changed {
             self.enqueue_all();
         }
@@ -136,7 +139,7 @@ impl CidrController {
         Ok(())
     }
 
-    /// Adds the finalizer to a live ServiceCIDR, or removes it from a deleted one.
+    /// Adds the finalizer to a live ServiceCIDR, or removes it from a ServiceCIDR that is being deleted.
     async fn toggle_finalizer(
         &self,
         attempt: &Attempt,
@@ -192,7 +195,7 @@ pub(crate) fn finalizer_error(error: &kube::Error) -> RequestError {
     }
 }
 
-/// The Event about a deletion that addresses block.
+/// The Event about a ServiceCIDR whose deletion is blocked by allocated addresses.
 pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> Note {
     Note {
         kind: "ServiceCIDR",

@@ -35,7 +35,7 @@ pub struct ServiceCidr {
 impl<'de> Deserialize<'de> for ServiceCidr {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut whole = match Value::deserialize(deserializer)? {
-            // The watch quotes objects after one has failed to parse.
+            // After an object has failed to parse, the watch delivers objects as JSON strings that contain their text.
             Value::String(text) => stored::parse(text.as_bytes()).unwrap_or_default(),
             whole => whole,
         };
@@ -64,7 +64,8 @@ impl Followed for ServiceCidr {
     }
 }
 
-/// The controller's cache skips an object whose metadata cannot be decoded, so for its watch that is an error.
+/// The controller's cache skips an object whose metadata cannot be decoded, so the controller's watch treats such an object as a decoding
+/// error.
 impl Watched for ServiceCidr {
     const KIND: ObjectKind = ObjectKind::Cidrs;
 
@@ -179,8 +180,8 @@ impl ServiceCidr {
             && ready["message"].as_str().unwrap_or_default() == wanted.message
     }
 
-    /// The status patch that sets the Ready condition. Other conditions, and other fields of this one, are kept. So is its
-    /// transition time, unless its status changes.
+    /// The status patch that sets the Ready condition. Other conditions, and other fields of the Ready condition, are kept. The
+    /// transition time changes only if the condition's status changes.
     #[must_use]
     pub fn condition_patch(&self, wanted: &Ready, now: jiff::Timestamp) -> Value {
         let mut conditions = self.conditions();

@@ -1,4 +1,4 @@
-//! Decides the condition of a ServiceCIDR, and when a deleted one may be removed. Pure.
+//! Decides the condition of a ServiceCIDR, and when a ServiceCIDR that is being deleted may lose its finalizer. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,11 +16,11 @@ pub const GRACE: Duration = Duration::from_secs(10);
 /// Addresses are allocated only from IPv6 prefixes of at least this length (KEP-1880).
 const MIN_IPV6_PREFIX_LENGTH: u8 = 64;
 /// How many of the Services that block a deletion are named.
-const NAMED: usize = 3;
+const MAX_NAMED_SERVICES: usize = 3;
 
 /// The message of the Ready condition of a usable range.
 pub const READY: &str = "Kubernetes Service CIDR is ready";
-/// The start of that message while addresses block a deletion.
+/// The start of the Ready condition's message while addresses block a deletion.
 pub const BLOCKED: &str =
     "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
 
@@ -83,13 +83,16 @@ pub fn blocked(count: usize, parents: &[Parent]) -> Ready {
     Ready { usable: false, reason: TERMINATING, message }
 }
 
-/// The number of addresses that depend on a range, and the first of their Services.
+/// The number of addresses that depend on a range, and the names of the first few Services that have those addresses.
 #[must_use]
 pub fn holders(count: usize, parents: &[Parent]) -> String {
     let names: BTreeSet<&Parent> = parents.iter().collect();
-    let named: Vec<String> =
-        names.iter().take(NAMED).map(|parent| format!("{}/{}", parent.namespace, parent.name)).collect();
-    let more = match names.len().saturating_sub(NAMED) {
+    let named: Vec<String> = names
+        .iter()
+        .take(MAX_NAMED_SERVICES)
+        .map(|parent| format!("{}/{}", parent.namespace, parent.name))
+        .collect();
+    let more = match names.len().saturating_sub(MAX_NAMED_SERVICES) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
@@ -121,7 +124,7 @@ pub fn hold(
     if left > 0.0 { Hold::Notice(Duration::from_secs_f64(left.min(grace.as_secs_f64()))) } else { Hold::Free }
 }
 
-/// The other ranges that could cover the addresses of `range`. One that is not [`usable`] covers nothing.
+/// The other ranges that could cover the addresses of `range`. A range that is not [`usable`] covers nothing.
 fn others<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = &'a Range> {
     ranges.iter().filter(|other| other.name != range.name && usable(&other.prefixes).usable)
 }
@@ -140,8 +143,10 @@ fn dependants(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Pare
     inside.filter(|(ip, _)| depends_on(**ip, range, ranges)).map(|(_, parent)| parent.clone()).collect()
 }
 
-/// Whether an address needs a range that is being deleted. If all of its ranges are being deleted, it needs exactly one: the
-/// smallest, and among equals the first by name. Otherwise each would rely on the other, and both would be removed.
+/// Whether an address needs a range that is being deleted.
+///
+/// If all of its ranges are being deleted, the address needs exactly one of them: the smallest range, and among equals the first by name.
+/// Without that rule, two ranges would each rely on the other, and both would be removed.
 fn depends_on(ip: IpAddr, range: &Range, ranges: &[Range]) -> bool {
     let Some(own_size) = host_bits_for(ip, range) else { return false };
     others(range, ranges).all(|other| match host_bits_for(ip, other) {
@@ -156,7 +161,8 @@ fn host_bits_for(ip: IpAddr, range: &Range) -> Option<u8> {
     Some(prefix.max_prefix_len() - prefix.prefix_len())
 }
 
-/// Whether a prefix allocates this address. It never allocates its first one, nor the last one of IPv4.
+/// Whether a prefix allocates this address. A prefix never allocates its first address, and an IPv4 prefix never allocates its last
+/// address.
 fn is_allocatable(prefix: &IpNet, ip: IpAddr) -> bool {
     prefix.contains(&ip) && ip != prefix.network() && !(ip.is_ipv4() && ip == last(prefix))
 }
@@ -287,7 +293,7 @@ mod tests {
             assert_eq!(hold_of_first(&gone, unused, 2000.0), Hold::Free, "{prefix}");
             assert_eq!(hold_of_first(&gone, &[unused, &[used]].concat(), 2000.0), blocked_by(&[used]));
         }
-        // The first and last addresses of a smaller range depend on the larger one.
+        // The first and last addresses of a smaller range depend on the larger range.
         let both = [range("a", "172.20.8.0/22", true), range("b", "172.20.9.0/24", false)];
         for (address, blocks) in
             [("172.20.9.0", true), ("172.20.9.1", false), ("172.20.9.254", false), ("172.20.9.255", true)]

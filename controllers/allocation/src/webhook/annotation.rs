@@ -12,8 +12,8 @@ const MAX_BYTES: usize = 16 * 1024;
 
 /// Lists claims, one on each line.
 ///
-/// A claim that may hold the address of an update does not count towards the limit. Without it, two Services could be stored with
-/// that address, whereas the omission of any other claim can only make a request fail.
+/// A claim that may hold the address of an update does not count towards the limit. If such a claim were omitted, two Services could be
+/// stored with that address, whereas omitting any other claim can only make a request fail.
 pub(super) fn text<'a>(claims: impl Iterator<Item = &'a Claim>, now: Millis) -> String {
     let mut claims: Vec<&Claim> = claims.collect();
     claims.sort_by_key(|claim| (Reverse(claim.at), &claim.values));
@@ -36,7 +36,7 @@ fn line(claim: &Claim) -> String {
     format!("{claim}\n")
 }
 
-/// Takes the first claim of each Service, then the second, and so on. A Service with many claims then displaces only its own.
+/// Takes the first claim of each Service, then the second, and so on. A Service with many claims then displaces only its own claims.
 fn services_in_turn(claims: Vec<&Claim>) -> impl Iterator<Item = &Claim> {
     let mut counts: HashMap<&ServiceKey, usize> = HashMap::default();
     let mut turns = Vec::new();

@@ -1,4 +1,5 @@
-//! One attempt to decide a request from the cache and the known claims, and the check that it still holds afterwards.
+//! One attempt to decide a request from the cache and the known claims, and the check that the decision still holds after the replicas
+//! have exchanged their claims.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ const WATCH_LAG: Duration = Duration::from_millis(250);
 pub(super) const API_WAIT: Duration = Duration::from_secs(3);
 /// The time that the API server gets even when a request has reached its deadline.
 pub(super) const MIN_CALL_TIME: Duration = Duration::from_millis(500);
-/// When a claim expires with its turn, other Services get this long to take its values before a retry claims them again.
+/// Requests for one Service take turns (see the module `claim`). If a claim expires at the end of its turn, other Services get this long
+/// to take its values before a retry claims them again.
 const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -37,7 +39,8 @@ pub(super) struct Job {
     pub(super) namespace: Option<Labels>,
     /// The newest version of the Service that is known not to have superseded the request.
     pub(super) checked_version: u64,
-    /// Whether the Service was written after the request read it. The API server will allocate for it, but cannot store it.
+    /// Whether the Service was written after the request read it. The API server will allocate values for the request, but cannot store
+    /// the result.
     pub(super) is_superseded: bool,
 }
 
@@ -47,7 +50,8 @@ impl Job {
         Self { stage, change, arrived, deadline, namespace: None, checked_version: 0, is_superseded: false }
     }
 
-    /// The cached version of the Service, if that suggests that a create comes too late.
+    /// For a create, the version of a cached Service with the same name, unless that version has already been checked. Such a Service
+    /// suggests that the create comes too late.
     pub(super) fn unchecked_version(&self, cache: &LedgerCache) -> Option<u64> {
         let version = cache.service(&self.change.key)?.version;
         (self.stage == Stage::Mutate
@@ -72,17 +76,17 @@ impl Job {
         if self.is_superseded || !withdrawn.values.is_empty() {
             return Vec::new();
         }
-        // A claim of requested values alone may be this request's own, from before a reinvocation.
+        // A claim that has only requested values may be this request's own claim, from before the API server reinvoked the webhook.
         let requested = values_of(new);
         let mut earlier = claims.open(key, cache, now);
         earlier.retain(|claim| !claim.values.iter().all(|value| requested.contains(value)));
         earlier
     }
 
-    /// The values of earlier claims that the request may use although they are held.
+    /// The values of earlier claims that the request may use although those claims still hold them.
     fn inherited(&self, earlier: &[Claim], cache: &LedgerCache, now: Millis) -> Vec<Value> {
         let mut inherited = Vec::new();
-        // A Service with two current claims reuses the newer one's values, so that its retries cannot fill a pool.
+        // A Service with two current claims reuses the newer claim's values, so that its retries cannot fill a pool.
         let current = earlier.iter().filter(|claim| claim.is_current(now));
         if current.clone().count() > 1
             && self.deadline > self.arrived
@@ -103,7 +107,7 @@ impl Job {
     }
 }
 
-/// A decision that holds if the labels were current and no other replica was first.
+/// A tentative decision. It holds if the namespace's labels were current and no other replica claimed the same values first.
 pub(super) struct Attempt {
     pub(super) namespace: Labels,
     pub(super) decision: Decision,
@@ -112,7 +116,8 @@ pub(super) struct Attempt {
     at: Millis,
     hints: Hints,
     earlier: Vec<Claim>,
-    /// The values that were chosen despite a known claim, such as a reserved one. Another attempt would choose them again.
+    /// The values that were chosen despite a known claim, such as a value that is reserved for the Service. Another attempt would choose
+    /// them again.
     despite_claims: Vec<Value>,
 }
 
@@ -144,7 +149,7 @@ pub(super) fn attempt<'a>(
 
     let decide_and_claim = |job| {
         let attempt = Attempt::new(job, cache, claims, hints.clone(), share, time);
-        // A dry run claims nothing, but it fails if another request takes its values meanwhile.
+        // A dry run claims nothing, but the dry run fails if another request takes its values meanwhile.
         cache.releases.mark_used(attempt.decision.chosen.iter().copied());
         if let Some(claim) = &attempt.claim {
             for value in &claim.values {
@@ -188,7 +193,8 @@ impl Attempt {
         let input = Input { cache, change, namespace: &namespace, hints: &hints, now: time.as_second() };
         let mut decision =
             if is_rejected && job.stage == Stage::Validate && Instant::now() + MIN_CALL_TIME > job.deadline {
-                // The API server may ignore so late a rejection. Its values would then leak, although the Lease calls them free.
+                // The API server may ignore a rejection that comes this late. The update's values would then leak, although the Lease
+                // would show them as free.
                 Decision::default()
             } else if is_rejected {
                 input.reject_superseded(job.stage)
@@ -196,7 +202,7 @@ impl Attempt {
                 input.decide(job.stage, share, &mut rand::rng())
             };
 
-        // An update that waited before each fallback could be overtaken again and again.
+        // If a repeated update waited for the cache before each fallback from its pool, other writes could overtake it again and again.
         if is_repeated && !decision.rejects() {
             decision.doubt = decision.doubt.filter(|doubt| *doubt != Doubt::Cache);
         }
@@ -204,7 +210,8 @@ impl Attempt {
             decision.doubt = decision.doubt.max(Some(Doubt::Cache));
         }
 
-        // In a pool, requests for one Service take turns. Only one can be stored, so the others would leak or withhold values.
+        // In a pool, requests for one Service take turns. Only one request can be stored, so the other requests would leak or withhold
+        // values.
         let is_in_flight = |claim: &Claim| claim.age(at) <= claim.turn() + HEAD_START;
         if chooses_from_a_pool(&decision, cache) && !change.dry_run && earlier.iter().any(is_in_flight) {
             decision.doubt = Some(Doubt::Claims);
@@ -237,9 +244,10 @@ impl Attempt {
         self.claim.is_some() || is_final_choice || self.decision.doubt == Some(Doubt::Claims)
     }
 
-    /// Whether the exchange showed a claim that the decision should have taken into account.
+    /// Whether the exchange of claims with the other replicas showed a claim that the decision should have taken into account.
     ///
-    /// With a time earlier than `now`, this could find a value that the next attempt does not avoid, and so never end.
+    /// `now` must be the current time. With an earlier time, this could object to a value that the next attempt does not avoid, and the
+    /// attempts would never end.
     pub(super) fn is_contested(&self, job: &Job, cache: &LedgerCache, claims: &Claims, now: Millis) -> bool {
         if self.waits || self.decision.chosen.is_empty() {
             return false;
@@ -269,8 +277,8 @@ impl Attempt {
         })
     }
 
-    /// Whether a value that the decision avoided had not leaked after all. A leak that has merely expired since does not count,
-    /// because another one could expire during every attempt.
+    /// Whether a value that the decision avoided had not leaked after all. A leak that has merely expired since does not count, because
+    /// another leak could expire during every attempt.
     fn assumed_a_false_leak(&self, cache: &LedgerCache, claims: &Claims) -> bool {
         let leaked = claims.leaked(cache, self.at);
         self.hints.leaked.iter().any(|value| leaked.binary_search(value).is_err())
@@ -283,7 +291,7 @@ fn chooses_from_a_pool(decision: &Decision, cache: &LedgerCache) -> bool {
     falls_back || decision.chosen.iter().any(|value| cache.is_in_a_pool(*value))
 }
 
-/// The values to choose again for a Service whose updates keep being denied. With new ones each time, its claims would fill a pool.
+/// The values to choose again for a Service whose updates keep being denied. With new values each time, its claims would fill a pool.
 fn retried_values(
     service: &ServiceKey,
     overtaken: &BTreeMap<u64, Vec<Value>>,
@@ -300,7 +308,8 @@ fn retried_values(
     values
 }
 
-/// No API shows the server's range of node ports, so a wrong flag shows only in valid requests that fail.
+/// A warning that the webhook's `--service-node-port-range` may be wrong. No API shows the server's range of node ports, so the only sign
+/// of a wrong flag is that valid requests fail.
 fn wrong_range_warning(change: &Change, cache: &LedgerCache, claims: &Claims) -> Option<String> {
     let is_retried = |claim: &&Claim| claim.base == change.base() && claim.outcome == Outcome::Unknown;
     let mut lost = claims.of(&change.key).filter(is_retried).flat_map(|claim| claim.never_stored(cache));

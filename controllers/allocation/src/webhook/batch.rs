@@ -31,11 +31,11 @@ pub(super) const BATCH: usize = 64;
 /// How often a waiting request is decided again.
 pub(super) const RETRY: Duration = Duration::from_millis(50);
 const MANAGER: &str = "service-webhook";
-/// The start of the warning that a client gets if its values could not be claimed in the Lease. `verify` fails on it, also with
-/// a webhook of another release, so it must not change.
+/// The start of the warning that a client gets if its values could not be claimed in the Lease. The `verify` command fails when it sees
+/// this text, even from a webhook of another release, so the text must not change.
 pub const CLAIM_NOT_WRITTEN: &str = "the webhook could not write its claim";
 
-/// A job and where its decision goes. There is none if another write may have superseded the request.
+/// A job, and the channel for its decision. The channel gets `None` if another write may have superseded the request.
 pub(super) type Queued = (Job, oneshot::Sender<Option<Decision>>);
 
 /// The deadline for a call to the API server on behalf of a request with this deadline.
@@ -46,13 +46,13 @@ pub(super) fn call_deadline(request: Instant) -> Instant {
 
 pub(super) struct Batcher {
     pub(super) ledger: Ledger,
-    /// Locked after the ledger.
+    /// When both locks are needed, lock the ledger first and the claims second.
     pub(super) claims: Arc<Mutex<Claims>>,
     pub(super) leases: Api<Stored<Lease>>,
     pub(super) lease: String,
     pub(super) namespaces: Api<Stored<Namespace>>,
     pub(super) metrics: WebhookMetrics,
-    /// Preferred while the Lease cannot be written.
+    /// The share of the free values that this replica prefers while it cannot write the Lease.
     pub(super) share: Share,
     pub(super) isolated: bool,
 }
@@ -75,7 +75,7 @@ impl Batcher {
         }
     }
 
-    /// Returns the jobs that have to be decided again, and how soon.
+    /// Decides one batch. Returns the jobs that have to be decided again, and how soon.
     async fn round(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Duration) {
         let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
         let deadline = call_deadline(jobs.iter().map(|job| job.deadline).min().unwrap_or_else(Instant::now));
@@ -102,7 +102,7 @@ impl Batcher {
                 .namespace
                 .get_or_insert_with(|| labels.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
             let is_relabelled = *current != attempt.namespace;
-            // One slow write of the Lease is no reason to risk a collision, if the request has time for another.
+            // One slow write of the Lease is no reason to risk a collision, if the request has time for another attempt.
             let is_unchecked =
                 self.isolated && !was_isolated && attempt.claim.is_some() && Instant::now() < job.deadline;
             // The decision is checked against all claims but its own.
@@ -116,7 +116,7 @@ impl Batcher {
                     attempt.is_contested(&job, cache, &self.claims.lock(), now),
                 )
             });
-            // A reply fails if the API server has given up.
+            // Sending a reply fails if the API server has stopped waiting for it, and that is harmless.
             if may_be_superseded {
                 let _ = reply.send(None);
             } else if is_relabelled || is_contested || is_unchecked {
@@ -143,7 +143,7 @@ impl Batcher {
         (again, pause)
     }
 
-    /// Publishes this replica's claims and reads the others'.
+    /// Publishes this replica's claims and reads the claims of the other replicas.
     async fn exchange(&mut self, deadline: Instant) {
         let (error, code) = match timeout_at(deadline, self.publish()).await {
             Ok(Ok(Stored(lease))) => {
@@ -174,11 +174,12 @@ impl Batcher {
         }
     }
 
-    /// Patches the Lease, even if it is full of obsolete annotations. A rejected patch does not show which ones to remove.
+    /// Patches the Lease, even if it is full of obsolete annotations. A rejected patch does not show which annotations to remove, so this
+    /// then reads the Lease and patches it again.
     async fn publish(&self) -> kube::Result<Stored<Lease>> {
         match self.patch().await {
             Err(kube::Error::Api(status)) if status.code == 422 => {
-                // An empty patch reads the Lease without another permission.
+                // An empty patch reads the Lease without needing the RBAC permission to get it.
                 let (params, empty) = (PatchParams::apply(MANAGER), Patch::Merge(json!({})));
                 let Stored(lease) = self.leases.patch(&self.lease, &params, &empty).await?;
                 self.claims.lock().decode(lease.annotations(), Timestamp::now().as_millisecond());
@@ -194,7 +195,7 @@ impl Batcher {
         let params = PatchParams::apply(MANAGER);
         match self.leases.patch(&self.lease, &params, &patch).await {
             Err(kube::Error::Api(status)) if status.code == 404 => {
-                // Unlike a POST, an apply can be authorized for one name, and succeeds if another replica was first.
+                // Unlike a POST, an apply can be authorized for one name, and succeeds if another replica created the Lease first.
                 let empty = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": self.lease}});
                 self.leases.patch(&self.lease, &params, &Patch::Apply(empty)).await?;
                 self.leases.patch(&self.lease, &params, &patch).await

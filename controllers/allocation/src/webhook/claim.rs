@@ -1,17 +1,16 @@
-//! The values of one request, and what the watches show about its outcome.
+//! A claim: the values that the webhook has admitted for one request, and what the watches show about the outcome of that request.
 //!
-//! kube-apiserver undoes the allocations of a create that fails, so the deletion of an IPAddress ends a create's claim. An update
-//! is different. The server commits its allocations first, and then stores the Service only if that still has the version which
-//! the update was based on. After a conflict it repeats admission, and leaks what it had allocated. Meanwhile its repair loop may
-//! delete the new IPAddress of an update that then succeeds. So only the Service itself shows how an update ended.
+//! kube-apiserver undoes the allocations of a create that fails, so the deletion of an IPAddress ends a create's claim. An update is
+//! different. The server commits the update's allocations first, and then stores the Service only if the Service still has the version
+//! that the update was based on. After a conflict, the server repeats admission and leaks the values that it had allocated. Meanwhile its
+//! repair loop may delete the new IPAddress of an update that then succeeds. So only the Service itself shows how an update ended.
 //!
-//! * A slow request can outlast its claim, so for a minute its values are chosen only if no others are free.
-//! * In a pool, requests for one Service take turns of one second, because only one of them can be stored. A Service with two
-//!   claims reuses the newer one's values. If admission takes longer than a turn, concurrent requests can therefore leak a value
-//!   or fail.
-//! * An annotation is limited to 16 KiB, apart from the addresses of updates, which nothing else protects. The whole Lease holds
-//!   256 KiB.
-//! * A released node port is not used for one second, and others are preferred for ten minutes, because no API shows when
+//! * A slow request can outlast its claim, so for a minute its values are chosen only if no other values are free.
+//! * In a pool, requests for one Service take turns of one second, because only one of them can be stored. A Service with two claims
+//!   reuses the newer claim's values. If admission takes longer than a turn, concurrent requests can therefore leak a value or fail.
+//! * A replica's annotation in the Lease is limited to 16 KiB. Claims of addresses for updates are exempt from that limit, because
+//!   nothing else protects those addresses. The whole Lease holds 256 KiB.
+//! * A released node port is not used for one second, and other ports are preferred for ten minutes, because no API shows when
 //!   kube-apiserver frees it.
 
 use std::fmt;
@@ -25,15 +24,18 @@ use crate::ledger::{LONGEST_REQUEST, LedgerCache, MAX_LEAK_DURATION, RELEASE_DEL
 /// Milliseconds since 1970.
 pub(super) type Millis = i64;
 
-/// How long a claim keeps its values from other requests if nothing is seen of its own. After that it is overdue.
+/// How long a claim keeps its values from other requests if the watches show no outcome of its request. After that, the claim is
+/// *overdue*.
 const LIFETIME: Duration = Duration::from_secs(5);
 /// The lifetime for a request that is expected to fail. The API server allocates its values for a moment, before it validates.
 const SHORT_LIFETIME: Duration = Duration::from_secs(1);
-/// How long the next request for the same Service waits. By then, a request that has not been stored was probably denied.
+/// The length of a request's *turn*: how long the next request for the same Service waits. By then, a request that has not been stored
+/// was probably denied.
 const TURN: Duration = Duration::from_secs(1);
 /// kube-apiserver abandons a write after 34 s. Until then, only the claim keeps an update's address from a second Service.
 pub(super) const LONGEST_WRITE: Duration = Duration::from_secs(35);
-/// If a Service changes this soon after an update was admitted, the two may have conflicted. It is a webhook's default timeout.
+/// If a Service changes this soon after an update was admitted, the update may have conflicted with that change. This duration is a
+/// webhook's default timeout.
 const CONFLICT_WINDOW: Duration = Duration::from_secs(10);
 /// A claim from further in the future comes from a wrong clock, and is ignored.
 const MAX_CLOCK_SKEW: Millis = 20_000;
@@ -43,7 +45,7 @@ const BASE_FIELD: &str = "base=";
 const OUTCOME_FIELDS: [(Outcome, &str); 3] =
     [(Outcome::Failing, "failing"), (Outcome::Conflicted, "conflicted"), (Outcome::Rejected, "rejected")];
 
-/// What a replica knows about the end of a request, and others cannot learn from their watches.
+/// The outcome of a request as far as one replica knows it. Other replicas cannot learn this from their watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Unknown,
@@ -59,7 +61,8 @@ pub(super) enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) at: Millis,
-    /// What the replica had seen. A newer object with one of the values is the outcome of this request.
+    /// The newest resource versions that the replica had seen when it made the claim. A newer object with one of the values is the
+    /// outcome of this request.
     pub(super) seen: ResourceVersions,
     pub(super) service: ServiceKey,
     pub(super) values: Vec<Value>,
@@ -120,8 +123,8 @@ impl Claim {
         self.age(now) <= self.lifetime()
     }
 
-    /// How long the next request for the Service waits at most. The denial of a create shows in the deletion of its IPAddress,
-    /// which ends the wait, so such a request can have its full time.
+    /// How long the next request for the Service waits at most. The denial of a create shows in the deletion of its IPAddress, which ends
+    /// the wait early. So the turn of a create that has an address can last for the claim's whole lifetime.
     pub(super) fn turn(&self) -> Duration {
         if self.base.is_none() && self.has_address() { self.lifetime() } else { TURN }
     }
@@ -139,8 +142,10 @@ impl Claim {
         self.service == *service && !service.name().is_empty()
     }
 
-    /// Whether this is a retry of `earlier`, which had its turn and left the Service unchanged, and so was probably rejected.
-    /// It may only be slow, so the retry has to take over the addresses that it holds.
+    /// Whether this claim is for a retry of `earlier`.
+    ///
+    /// The earlier request had its turn and left the Service unchanged, so it was probably rejected. But it may only be slow, so the
+    /// retry replaces it only if the retry takes over the addresses that the earlier claim holds.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
         let is_retry = self.base == earlier.base && self.is_for(&earlier.service) && earlier.at < self.at;
         let holds_addresses = earlier.is_valid_update() && earlier.age(self.at) < LONGEST_WRITE;
@@ -153,7 +158,7 @@ impl Claim {
             && (!holds_addresses || earlier.values.iter().all(stays_safe))
     }
 
-    /// Whether this records the rejection of the update for which the mutating stage made `claim`.
+    /// Whether this claim records the rejection of the update for which the mutating stage made `claim`.
     pub(super) fn cancels(&self, claim: &Self) -> bool {
         self.outcome == Outcome::Rejected
             && claim.is_valid_update()
@@ -230,7 +235,7 @@ impl Claim {
             .map_or(self.outcome == Outcome::Conflicted, |ago| age.saturating_sub(ago) < CONFLICT_WINDOW)
     }
 
-    /// Whether the Service has been written since the request read it, by this request or by another.
+    /// Whether the Service has been written since the request read it, by this request or by another request.
     fn is_superseded(&self, cache: &LedgerCache) -> bool {
         match cache.service(&self.service) {
             Some(cached) => cached.version > self.base.unwrap_or(0),

@@ -1,7 +1,7 @@
 //! The values that replicas have handed out, and that the API server may not have stored yet.
 //!
-//! Each replica lists its claims in its own annotation of one Lease. The response to its patch shows the other replicas'
-//! claims as of that write, so of two replicas that claim one value, the second finds out before it responds.
+//! Each replica lists its claims in its own annotation of one Lease. The response to its patch shows the other replicas' claims as of
+//! that write, so if two replicas claim the same value, the second replica finds out before it responds to the API server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,19 @@ use super::annotation;
 use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
 use crate::ledger::{LedgerCache, RELEASE_DELAY};
 
-/// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
+/// A replica starts a new annotation this often, so that old annotations can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
-/// An update that a quota or another webhook denies looks like a leak if another write follows. After a real conflict, the
-/// repetition rarely conflicts more than once. So this many overtaken updates of one Service in a row count as denied.
+/// After this many consecutive updates of one Service were overtaken by other writes, they count as denied instead of as leaks.
+///
+/// An update that a quota or another webhook denies looks like a leak if another write follows. But after a real conflict, the repeated
+/// update rarely conflicts more than once.
 pub(super) const MAX_OVERTAKEN: usize = 3;
 const PREFIX: &str = "claims.service-control-plane.io/";
 
-/// Claims by Service and then by base. A Service whose updates keep being denied can have thousands of claims, but only those with
-/// the same base replace or cancel each other.
+/// Claims by Service, and then by base, which is the resource version that an update changes.
+///
+/// A Service whose updates keep being denied can have thousands of claims, but only claims with the same base replace or cancel each
+/// other.
 #[derive(Debug, Default)]
 struct ByService(HashMap<ServiceKey, BTreeMap<Option<u64>, Vec<Claim>>>);
 
@@ -34,7 +38,7 @@ impl ByService {
         self.0.get_mut(service).into_iter().flat_map(BTreeMap::values_mut).flatten()
     }
 
-    /// The claims with the same Service and base as this one.
+    /// The claims with the same Service and base as `claim`.
     fn related_to(&self, claim: &Claim) -> &[Claim] {
         self.0.get(&claim.service).and_then(|by_base| by_base.get(&claim.base)).map_or(&[], Vec::as_slice)
     }
@@ -63,7 +67,7 @@ impl ByService {
 #[derive(Debug)]
 pub(super) struct Claims {
     replica: String,
-    /// Those that this replica publishes. Its annotation may omit some of them.
+    /// The claims that this replica publishes. Its annotation may omit some of them.
     own: ByService,
     others: ByService,
     obsolete: Vec<String>,
@@ -83,15 +87,15 @@ impl Claims {
         self.own.remove(claim);
     }
 
-    /// Gives up values that a reinvocation no longer chose.
+    /// Removes values from this replica's claims for a Service, because a reinvocation of the webhook no longer chose them.
     pub(super) fn release(&mut self, service: &ServiceKey, is_unused: impl Fn(&Value) -> bool) {
         for claim in self.own.of_mut(service) {
             claim.values.retain(|value| !is_unused(value));
         }
     }
 
-    /// Forgets the claims that no longer matter. A retry or a rejection is kept for as long as another replica publishes the claim
-    /// that it overrides, because that one would otherwise look like a leak.
+    /// Forgets the claims that no longer matter. The claim of a retry or a rejection is kept for as long as another replica publishes the
+    /// claim that it overrides, because the overridden claim would otherwise look like a leak.
     pub(super) fn expire(&mut self, cache: &LedgerCache, now: Millis) {
         let mut kept = ByService::default();
         for claim in self.own.iter().filter(|claim| !self.is_cancelled(claim)) {
@@ -130,18 +134,18 @@ impl Claims {
         claim.is_valid_update() && self.related_to(claim).any(|rejection| rejection.cancels(claim))
     }
 
-    /// All known claims, including those that have ended.
+    /// All known claims, including claims that have ended.
     pub(super) fn all(&self) -> impl Iterator<Item = &Claim> {
         self.own.iter().chain(self.others.iter())
     }
 
-    /// Those of one Service. A Service whose name is yet to be generated has none.
+    /// The claims of one Service. A Service whose name is yet to be generated has no claims.
     pub(super) fn of(&self, service: &ServiceKey) -> impl Iterator<Item = &Claim> {
         let claims = self.own.of(service).chain(self.others.of(service));
         claims.take_while(move |claim| claim.is_for(service))
     }
 
-    /// Those that can replace or cancel this claim.
+    /// The claims that can replace or cancel this claim.
     fn related_to(&self, claim: &Claim) -> impl Iterator<Item = &Claim> {
         let claims = self.own.related_to(claim).iter().chain(self.others.related_to(claim));
         claims.take_while(|other| other.is_for(&claim.service))
@@ -205,7 +209,8 @@ impl Claims {
             .collect()
     }
 
-    /// The values of each update of this Service that was overtaken since its values last changed, by the update's base.
+    /// The values of each update of this Service that another write overtook, keyed by the update's base version. Only updates since the
+    /// last change of the Service's values count.
     pub(super) fn overtaken(
         &self,
         service: &ServiceKey,
@@ -233,14 +238,14 @@ impl Claims {
             .any(|claim| claim.held(cache, now).any(|held| held == value))
     }
 
-    /// The annotations to merge into the Lease; `None` removes one.
+    /// The annotations to merge into the Lease; `None` removes an annotation.
     pub(super) fn encode(&self, now: Millis) -> BTreeMap<String, Option<String>> {
         let text = annotation::text(self.own.iter(), now);
         let own = (format!("{PREFIX}{}-{}", self.replica, now / EPOCH), Some(text));
         self.obsolete.iter().map(|key| (key.clone(), None)).chain([own]).collect()
     }
 
-    /// Reads the annotations of the Lease. The next patch removes those of idle or dead replicas, so this replica adopts their
+    /// Reads the annotations of the Lease. The next patch removes the annotations of idle or dead replicas, so this replica adopts their
     /// claims. That way the knowledge of a leak outlives the replica that admitted the update.
     pub(super) fn decode(&mut self, annotations: &BTreeMap<String, String>, now: Millis) {
         self.others = ByService::default();
@@ -312,7 +317,7 @@ mod tests {
         claims.encode(now).into_iter().filter_map(|(key, text)| Some((key, text?))).collect()
     }
 
-    /// A second replica that reads the first one's claim from the Lease at `now`.
+    /// A second replica that reads the first replica's claim from the Lease at `now`.
     fn reading(claim: Claim, now: Millis) -> Claims {
         let (mut first, mut second) = (Claims::new(1), Claims::new(2));
         first.add(claim);

@@ -1,7 +1,7 @@
 //! Confirms with the API server that a pool is full, before a Service is rejected.
 //!
-//! It reads the holders one by one. That costs as much as the pool, not the cluster, and such reads go to etcd even when the
-//! API server's own cache lags.
+//! The confirmation reads the Services and IPAddresses that hold the pool's values, one by one. So its cost grows with the size of the
+//! pool, not with the size of the cluster. Such reads go to etcd even when the API server's own cache lags.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const CONCURRENT_READS: usize = 8;
 pub(super) struct Confirmer {
     client: Client,
     ledger: Ledger,
-    /// The last confirmation of each pool. Concurrent requests share one.
+    /// The last confirmation of each pool. Concurrent requests share a confirmation.
     confirmed: Mutex<HashMap<String, Confirmation>>,
 }
 
@@ -45,7 +45,7 @@ impl Confirmer {
         Self { client, ledger, confirmed: Mutex::default() }
     }
 
-    /// Removes from the cache what these pools released before `since`. Returns whether every holder could be read.
+    /// Removes from the cache the values of these pools that were released before `since`. Returns whether every holder could be read.
     pub(super) async fn confirm(&self, pools: &[String], since: Instant) -> bool {
         let mut confirmed = self.confirmed.lock().await;
         confirmed.retain(|_, confirmation| confirmation.begun.elapsed() < CONFIRMATION_LIFETIME);

@@ -5,7 +5,7 @@ use service_allocators::pools::object_name;
 use super::decide::{ChosenValue, Decision, Reason};
 use super::review::{Change, Stage, Verdict};
 
-/// Logs a decision that chose values, warned of a rule or rejected the request. The others are logged at debug level.
+/// Logs a decision that chose values, warned of a rule or rejected the request. Other decisions are logged at debug level.
 pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
     if !decision.descriptions.is_empty() {
         chosen_values(stage, change, decision);
@@ -17,7 +17,7 @@ pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
     }
 }
 
-/// Logs one line for each value, in the same words as the allocation controller and the lab.
+/// Logs one line for each value, in the same words as the allocation controller and the lab (our embedded API server).
 fn chosen_values(stage: Stage, change: &Change, decision: &Decision) {
     for ChosenValue { description, pool } in &decision.descriptions {
         tracing::info!(

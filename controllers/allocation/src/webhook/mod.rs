@@ -8,8 +8,8 @@
 //!                  +- confirm, before a full pool rejects
 //! ```
 //!
-//! It fills in cluster IPs and node ports before the API server would choose them, and rejects values that a rule forbids.
-//! The API server still makes every allocation. The module `claim` describes where its records cannot be relied on.
+//! It fills in cluster IPs and node ports before the API server would choose them, and rejects values that a rule forbids. The API server
+//! still makes every allocation. The module `claim` describes where the API server's allocation records cannot be relied on.
 
 mod annotation;
 mod attempt;
@@ -52,7 +52,7 @@ pub use replica::{Replica, ReviewError};
 pub use review::{Malformed, Stage};
 
 /// How long a response is remembered.
-const REMEMBERED: Seconds = 5;
+const RESPONSE_LIFETIME: Seconds = 5;
 
 /// The settings of a webhook.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ pub struct Settings {
 #[derive(Clone)]
 pub struct Webhook {
     ledger: Ledger,
-    /// Locked after the ledger.
+    /// When both locks are needed, lock the ledger first and the claims second.
     claims: Arc<Mutex<Claims>>,
     responses: Arc<Mutex<RecentResponses>>,
     share: Share,
@@ -94,8 +94,8 @@ impl Webhook {
         &self.ledger
     }
 
-    /// Responds as a [`Replica`] does that has no time to wait and cannot reach the API server. Before the caches are synced,
-    /// it admits everything.
+    /// Responds immediately from the cache, like a [`Replica`] that has no time to wait and cannot reach the API server. Before the
+    /// caches are synced, this admits every request.
     ///
     /// # Errors
     /// When the body is not a valid AdmissionReview with a request.
@@ -145,7 +145,7 @@ impl Webhook {
             })
     }
 
-    /// The earlier decision on a repeated request, which must not claim more values.
+    /// The earlier decision, if the API server has repeated this request. A repeated request must not claim more values.
     fn recall(&self, request: &Request) -> Option<Decision> {
         let mut responses = self.responses.lock();
         responses.forget(Timestamp::now().as_second());
@@ -158,7 +158,7 @@ impl Webhook {
     fn respond(&self, request: &Request, mut decision: Decision) -> Vec<u8> {
         let Request { stage, uid, fingerprint, subject, arrived } = request;
         if !decision.claim.is_empty() {
-            let until = Timestamp::now().as_second() + REMEMBERED;
+            let until = Timestamp::now().as_second() + RESPONSE_LIFETIME;
             self.responses.lock().remember(uid.clone(), *fingerprint, decision.verdict.clone(), until);
         }
         self.metrics.count(*stage, &decision.verdict, arrived.elapsed());

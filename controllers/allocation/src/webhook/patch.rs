@@ -1,8 +1,8 @@
 //! The JSON patch of a response, and how the webhook recognises its own values when it is reinvoked.
 //!
 //! A reinvocation has a new UID and may reach another replica, so the object itself has to record which values we chose. A status
-//! condition does: it passes through the other mutating webhooks, and the API server discards the status of a create or update
-//! before it validates and stores the Service.
+//! condition serves as that record: it passes through the other mutating webhooks, and the API server discards the status of a create or
+//! update before it validates and stores the Service.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -43,15 +43,16 @@ pub(super) fn mark(service: &Service, values: &[Value]) -> Operation {
     Operation::set("/status", json!(status))
 }
 
-/// The values of an earlier invocation for the same request.
+/// The values that an earlier invocation of the webhook chose for the same request.
 #[derive(Debug, Default)]
 pub(super) struct Withdrawn {
     pub(super) values: Vec<Value>,
-    /// Removes them from the object that the API server sent.
+    /// The patch that removes those values from the object that the API server sent.
     pub(super) patch: Vec<Operation>,
 }
 
-/// Removes the marked values from `service`. Those that another webhook has put in their place stay.
+/// Removes from `service` the values that an earlier invocation marked as chosen. Values that another webhook has put in their place
+/// stay.
 pub(super) fn withdraw(service: &mut Service) -> Withdrawn {
     let conditions = service.status.as_mut().and_then(|status| status.conditions.as_mut());
     let marker = conditions.and_then(|all| Some(all.remove(all.iter().position(|one| one.type_ == CHOSEN)?)));
@@ -60,7 +61,7 @@ pub(super) fn withdraw(service: &mut Service) -> Withdrawn {
     let is_ours = |text: &str| Value::parse(text).is_some_and(|value| values.contains(&value));
     let mut patch = vec![Operation::set("/status", json!(service.status))];
 
-    // The primary address stays if another webhook added a second one.
+    // The primary address stays if another webhook added a second address.
     let addresses = spec.cluster_ips.get_or_insert_default();
     while addresses.pop_if(|last| is_ours(last)).is_some() {}
     patch.push(Operation::set("/spec/clusterIPs", addresses.as_slice()));

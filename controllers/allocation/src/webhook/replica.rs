@@ -81,7 +81,7 @@ impl Replica {
         (Self { webhook, client, confirmer, queue }, batcher.run(jobs))
     }
 
-    /// Responds to an AdmissionReview for which the API server waits `timeout`.
+    /// Responds to an AdmissionReview, whose response the API server awaits for `timeout`.
     pub async fn review(&self, stage: Stage, body: &[u8], timeout: Duration) -> Result<Vec<u8>, ReviewError> {
         let request = Request::read(stage, body)?;
         let deadline = request.arrived + timeout * 7 / 10;
@@ -104,13 +104,15 @@ impl Replica {
         Ok(())
     }
 
-    /// A stale kind that could make this rejection wrong. Those without rules matter only to a full pool that was not confirmed.
+    /// A kind whose cache is stale and could make this rejection wrong. A kind that defines no rules matters only if the rejection is for
+    /// a full pool that the API server has not confirmed.
     fn stale_kind_behind(&self, rejection: &Decision) -> Option<&'static str> {
         let matters = |kind: &&str| rejection.is_unconfirmed || KINDS_WITH_RULES.contains(kind);
         self.webhook.ledger.with(|cache| cache.stale_kinds().find(matters))
     }
 
-    /// A stale cache still chooses values, but is no reason to reject: the pool may be gone, or have free values again.
+    /// Decides a request, but does not reject it on the evidence of a stale cache: the pool may be gone, or have free values again.
+    /// Values are still chosen from a stale cache.
     async fn decide_unless_stale(
         &self,
         stage: Stage,
@@ -186,7 +188,8 @@ impl Replica {
             && self.webhook.ledger.with(|cache| added.iter().any(|value| cache.is_in_a_pool(*value)))
     }
 
-    /// Decides from the cache, but reads the Service if the request would create one that the cache has.
+    /// Decides from the cache, but first reads the Service from the API server if the request would create a Service that is already
+    /// cached.
     async fn decide_job(&self, job: &mut Job) -> Result<Decision, ReviewError> {
         loop {
             if let Some(version) = self.webhook.ledger.with(|cache| job.unchecked_version(cache)) {
@@ -209,8 +212,8 @@ impl Replica {
 
     /// Reads the Service, and decides the request if another write has superseded it.
     ///
-    /// The API server would allocate for such an update, fail to store it, and leak the values. It frees them if the update is
-    /// rejected instead.
+    /// The API server would allocate values for such an update, fail to store the update, and leak the values. It frees the values if the
+    /// update is rejected instead.
     async fn decide_if_superseded(&self, job: &Job) -> Result<Option<Decision>, ReviewError> {
         let (key, ledger) = (&job.change.key, &self.webhook.ledger);
         if !dns_label(key.name()).is_empty() {
@@ -239,8 +242,8 @@ impl Replica {
 
     /// Decides the create of a Service that exists.
     ///
-    /// The API server repeats an apply or a PUT that lost a race as an update, and admission cannot distinguish those from a POST.
-    /// Any other request gets its 409 here: the API server would first allocate values of its own choice, which the webhook may
+    /// The API server repeats an apply or a PUT that lost a race as an update, and admission cannot distinguish such requests from a
+    /// POST. Any other request gets its 409 here: the API server would first allocate values of its own choice, which the webhook may
     /// have given to another request.
     async fn decide_duplicate(&self, job: &Job, existing: &Service) -> Result<Decision, ReviewError> {
         let key = &job.change.key;
@@ -257,7 +260,7 @@ impl Replica {
         Ok(Decision { verdict: Verdict::Exists(key.name().to_owned()), reasons, ..Decision::default() })
     }
 
-    /// `None` if the API server does not respond.
+    /// Reads a Service. Returns `None` if the read fails or times out, and `Some(None)` if the Service does not exist.
     async fn read(&self, key: &ServiceKey, deadline: Instant) -> Option<Option<Service>> {
         let services = Api::<Stored<Service>>::namespaced(self.client.clone(), key.namespace());
         let found = timeout_at(call_deadline(deadline), services.get_opt(key.name())).await.ok()?.ok()?;

@@ -8,7 +8,7 @@ use service_allocators::pools::Seconds;
 
 use super::review::Verdict;
 
-/// The most responses that are kept. Beyond that, the oldest is dropped early.
+/// The most responses that are kept. Beyond that, the oldest response is dropped early.
 const MAX_RESPONSES: usize = 16_384;
 
 #[derive(Debug, Default)]

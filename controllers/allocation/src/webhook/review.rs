@@ -36,9 +36,9 @@ pub enum Malformed {
 /// Which of the two webhooks receives a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub enum Stage {
-    /// The mutating one.
+    /// The mutating webhook.
     Mutate,
-    /// The validating one.
+    /// The validating webhook.
     Validate,
 }
 
@@ -47,7 +47,7 @@ pub enum Stage {
 pub(super) struct Change {
     /// The name is empty if it is yet to be generated.
     pub(super) key: ServiceKey,
-    /// Without the withdrawn values.
+    /// The new Service, without the values that an earlier invocation of the webhook chose (see `withdrawn`).
     pub(super) new: Service,
     pub(super) old: Option<Service>,
     pub(super) dry_run: bool,
@@ -85,7 +85,8 @@ pub(super) enum Verdict {
     Refuse(String),
     /// A Service of this name exists: the 409 that the API server would return.
     Exists(String),
-    /// The update is based on an outdated Service. The API server repeats a first attempt, and client-go retries a later one.
+    /// The update is based on an outdated Service. If this was the API server's first attempt at the update, the server repeats it. After
+    /// a later attempt, client-go retries the request.
     Superseded,
 }
 
@@ -111,7 +112,7 @@ struct Review<'a> {
     request: Option<ReviewRequest<'a>>,
 }
 
-/// The objects stay text here, so that an undecodable one does not make the whole review unreadable.
+/// The objects stay text here, so that an undecodable object does not make the whole review unreadable.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ReviewRequest<'a> {
@@ -174,7 +175,8 @@ impl ReviewRequest<'_> {
     }
 }
 
-/// Completes a Service that was stored before dual stack. The API server does so too, but only after admission.
+/// Fills in the IP family fields of a Service that was stored before Kubernetes had dual stack. The API server does so too, but only
+/// after admission.
 fn with_families(mut service: Service) -> Service {
     if let Some(spec) = service.spec.as_mut().filter(|spec| families(spec).is_empty())
         && let Some(address) = parse_lenient(cluster_ip(spec))

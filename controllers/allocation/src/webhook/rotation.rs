@@ -1,4 +1,4 @@
-//! Reloads the webhook's certificate from files, or generates one and keeps its CA in the webhook configurations.
+//! Reloads the webhook's certificate from files, or generates a certificate and keeps its CA in the webhook configurations.
 //!
 //! The secure port loads the same files, and warns before they expire.
 
@@ -19,16 +19,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::tls::{self, Certificate, TlsError};
 
-/// How often the bundles are checked, in addition to their watch.
-const CHECK: Duration = Duration::from_mins(1);
+/// How often the `caBundle` fields of the webhook configurations are checked, in addition to being watched.
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// The least time between two writes of the bundle.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long API servers get to load a new bundle.
-const PROPAGATION: Duration = Duration::from_millis(500);
+const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 /// The pause before a failed request is retried.
 const RETRY: Duration = Duration::from_secs(5);
-/// The limit for each request, so that one to an API server that hangs is soon repeated on a new connection.
-const REQUEST: Duration = Duration::from_secs(10);
+/// The timeout of each request, so that a request to an API server that hangs is soon repeated on a new connection.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The consequence of a certificate that the API server rejects.
 const CONSEQUENCE: &str = "the API server cannot call the webhook";
@@ -145,9 +145,9 @@ impl Keeper {
         .await;
     }
 
-    /// Adds the generated CA to the webhook configurations, and again whenever they lose it.
+    /// Adds the generated CA to the webhook configurations, and adds it again whenever they lose it.
     async fn publish_ca(&self, client: &Client, configuration: &str, trusted: Pending) {
-        let bounded = bounded_by(client, REQUEST);
+        let bounded = bounded_by(client, REQUEST_TIMEOUT);
         let authority = self.serving.borrow().authority.clone().unwrap_or_default();
         let mut trusted = Some(trusted);
         let mut has_warned = false;
@@ -166,10 +166,10 @@ impl Keeper {
                 Ok(_) => {
                     has_warned = false;
                     if let Some(pending) = trusted.take() {
-                        sleep(PROPAGATION).await;
+                        sleep(PROPAGATION_DELAY).await;
                         drop(pending);
                     }
-                    CHECK
+                    CHECK_INTERVAL
                 }
                 // Another replica wrote first.
                 Err(kube::Error::Api(status)) if status.code == 409 => Duration::ZERO,
@@ -274,13 +274,13 @@ mod tests {
         let (trusted, shutdown) = (readiness.wait_for("webhook"), CancellationToken::new());
         server.is_read_only.store(true, Ordering::Relaxed);
         let work = tokio::spawn(keeper.keep(server.client(), trusted, shutdown.clone()));
-        sleep(CHECK).await;
+        sleep(CHECK_INTERVAL).await;
         assert!(!readiness.pending().is_empty(), "the API server would reject the certificate");
         server.is_read_only.store(false, Ordering::Relaxed);
-        sleep(CHECK).await;
+        sleep(CHECK_INTERVAL).await;
         assert!(readiness.pending().is_empty() && server.trusted() == 1);
         server.stored.lock()["webhooks"][0]["clientConfig"]["caBundle"] = Value::Null;
-        sleep(2 * CHECK).await;
+        sleep(2 * CHECK_INTERVAL).await;
         assert!(!serving.has_changed().unwrap() && server.trusted() == 1);
         shutdown.cancel();
         work.await.unwrap();

@@ -22,12 +22,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Replica, ReviewError, Stage, tls::Certificate};
 
-/// etcd stores at most 1.5 MiB of an object. A request may contain it twice, and JSON is larger than protobuf.
+/// etcd stores at most 1.5 MiB of an object. A request may contain the object twice, and JSON is larger than protobuf.
 const LARGEST_BODY: usize = 8 * 1024 * 1024;
 /// An API server opens one connection for each concurrent request.
 const CONNECTIONS: usize = 1024;
-/// How long requests are served after SIGTERM by default, while the pod's endpoint is removed from every node. It covers a
-/// kube-proxy with a `minSyncPeriod` of 10 s, and leaves requests in flight time within the default grace period of 30 s.
+/// How long requests are served after SIGTERM by default, while the pod's endpoint is removed from every node. It covers a kube-proxy
+/// with a `minSyncPeriod` of 10 s, and leaves time for requests in flight to finish within the default grace period of 30 s.
 pub const SHUTDOWN_DELAY: Duration = Duration::from_secs(15);
 
 /// How often the warning about clients that distrust the certificate is repeated.

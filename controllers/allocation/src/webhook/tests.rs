@@ -299,7 +299,7 @@ fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
     );
 }
 
-/// Another webhook changes the Service after this one did, and the API server calls it again with both changes.
+/// Another webhook changes the Service after our webhook changed it, and the API server calls our webhook again with both changes.
 #[test]
 fn a_reinvocation_fills_in_new_fields_and_keeps_the_chosen_values() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
@@ -485,7 +485,7 @@ fn requests_are_admitted_unchanged_until_the_cache_is_synced() {
     );
 }
 
-/// Another replica may have seen a Service that was deleted before this one started, and is newer than all that are listed.
+/// Another replica may have seen a Service that was deleted before this replica started, and that was newer than all listed Services.
 #[tokio::test]
 async fn a_new_replica_claims_at_the_version_of_its_lists() {
     let server = tower::service_fn(|request: http::Request<kube::client::Body>| async move {

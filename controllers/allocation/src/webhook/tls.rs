@@ -29,10 +29,10 @@ use service_tls::{Validity, set_unlimited_validity};
 
 /// The age at which earlier releases rotated a generated certificate. It is unused, and kept for compatibility.
 pub const REPLACED_AFTER: Duration = Duration::from_hours(12);
-/// The most CAs in a bundle. New ones displace the oldest, such as those of replicas that no longer exist.
+/// The most CAs in a bundle. New CAs displace the oldest CAs, such as the CAs of replicas that no longer exist.
 const MAX_CAS: usize = 16;
-/// A replica moves its CA to the end of a bundle once this many follow it, so that restarts of other replicas do not displace it.
-/// With more replicas than this, they would keep rewriting the bundle.
+/// A replica moves its CA to the end of a bundle once this many CAs follow it, so that restarts of other replicas do not displace it.
+/// With more replicas than this, the replicas would keep rewriting the bundle.
 const MAX_NEWER_CAS: usize = 12;
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
@@ -147,7 +147,8 @@ fn server(
     Ok(Arc::new(config))
 }
 
-/// The bundle with the CA `authority` at its end, or `None` if it has that CA among its newest. A full bundle drops its oldest CAs.
+/// The bundle with the CA `authority` at its end, or `None` if that CA is already among the bundle's newest CAs. A full bundle drops its
+/// oldest CAs.
 fn with_authority(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
     let text = String::from_utf8_lossy(bundle);
     let mut all: Vec<&str> = Vec::new();
@@ -193,8 +194,8 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
     Ok(found)
 }
 
-/// Returns when a webhook configuration called `name` does not trust `authority`, or is about to drop it. Never returns if
-/// they cannot be watched, so callers also [`publish`] periodically.
+/// Returns when a webhook configuration called `name` does not trust `authority`, or is about to drop it. Never returns if the
+/// configurations cannot be watched, so callers also [`publish`] periodically.
 pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
     let mutating = until(client, name, |mut seen: MutatingWebhookConfiguration| {
         add(seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle), authority)

@@ -1,4 +1,4 @@
-//! The findings for every Service of a snapshot, as one list. The rules are those of [`crate::explain`].
+//! The findings for every Service of a snapshot, as one list. The findings come from the rules in [`crate::explain`].
 
 mod ignore;
 #[cfg(test)]
@@ -29,11 +29,11 @@ pub struct Scope {
     pub selector: Option<Selector>,
     /// Only Services that the manifests define or affect.
     pub only_changed: bool,
-    /// The namespaces whose pods and endpoints were read, if others have only their Services in the snapshot.
+    /// The namespaces whose pods and endpoints were read, if the snapshot has only the Services of the other namespaces.
     pub namespaces_read: Option<BTreeSet<String>>,
     /// Also report best-practice notes.
     pub advice: bool,
-    /// Findings to silence, in addition to those that annotations name.
+    /// Findings to silence, in addition to the findings that annotations name.
     pub ignore: Vec<Ignore>,
 }
 
@@ -219,8 +219,10 @@ impl CheckReport {
         }
     }
 
-    /// Adds the reports for the sets of manifests in one repository. A finding that several sets repeat is kept only once. The same applies
-    /// to a finding that several files for which `is_rendered` is true, such as the overlays of one base, have in common.
+    /// Adds the reports for the sets of manifests in one repository.
+    ///
+    /// A finding that several sets repeat is kept only once. So is a finding that several rendered files have in common, such as the
+    /// overlays of one base. `is_rendered` tells which files are rendered.
     pub fn merge_sets(&mut self, reports: Vec<Self>, is_rendered: &dyn Fn(&str) -> bool) {
         let mut kept: Vec<(Diagnostic, BTreeSet<String>)> = Vec::new();
         let mut positions = foldhash::HashMap::default();
@@ -279,7 +281,7 @@ impl CheckReport {
                 self.add(snapshot, scope, &id, vec![finding]);
             }
         }
-        // Manifests may fill a pool exactly, and one that does not fit is reported as rejected.
+        // Manifests may fill a pool exactly, and a Service that does not fit is reported as rejected.
         let has_stored_services = snapshot.services.values().any(|service| service.metadata.uid.is_some());
         if is_whole && scope.selector.is_none() && has_stored_services {
             for usage in &lookup.capacity().usage {

@@ -1,7 +1,7 @@
 //! How many addresses and node ports the ranges and ServicePools have left, and whether that is enough for a pending Service.
 //!
-//! Objects that the input lacks can only make the counts of allocated values too low. A range that is reported as full is
-//! therefore full, while one that seems to have free values may have none.
+//! Objects that the input lacks can only make the counts of allocated values too low. A range that is reported as full is therefore full,
+//! while a range that seems to have free values may be full too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use service_allocators::pools::Value;
 use service_api::service::{cluster_ips, ports, spec_of};
 
-/// Whether a Service has a cluster IP or node port, including that of its health check.
+/// Whether a Service has this cluster IP or node port. Its health check node port counts as a node port.
 pub(super) fn has(service: &Service, value: Value) -> bool {
     values(service).contains(&value)
 }

@@ -1,4 +1,4 @@
-//! The catalogue of findings: stable codes and their fixes. `docs/findings.md` describes each one.
+//! The catalogue of findings: stable codes and their fixes. `docs/findings.md` describes each code.
 
 /// An annotation that lists, separated by commas, the codes to silence for an object.
 pub const IGNORE_ANNOTATION: &str = "service-control-plane.io/ignore";
@@ -153,7 +153,7 @@ impl Code {
         Self::ALL.iter().copied().find(|code| code.name() == name)
     }
 
-    /// The code that a user typed, in any case. The error is a message with the closest code.
+    /// The code that a user typed, in upper or lower case. The error is a message with the closest code.
     pub(crate) fn parse(name: &str) -> Result<Self, String> {
         let distance = |code: &Self| strsim::osa_distance(&code.name().to_lowercase(), &name.to_lowercase());
         match Self::ALL.iter().map(|code| (distance(code), *code)).min() {
@@ -165,7 +165,7 @@ impl Code {
         }
     }
 
-    /// Whether the finding is about the settings of a client, and needs nothing but the Service itself.
+    /// Whether the finding is about the settings of a client, and so can be checked without the Service's pods and endpoints.
     pub(crate) const fn is_about_client(self) -> bool {
         matches!(
             self,
@@ -176,7 +176,7 @@ impl Code {
         )
     }
 
-    /// Whether the finding is about a pool or a range, and needs nothing but the Services and the pools.
+    /// Whether the finding is about a pool or a range, and so can be checked from just the Services and the pools.
     pub(crate) const fn is_about_pool(self) -> bool {
         matches!(
             self,

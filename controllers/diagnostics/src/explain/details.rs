@@ -75,7 +75,8 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<Failing
     let states = unready.filter_map(|status| Some((status, status.state.as_ref()?)));
     let failing =
         states.filter(|(_, state)| !init || state.terminated.as_ref().is_none_or(|end| end.exit_code != 0));
-    // Init containers run in order. Among the other containers, one that is not running is more informative than one that fails a probe.
+    // Init containers run in order. Among the other containers, a container that is not running is more informative than a container that
+    // fails a probe.
     let (status, state) = failing.min_by_key(|(_, state)| !init && state.running.is_some())?;
     let container = format!("{}container {}", if init { "init " } else { "" }, status.name);
     let exit = |end: &ContainerStateTerminated| {

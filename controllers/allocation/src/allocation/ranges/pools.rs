@@ -14,28 +14,28 @@ use super::plan::{RangeDecision, WantedCondition, Write, compliance, with_condit
 use crate::ledger::LedgerCache;
 use crate::report::words::few;
 
-/// How many of the largest users are named.
-const USERS: usize = 5;
+/// How many of the namespaces that use the most values are named in a pool's status and Events.
+const MAX_NAMED_USERS: usize = 5;
 /// The condition that reports how full a pool is.
 const FILLING: &str = "Filling";
 
 type Usage = BTreeMap<Kind, Availability>;
 
-/// When the status of a pool may next change without any event, because one of its reservations or cool-downs ends, or a
-/// violation of any pool does.
+/// When the status of a pool may next change without any event. That is when one of its reservations or cool-downs ends, or when a
+/// violation of any pool expires.
 pub(crate) fn next_change(cache: &LedgerCache, name: &str, now: Seconds) -> Option<Seconds> {
     let usage = cache.pool_state().availability(name, cache.allocations(), now);
     let releases = usage.into_values().filter_map(|values| values.withheld.first_available);
     cache.violations().filter_map(|(_, violation)| violation.until).chain(releases).min()
 }
 
-/// Decides for one pool.
+/// Decides the status patch and the Event for one pool.
 pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) -> RangeDecision {
     let name = pool.metadata.name.as_deref().unwrap_or_default();
     let usage = cache.pool_state().availability(name, cache.allocations(), now.as_second());
     let before = pool.status.clone().unwrap_or_default();
     let ready = ready(cache, name, &usage);
-    let users = |kind| cache.largest_users(name, kind, USERS).map(user).collect::<Vec<User>>();
+    let users = |kind| cache.largest_users(name, kind, MAX_NAMED_USERS).map(user).collect::<Vec<User>>();
     let filling = filling(&usage, level_in(&before.conditions));
     let generation = pool.metadata.generation;
     let has_risen = filling.level > level_in(&before.conditions);
@@ -66,7 +66,7 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
         cooling_down: Vec::new(),
     };
     let cooling = cache.pool_state().cooling_down(name, now.as_second(), MAX_COOLING);
-    // An expired record alone needs no write, because its end follows from the recorded time.
+    // The expiry of a cool-down needs no write of its own, because readers can compute it from the time in the status.
     let is_new = cooling.iter().any(|value| !before.cooling_down.contains(value));
     status.cooling_down.clone_from(if is_new { &cooling } else { &before.cooling_down });
     let differs = pool.status.as_ref() != Some(&status);
@@ -110,7 +110,7 @@ fn outside(cache: &LedgerCache, name: &str) -> String {
     if own.is_empty() { String::new() } else { format!("; {}", few(own.into_iter())) }
 }
 
-/// The merge patch that replaces a status, and so removes the fields that the new one omits.
+/// The merge patch that replaces a status, and so removes the fields that the new status omits.
 fn status_patch(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::Value {
     let mut patch = json!({"status": status});
     for field in ["ipv4", "ipv6", "nodePorts", "largestUsers", "coolingDown"] {
@@ -128,13 +128,13 @@ fn band_fill(values: &Availability) -> BandFill {
     BandFill { lower, upper }
 }
 
-/// The level that the conditions of a pool record.
+/// The level of usage that a pool's `Filling` condition records.
 pub(crate) fn level_in(conditions: &[Condition]) -> Level {
     let filling = conditions.iter().find(|condition| condition.type_ == FILLING);
     filling.map(|condition| level_named(&condition.reason)).unwrap_or_default()
 }
 
-/// The level with this reason.
+/// The level of usage that this reason of the `Filling` condition stands for.
 pub(crate) fn level_named(reason: &str) -> Level {
     [Level::Eighty, Level::Ninety, Level::Full]
         .into_iter()
@@ -142,7 +142,7 @@ pub(crate) fn level_named(reason: &str) -> Level {
         .unwrap_or_default()
 }
 
-/// How full the fullest kind of a pool is.
+/// How full a pool is, measured by its fullest kind of value (IPv4 addresses, IPv6 addresses or node ports).
 #[derive(Debug, Default)]
 struct Filling {
     level: Level,
@@ -150,7 +150,7 @@ struct Filling {
     text: String,
 }
 
-/// The state of the fullest kind. `before` is the recorded level.
+/// Finds the pool's fullest kind of value. `before` is the level of usage that the pool's status records.
 fn filling(usage: &Usage, before: Level) -> Filling {
     let levels = usage.iter().filter(|(_, values)| values.total_size() > 0).map(|(kind, values)| {
         let (used, withheld) = (values.total_used(), values.withheld);
@@ -181,7 +181,8 @@ mod tests {
     use super::*;
     use crate::ledger::{Changes, Ledger};
 
-    /// When a pool's ports run out, the Event names the users of ports, not those with the most values of any kind.
+    /// When a pool's ports run out, the Event names the namespaces that use its ports, not the namespaces with the most values of any
+    /// kind.
     #[test]
     fn decide_names_the_users_of_the_full_kind_in_the_event() {
         let ledger = Ledger::new("30000-30099".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});

@@ -19,7 +19,7 @@ use crate::ledger::Ledger;
 /// The longest wait for a violation, a reservation or a cool-down to end.
 const LONGEST_WAIT: Duration = Duration::from_hours(24);
 
-/// node-port-range-controller or service-pool-controller.
+/// The reconciler of either node-port-range-controller or service-pool-controller, depending on `controller`.
 pub(crate) struct RangeController {
     pub(crate) controller: Controller,
     pub(crate) patcher: Patcher,
@@ -61,7 +61,7 @@ impl RangeController {
         }
     }
 
-    /// Returns when the status next changes without any event.
+    /// Updates the status of a pool. Returns how long it will be until that status may change without any event.
     async fn reconcile_pool(&self, attempt: &Attempt, name: &str) -> Outcome {
         let now = Timestamp::now();
         let planned = self.ledger.with(|cache| {
@@ -89,7 +89,8 @@ impl RangeController {
         Ok(None)
     }
 
-    /// Sends one patch. After a change of the finalizers, the watch delivers the new version, and its reconcile writes the status.
+    /// Sends at most one patch. If it changes the finalizers, the watch delivers the new version of the object, and the reconcile of that
+    /// version writes the status.
     async fn apply<K: kube::Resource<DynamicType = ()> + Sync>(
         &self,
         attempt: &Attempt,

@@ -43,7 +43,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Sends the writes of a plan, and logs those that were stored.
+    /// Sends the writes of a plan, and logs the writes that the API server stored.
     pub(super) async fn apply(self, plan: &Plan) -> Answer<Applied> {
         if !plan.has_writes() {
             return Ok(Applied::Completely);
@@ -85,8 +85,8 @@ impl Writer<'_> {
         }
         let uid = plan.service_version.as_ref().map(|(uid, _)| uid);
         for record in &plan.releases {
-            // The Service's own records may be deleted only after its patch. Those of a deleted Service are released even after a
-            // failure, because other Services may be waiting for their values.
+            // The Service's own records may be deleted only after its patch. The records of a deleted Service with the same name are
+            // released even if the allocation failed, because other Services may be waiting for their values.
             let may_release = if record.parent_uid.as_ref() == uid {
                 allocated == Ok(Applied::Completely)
             } else {
@@ -123,8 +123,8 @@ impl Writer<'_> {
 
     /// Creates a record. If its name is taken or the response is lost, reads the record to learn who holds the value.
     ///
-    /// A record that already belongs to this Service counts as created, and is not reclaimed. If an overlapping leader is just
-    /// deleting it, that deletion enqueues the Service, and the next reconcile creates the record again.
+    /// A record that already belongs to this Service counts as created, and is not reclaimed. If another replica that still acts as the
+    /// leader is deleting the record at that moment, that deletion enqueues the Service, and the next reconcile creates the record again.
     async fn create(self, desired: &DesiredRecord) -> Answer<Applied> {
         match self.server.create(self.attempt, desired).await {
             Ok(record) => {
@@ -153,7 +153,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Reclaims a record. One that has changed, or whose create got no response, is read again instead.
+    /// Reclaims a record. If the record has changed on the server, or its create got no response, this reads it again instead.
     async fn reclaim(self, record: &Record, desired: &DesiredRecord) -> Answer<Applied> {
         if !record.is_assumed() {
             match self.server.reclaim(self.attempt, record, desired).await {
@@ -200,7 +200,8 @@ impl Writer<'_> {
         })
     }
 
-    /// Reads the Service of a record, because it may be missing from the cache only because it is new.
+    /// Whether the Service that a record was created for has been deleted. This asks the API server, because a Service that is missing
+    /// from the cache may just be new.
     async fn confirm_parent_is_deleted(self, record: &Record) -> Answer<bool> {
         let service = self.server.service(self.key).await?;
         let parent =
@@ -213,7 +214,8 @@ impl Writer<'_> {
 
     /// Deletes a record. Returns whether that made its value free.
     async fn release(self, record: &Record) -> Answer<bool> {
-        // The preconditions of a delete need the UID and the version, which an assumed record does not have.
+        // The preconditions of a delete need the UID and the version. A record whose create got no response (an assumed record) has
+        // neither.
         let stored = if record.is_assumed() {
             let found = self.server.record(record.kind, &record.name).await?;
             found.filter(|found| found.parent_uid == record.parent_uid)
@@ -231,7 +233,7 @@ impl Writer<'_> {
     }
 }
 
-/// Separates the rejection of a patch from its other failures.
+/// Turns the API server's rejection of a patch into `UntilRejection`. Any other failure stays an error.
 fn rejection_or_error(error: RequestError) -> Answer<Applied> {
     match error {
         RequestError::Rejected { code, message } => Ok(Applied::UntilRejection { code, message }),

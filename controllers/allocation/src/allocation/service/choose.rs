@@ -1,6 +1,6 @@
 //! Chooses the values that a pending Service needs. Pure.
 //!
-//! A value that already has a record for the Service is reused, as after a crash between the two writes. The others come from the
+//! A value that already has a record for the Service is reused, as after a crash between the two writes. The other values come from the
 //! planner of `service-allocators`, which applies the pools and takes the upper band of a range first.
 
 use std::net::IpAddr;
@@ -19,7 +19,8 @@ use crate::text::Uid;
 
 /// Returns the Service with its cluster IPs, node ports and health check node port. It gets all of them or none.
 ///
-/// A value in `rejected` is chosen only if it is reserved for the Service, or if neither its pool nor the fallback has another.
+/// A value in `rejected` is chosen only if it is reserved for the Service, or if no other value is free in the Service's pool or in the
+/// ranges that the pool falls back to.
 pub(super) fn fill_in_values(
     cache: &LedgerCache,
     key: &ServiceKey,
@@ -29,7 +30,8 @@ pub(super) fn fill_in_values(
     now: Seconds,
     rng: &mut impl Rng,
 ) -> Result<Service, Problem> {
-    // To the chooser, a rejected value is like a leaked one: it looks free, but the API server will probably not accept it.
+    // To the chooser, a rejected value is like a value that the API server has leaked: it looks free, but the API server will probably
+    // not accept it.
     let mut hints = Hints::default();
     hints.leaked = rejected.to_vec();
     let mut plan_with = |reusable: &TakenBefore| {
@@ -53,8 +55,8 @@ pub(super) fn fill_in_values(
                 && record.value().is_some_and(|value| !cache.is_held_by_another(value, key))
         })
     };
-    // If an update has replaced one port with another, a firewall rule for the old node port must not expose the new port. So the
-    // old node port is reused only if no other is free.
+    // If an update has replaced one port with another, a firewall rule for the old node port must not expose the new port. So the old
+    // node port is reused only if no other node port is free.
     let for_same_ports =
         reusable_values(own_records().filter(|record| !is_for_another_port(record, pending)));
     plan_with(&for_same_ports).or_else(|problem| {
@@ -63,7 +65,7 @@ pub(super) fn fill_in_values(
     })
 }
 
-/// Sorts the values of these records by the field for which they were allocated.
+/// Groups the values of these records by the Service field for which they were allocated.
 fn reusable_values<'a>(records: impl Iterator<Item = &'a Record>) -> TakenBefore {
     let mut reusable = TakenBefore::default();
     for record in records {
@@ -78,7 +80,8 @@ fn reusable_values<'a>(records: impl Iterator<Item = &'a Record>) -> TakenBefore
     reusable
 }
 
-/// Whether this is the NodePort of a Service port other than those that are waiting for a node port. Ports are matched by name.
+/// Whether the record is a NodePort that was allocated for a different Service port than the ports that now need a node port. Service
+/// ports are matched by name.
 fn is_for_another_port(record: &Record, pending: &Service) -> bool {
     let Some(spec) = record.port.as_ref().filter(|spec| spec.purpose != Purpose::HealthCheck) else {
         return false;

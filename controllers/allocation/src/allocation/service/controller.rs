@@ -25,14 +25,16 @@ use crate::text::Uid;
 const MAX_PLANS: usize = 16;
 /// A Service that cannot get its values is retried after this time, or sooner if a value is released.
 const RETRY_AFTER_PROBLEM: Duration = Duration::from_secs(10);
-/// The deletion of an awaited record enqueues the Service. This timer covers a record whose create fails, which causes no event.
+/// The retry interval of a Service that waits for another Service's record to be released. The deletion of that record normally enqueues
+/// the waiting Service. This timer is for a record whose create fails, because that causes no event.
 const RETRY_WHILE_WAITING: Duration = Duration::from_secs(1);
 
 pub(crate) struct AllocationController {
     server: Server,
     ledger: Ledger,
     queues: Queues,
-    /// The audits of this process that emit Events. They confirm a problem first, so the problems that they cover are left to them.
+    /// The audit controllers of this process that emit Events. The audits confirm a problem before they report it, so this controller
+    /// does not report the problems that they cover.
     audits: BTreeSet<Controller>,
     /// The current problems of each Service that have been reported, and the UID of that Service.
     reported: Mutex<HashMap<ServiceKey, (Uid, BTreeSet<Reason>)>>,
@@ -65,7 +67,8 @@ impl AllocationController {
         Self { server, ledger, queues, audits, reported: Mutex::default(), rejections: Mutex::default() }
     }
 
-    /// Plans and applies the writes for a Service. A write that loses a race corrects the cache, and the next plan starts from that.
+    /// Plans and applies the writes for a Service. A write that loses a race corrects the cache, and the next plan starts from the
+    /// corrected cache.
     async fn reconcile_service(&self, attempt: &Attempt, key: &ServiceKey) -> Outcome {
         let writer = Writer { server: &self.server, ledger: &self.ledger, key, attempt };
         for _ in 0..MAX_PLANS {
@@ -86,8 +89,8 @@ impl AllocationController {
         Err(Error::Postponed)
     }
 
-    /// Plans a Service, and assumes its new records in the cache. Both happen under the cache's mutex, so concurrent reconciles
-    /// of this process never choose the same record.
+    /// Plans a Service, and caches its new records before they are created. Both steps happen under the cache's mutex, so concurrent
+    /// reconciles of this process never choose the same record.
     fn plan(&self, key: &ServiceKey) -> Plan {
         let now = now();
         self.ledger.with(|cache| {
@@ -107,7 +110,7 @@ impl AllocationController {
         }
     }
 
-    /// Reports a rejected patch, releases its values so that the next plan chooses others, and delays that plan.
+    /// Reports a rejected patch, releases its values so that the next plan chooses other values, and delays that plan.
     async fn handle_rejection(&self, writer: Writer<'_>, plan: &Plan, message: &str) {
         let Writer { attempt, key, .. } = writer;
         let Some((uid, _)) = &plan.service_version else { return };
@@ -127,8 +130,8 @@ impl AllocationController {
 
     /// Releases the values that a rejected plan chose, and returns them.
     ///
-    /// The release begins with a patch that only annotates the Service. If that is rejected too, the values were not the cause.
-    /// None are returned then, and their records stay for the next attempt.
+    /// The release begins with a patch that only annotates the Service. If that patch is rejected too, the values did not cause the first
+    /// rejection. In that case no values are returned, and their records stay for the next attempt.
     async fn withdraw_choice(&self, writer: Writer<'_>, rejected: &Plan) -> Vec<Value> {
         if rejected.chosen.is_empty() {
             return Vec::new();
@@ -140,7 +143,7 @@ impl AllocationController {
         rejected.chosen.iter().map(|chosen| chosen.subject.value).collect()
     }
 
-    /// Adds a rejection to those of the Service. Returns the pause before its next reconcile.
+    /// Adds a rejection to the Service's history of rejections. Returns the pause before the Service's next reconcile.
     fn record_rejection(&self, key: &ServiceKey, uid: &Uid, suspects: &[Value], message: &str) -> Duration {
         let mut all = self.rejections.lock();
         let previous = all.remove(key).filter(|(owner, _)| owner == uid);

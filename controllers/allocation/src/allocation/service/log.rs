@@ -1,4 +1,4 @@
-//! Logs what a plan achieved: one line for each allocated value, and a summary for the line of the reconcile.
+//! Logs what a plan achieved: one line for each allocated value, and a summary for the reconcile's own log line.
 //!
 //! Both are made from the writes that were stored, so a plan that failed or lost a race is never logged as an allocation.
 
@@ -47,7 +47,7 @@ impl StoredWrites<'_> {
                 "{allocated}"
             );
         }
-        // An empty summary would replace that of the previous plan.
+        // An empty summary would replace the summary of the previous plan.
         let summary = self.summary(key);
         if !summary.is_empty() {
             attempt.decided(|| summary);
@@ -73,10 +73,10 @@ impl StoredWrites<'_> {
     }
 }
 
-/// Whether the API server allocated the values of this Service, in which case its spec does not show which were requested.
+/// Whether the API server allocated the values of this Service, in which case its spec does not show which values the user requested.
 ///
-/// Such a server creates an IPAddress without the Service's UID, or is too old to have IPAddresses. Call this after the writes: if
-/// the watch had not delivered that IPAddress yet, our own create has found it.
+/// Such a server creates an IPAddress without the Service's UID, or is too old to have IPAddresses. Call this after the writes: if the
+/// watch had not delivered that IPAddress yet, our own attempt to create the IPAddress has found and cached it.
 pub(super) fn is_allocated_by_server(cache: &LedgerCache, key: &ServiceKey) -> bool {
     let is_from_server = |record: &Record| record.kind == RecordKind::Address && record.parent_uid.is_none();
     !cache.serves("ipaddresses") || cache.records_of(key).any(is_from_server)

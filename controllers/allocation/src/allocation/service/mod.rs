@@ -1,9 +1,10 @@
-//! service-allocation-controller: allocates the cluster IPs and node ports of Services whose API server does not.
+//! service-allocation-controller: allocates the cluster IPs and node ports of Services, for an API server that does not allocate them
+//! itself.
 //!
 //! An allocation takes two writes:
 //!
-//! 1. **Create the record,** an IPAddress or NodePort object that is named after the value. This is the lock between replicas:
-//!    the API server stores only one object of a name, so if two choose the same value, one gets `AlreadyExists` and chooses
+//! 1. **Create the record,** an IPAddress or NodePort object that is named after the value. This is the lock between replicas: the API
+//!    server stores only one object of a name, so if two replicas choose the same value, one of them gets `AlreadyExists` and chooses
 //!    again. If Services may share a port number, each protocol has its own record, such as `30005-tcp`.
 //! 2. **Patch the value into the Service,** on the condition that the Service has not changed since the plan.
 //!
@@ -16,8 +17,8 @@
 //!
 //! * It covers only the values that the controller chooses. If the API server stores a Service that requests the value of another
 //!   Service, the controller can only emit a warning Event.
-//! * Without the NodePort CRD, node ports have no records. Services still get ports, but concurrent reconciles can choose the same
-//!   one. The API server then has to reject the second patch, and that Service chooses again.
+//! * Without the NodePort CRD, node ports have no records. Services still get ports, but concurrent reconciles can choose the same port.
+//!   The API server then has to reject the second patch, and that Service chooses again.
 //!
 //! A `healthCheckNodePort` is allocated like any other node port, from the same ranges. Its NodePort object has the purpose
 //! `HealthCheck`, so that after a crash the port returns to the same field.

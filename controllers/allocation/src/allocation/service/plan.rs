@@ -10,8 +10,8 @@
 //!
 //! To *reclaim* a record is to patch it so that it stays with this Service.
 //!
-//! Two leaders can overlap, and one may want to delete a record while the other assigns its value. Every patch and delete has a
-//! resource version as its precondition, so each side first changes the object that the other is about to write:
+//! Two replicas can briefly both act as the leader, and one of them may want to delete a record while the other assigns its value. Every
+//! patch and delete has a resource version as its precondition, so each side first changes the object that the other is about to write:
 //!
 //! * Before we assign the value of an existing record, we reclaim the record, so the other leader's delete fails.
 //! * Before we delete a record, we patch the Service, so the other leader's assignment fails.
@@ -44,7 +44,8 @@ pub(super) struct Plan {
     pub(super) patch: Option<serde_json::Value>,
     /// The records to delete, because the Service no longer has their values.
     pub(super) releases: Vec<Record>,
-    /// The Service that this was planned for, which is the precondition of the patch. `None` if it is deleted.
+    /// The UID and version of the Service when the plan was made, which are the preconditions of the patch. `None` if the Service is
+    /// deleted.
     pub(super) service_version: CachedVersion,
     /// The values that were chosen for the Service. They are allocated once the patch is stored.
     pub(super) chosen: Vec<Allocated>,
@@ -53,7 +54,7 @@ pub(super) struct Plan {
     /// Whether a value of the Service still has the record of another Service, which is about to release it.
     pub(super) awaits_release: bool,
     pub(super) problems: BTreeSet<Problem>,
-    /// A warning for each reserved node port that the patch gives to a port only because of its position.
+    /// A warning for each reserved node port that the patch gives to a port only because of that port's position in `spec.ports`.
     pub(super) ambiguous_reservations: Vec<String>,
 }
 
@@ -170,8 +171,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans the deletion of the records that are not desired. Before one of this Service is deleted, the Service must get a new
-    /// version, from the patch of its spec or else from an annotation.
+    /// Plans the deletion of the records that are not desired. Before a record with this Service's UID is deleted, the Service must get a
+    /// new resource version, from the patch of its spec or else from an annotation.
     fn release_unused_records(&mut self, desired: &[DesiredRecord]) {
         let unused = unused_records(self.cache, self.key, desired);
         let has_our_uid = |record: &Record| record.parent_uid.as_ref() == Some(&self.service.uid);
@@ -181,7 +182,7 @@ impl Planner<'_> {
         self.plan.releases = unused;
     }
 
-    /// Adds the value of a record to the requested ones, if the Service's spec already has it.
+    /// Adds the value of a record to the plan's requested values, if the Service's spec already has it.
     fn describe_if_requested(&mut self, desired: &DesiredRecord) {
         let Some(value) = desired.value().filter(|value| self.service.has_value(*value)) else { return };
         // A node port can have one record for each protocol.
@@ -217,7 +218,7 @@ fn unused_records(cache: &LedgerCache, key: &ServiceKey, desired: &[DesiredRecor
 /// The Service may be deleted or recreated, or may have dropped the value. It may also be pending, if the value was chosen for it
 /// just as another Service requested it. The request wins, because it is already stored, and the pending Service chooses again.
 fn is_about_to_be_released(cache: &LedgerCache, record: &Record) -> bool {
-    // We release only the records that we created, which are those with a UID.
+    // We release only the records that we created, which are the records annotated with a Service's UID.
     let (Some(holder), Some(_)) = (&record.parent, &record.parent_uid) else { return false };
     cache.service(holder).is_none_or(|service| {
         !desired_records(cache, holder, service).iter().any(|desired| desired.is_for(record))
@@ -245,8 +246,8 @@ fn spec_patch(pending: &Service, complete: &Service) -> Option<serde_json::Value
 
 /// The patch that annotates a Service with the values that it releases.
 ///
-/// The time has whole seconds, so a repetition within one second changes nothing. That is intended: each new version triggers a
-/// reconcile, so a text that always differed would retry a failing delete in a tight loop.
+/// The time in the annotation is in whole seconds, so repeating the patch within one second changes nothing. That is intended: each new
+/// version triggers a reconcile, so a text that always differed would retry a failing delete in a tight loop.
 fn release_annotation(releases: &[Record], now: Seconds) -> serde_json::Value {
     let names: Vec<&str> = releases.iter().map(|record| &*record.name).collect();
     let text = format!("{} at {now}", names.join(" "));

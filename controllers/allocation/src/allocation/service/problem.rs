@@ -1,4 +1,4 @@
-//! Why a Service cannot get a value, or cannot keep one. Each problem becomes a warning Event.
+//! Why a Service cannot get a value, or cannot keep a value that it has. Each problem becomes a warning Event.
 
 use std::net::IpAddr;
 
@@ -23,7 +23,7 @@ pub(super) enum Reason {
 }
 
 impl Reason {
-    /// The reason of the Event. Those that upstream has are spelled as there.
+    /// The reason of the Event. A reason that Kubernetes also uses has the same spelling as in Kubernetes.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::ServiceCidrFull => "ServiceCIDRFull",

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use service_allocators::pools::Value;
 
-/// The pause after a rejection that names a new value, because the next choice will probably be accepted.
+/// The pause after a rejection whose message names a value that was not avoided yet. It is short because the next choice will probably be
+/// accepted.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 /// How many rejections can get the short pause. The API server may reject every value.
 const MAX_SHORT_PAUSES: u32 = 16;
 /// The pause after any other rejection. It doubles each time, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// The most values that are remembered. Beyond that, the oldest are forgotten.
+/// The most values that are remembered. Beyond that, the oldest values are forgotten.
 const MAX_VALUES: usize = 1024;
 
 /// The rejections of one Service since its last successful reconcile.
@@ -26,13 +27,13 @@ pub(super) struct Rejections {
 }
 
 impl Rejections {
-    /// The values that the Service should get only if no other is available.
+    /// The values that the Service should get only if no other value is available.
     pub(super) fn values(&self) -> &[Value] {
         &self.values
     }
 
-    /// Records a rejection, and returns the pause before the next attempt. `suspects` are the values that may have caused it.
-    /// Those that the server's message names are avoided from now on, or all of them if it names none.
+    /// Records a rejection, and returns the pause before the next attempt. `suspects` are the values that may have caused it. The
+    /// suspects that the server's message names are avoided from now on. If the message names no suspect, all suspects are avoided.
     pub(super) fn record(&mut self, suspects: &[Value], message: &str) -> Duration {
         let named: Vec<Value> = suspects.iter().copied().filter(|value| names(message, *value)).collect();
         let names_a_new_value = named.iter().any(|value| !self.values.contains(value));

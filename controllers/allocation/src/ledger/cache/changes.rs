@@ -15,7 +15,7 @@ pub type ChangeCause = (Event, Option<Text>);
 /// The changes since the listener was last notified.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// The Services that changed, or whose records did, each with its first event.
+    /// The Services that changed, or whose records changed, each with the event that caused its first change.
     pub services: BTreeMap<ServiceKey, ChangeCause>,
     /// Whether a ServiceCIDR, a NodePortRange or a ServicePool changed, or the server has a kind that it did not have before.
     pub ranges: bool,
@@ -38,7 +38,7 @@ impl Changes {
 #[derive(Debug, Default)]
 pub(super) struct ChangeLog {
     pending: Changes,
-    /// A standby and the webhook have no use for changes, so none are collected.
+    /// A standby replica and the webhook have no use for changes, so a muted log collects no changes.
     is_muted: bool,
 }
 

@@ -8,10 +8,10 @@ use super::LedgerCache;
 
 #[derive(Debug, Default)]
 pub(super) struct Kinds {
-    /// Their first list is not complete yet.
+    /// The kinds whose first list is not complete yet.
     unlisted: BTreeSet<&'static str>,
     not_served: BTreeSet<&'static str>,
-    /// Their watches have failed and have not recovered yet.
+    /// The kinds whose watches have failed and have not recovered yet.
     stale: BTreeSet<&'static str>,
 }
 

@@ -1,7 +1,7 @@
 //! The ledger's cache: the state that follows from the events of all kinds. It watches nothing and decides nothing.
 //!
-//! Each field of [`LedgerCache`] has one job, and a module with its state and the methods that maintain it. `responses` applies the
-//! responses to our own requests.
+//! Each field of [`LedgerCache`] has one job. Its module contains its state and the methods that maintain that state. The module
+//! `responses` applies the responses to our own requests.
 
 mod changes;
 mod kinds;
@@ -34,14 +34,15 @@ pub(crate) enum Mode {
     Audit,
     /// Allocating in the API server's place, so NodePortRanges may lie anywhere.
     Allocate,
-    /// Choosing values for the API server. Managed NodePorts only mirror Services, with a delay, so they are ignored.
+    /// Choosing values for the API server, in the webhook. The NodePort objects that our controllers manage are ignored, because they
+    /// only mirror the Services, with a delay.
     Admit,
 }
 
 /// The cached objects of the cluster, and the indexes that are derived from them.
 #[derive(Debug)]
 pub struct LedgerCache {
-    /// The allocated values, and those that pools withhold. It is derived from the other fields.
+    /// The allocated values, and the values that pools withhold. This field is derived from the other fields.
     pub live: AllocationTracker,
     mode: Mode,
     /// Which kinds have been listed, and which the server does not serve.
@@ -98,7 +99,7 @@ impl LedgerCache {
         self.pool_state().pool_of(value).is_some()
     }
 
-    /// Whether any pool, range or NodePort of a user restricts the values of Services.
+    /// Whether any ServicePool, NodePortRange or user-created NodePort restricts the values of Services.
     pub(crate) fn has_rules(&self) -> bool {
         !self.pools().is_empty() || !self.port_ranges().is_empty() || self.has_manual_ports()
     }

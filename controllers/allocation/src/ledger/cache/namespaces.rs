@@ -14,7 +14,7 @@ static NO_LABELS: Labels = Labels::new();
 #[derive(Debug, Default)]
 pub(super) struct Namespaces {
     pub(super) labels: HashMap<String, Labels>,
-    /// The namespaces whose Services arrived before they did.
+    /// The namespaces that are not cached yet, although a watch has already delivered Services in them.
     awaited: BTreeSet<String>,
 }
 

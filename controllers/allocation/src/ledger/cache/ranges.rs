@@ -9,7 +9,7 @@ use service_api::crds::{self, Role, ServicePool};
 
 use super::{LedgerCache, Mode};
 
-/// The ServiceCIDR that defines the IP families of the cluster, as upstream.
+/// The ServiceCIDR that defines the IP families of the cluster, as in Kubernetes.
 const DEFAULT_CIDR: &str = "kubernetes";
 
 #[derive(Debug)]
@@ -64,21 +64,21 @@ impl LedgerCache {
         &self.ranges.ports
     }
 
-    /// Adds or updates a NodePortRange. The one named [`DEFAULT_RANGE`] replaces the range of the flag.
+    /// Adds or updates a NodePortRange. The NodePortRange named [`DEFAULT_RANGE`] replaces the range of `--service-node-port-range`.
     pub(crate) fn set_port_range(&mut self, range: &crds::NodePortRange) {
         let name = range.metadata.name.clone().unwrap_or_default();
         let is_unchanged = |old: &crds::NodePortRange| {
             old.spec == range.spec && old.metadata.deletion_timestamp == range.metadata.deletion_timestamp
         };
-        let only_status = self.ranges.ports.get(&name).is_some_and(is_unchanged);
-        if !only_status && !self.live.set_port_range(range) {
+        let is_status_only = self.ranges.ports.get(&name).is_some_and(is_unchanged);
+        if !is_status_only && !self.live.set_port_range(range) {
             tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
         if name == DEFAULT_RANGE && range.metadata.deletion_timestamp.is_some() {
             self.live.ledger.ports.set_range(DEFAULT_RANGE, self.ranges.flag_ports, Role::Dynamic, None);
         }
         self.ranges.ports.insert(name, range.clone());
-        self.on_range_update(only_status);
+        self.on_range_update(is_status_only);
     }
 
     pub(in crate::ledger) fn remove_port_range(&mut self, name: &str) {
@@ -101,12 +101,12 @@ impl LedgerCache {
         }
         let name = pool.metadata.name.clone().unwrap_or_default();
         let same_spec = |old: &ServicePool| old.spec == pool.spec;
-        let only_status = self.ranges.pools.get(&name).is_some_and(same_spec);
-        if !only_status {
+        let is_status_only = self.ranges.pools.get(&name).is_some_and(same_spec);
+        if !is_status_only {
             self.users.invalidate();
         }
         self.ranges.pools.insert(name, pool);
-        self.on_range_update(only_status);
+        self.on_range_update(is_status_only);
     }
 
     pub(crate) fn remove_pool(&mut self, name: &str) {
@@ -117,8 +117,8 @@ impl LedgerCache {
     }
 
     /// A change of the status alone concerns only the controller that writes it, and no Service.
-    fn on_range_update(&mut self, only_status: bool) {
-        if only_status {
+    fn on_range_update(&mut self, is_status_only: bool) {
+        if is_status_only {
             self.changes.usage();
         } else {
             self.on_range_spec_change();
@@ -135,7 +135,8 @@ impl LedgerCache {
         self.ranges.flag_ports
     }
 
-    /// Applies the rule of `PortLedger::effective`. A server that calls the webhook never supports more than one range.
+    /// Limits node ports to the API server's own range unless the server supports more ranges, as `PortLedger::effective` does. A server
+    /// that calls the webhook never supports more than one range.
     fn limit_ports(&mut self) {
         let ports = &mut self.live.ledger.ports;
         let extensible = match self.mode {

@@ -43,12 +43,12 @@ impl RecordTable {
         self.by_parent.get(parent).into_iter().flatten().map(|record| &**record)
     }
 
-    /// The copy of a Service's key that its records share, if it has any.
+    /// The copy of a Service's key that its records share, if the Service has any records.
     pub(super) fn shared_key(&self, parent: &ServiceKey) -> Option<&ServiceKey> {
         self.by_parent.get_key_value(parent).map(|(key, _)| key)
     }
 
-    /// Adds a record, or replaces the one of the same name.
+    /// Adds a record, or replaces the record of the same name.
     pub(super) fn insert(&mut self, record: Record) {
         self.remove(record.kind, &record.name);
         let record = Arc::new(record);

@@ -21,14 +21,17 @@ type RecordId = (RecordKind, Box<str>);
 #[derive(Debug, Default)]
 pub(super) struct Records {
     pub(super) table: RecordTable,
-    /// The records that were cached when the current list began. Any version replaces them, because etcd may have been restored.
+    /// The records that were cached when the current list began. Even an older version replaces such a record, because etcd may have been
+    /// restored from a backup.
     awaiting_relist: HashSet<RecordId>,
-    /// The records that were deleted while their Service had their value, until they are recreated.
+    /// The records that were deleted while their Service still had their value. A record stays in this set until it is recreated.
     lost: BTreeSet<RecordId>,
     /// The names of the NodePorts that users created.
     manual_ports: BTreeSet<Box<str>>,
-    /// The names of the managed NodePorts that were added after the first lists. The watch of Services shows whether a Service
-    /// ever had such a port, so deleting the NodePort starts no cool-down. The Service of an older one may have been deleted unseen.
+    /// The names of the managed NodePorts that were added after the first lists.
+    ///
+    /// The watch of Services shows whether a Service ever had such a port, so deleting the NodePort starts no cool-down. An older
+    /// NodePort is different: its Service may have been deleted before the watch began.
     watched_ports: HashSet<Box<str>>,
 }
 
@@ -88,7 +91,7 @@ impl LedgerCache {
         self.records.lost.remove(&(record.kind, record.name.clone()));
     }
 
-    /// Whether users have created NodePorts to keep ports from Services.
+    /// Whether users have created NodePorts to stop Services from getting those ports.
     pub(crate) fn has_manual_ports(&self) -> bool {
         !self.records.manual_ports.is_empty()
     }
@@ -101,7 +104,7 @@ impl LedgerCache {
             .find(|record| !record.managed && record.parent.as_ref() != Some(service))
     }
 
-    /// Records that a list of records begins. Assumed records are newer than any list.
+    /// Notes that a list of IPAddresses or NodePorts begins. Assumed records do not await the list, because they are newer than any list.
     pub(in crate::ledger) fn begin_record_list(&mut self, kind: RecordKind) {
         let stored = self.records.table.iter().filter(|record| record.kind == kind && !record.is_assumed());
         self.records.awaiting_relist.extend(stored.map(|record| (kind, record.name.clone())));
@@ -155,8 +158,8 @@ impl LedgerCache {
         self.update_unbound(address);
     }
 
-    /// Removes a record that a watch or a list shows to be deleted at `version`. A newer record of that name stays, and so does an
-    /// assumed one.
+    /// Removes a record that a watch or a list shows to be deleted at `version`. A newer record of that name stays, and so does a record
+    /// whose create is still in flight (an assumed record).
     pub(in crate::ledger) fn record_deleted(
         &mut self,
         kind: RecordKind,

@@ -1,7 +1,7 @@
-//! Recently released values. From them the webhook learns that a claim is over, and which values to avoid.
+//! Recently released values. The webhook uses them to learn that a claim has ended, and to decide which values to avoid.
 //!
-//! A *claim* lists the values that the webhook has admitted for a request that the API server has not stored yet. It notes the
-//! resource versions that the replica had seen, so a release by a newer object shows that the request has ended.
+//! A *claim* lists the values that the webhook has admitted for a request that the API server has not stored yet. A claim also notes the
+//! newest resource versions that the replica had seen. If a newer object then releases one of the values, the request has ended.
 
 use std::collections::VecDeque;
 use std::hash::Hash;
@@ -20,10 +20,10 @@ pub(crate) const LONGEST_REQUEST: Duration = Duration::from_mins(1);
 pub(crate) const MAX_LEAK_DURATION: Duration = Duration::from_mins(10);
 /// kube-apiserver frees node ports only after the deletion of their Service shows in watches.
 pub(crate) const RELEASE_DELAY: Duration = Duration::from_secs(1);
-/// A busy kube-apiserver can take this long, because it frees one port at a time.
+/// A busy kube-apiserver can take this long to free the node ports of a deleted Service, because it frees one port at a time.
 pub(crate) const SLOW_RELEASE: Duration = Duration::from_secs(5);
 
-/// A resource version of a Service and one of an IPAddress. Only versions of the same kind are compared.
+/// A resource version of a Service and a resource version of an IPAddress. Only versions of the same kind are compared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ResourceVersions {
     pub(crate) services: u64,
@@ -31,7 +31,7 @@ pub(crate) struct ResourceVersions {
 }
 
 impl ResourceVersions {
-    /// The version of a kind, if it is one of the two.
+    /// The version for `kind`, or `None` if that kind is neither Services nor IPAddresses.
     fn of(&mut self, kind: ObjectKind) -> Option<&mut u64> {
         match kind {
             ObjectKind::Services => Some(&mut self.services),
@@ -68,11 +68,13 @@ fn make_room<K: Eq + Hash, V>(map: &mut HashMap<K, V>, time: impl Fn(&V) -> Inst
 }
 
 impl Releases {
-    /// Advances the seen version to that of a list. The list's newest object is not enough: it may be older than an object that
-    /// was deleted before the list, and another replica would mistake that deletion for the end of a claim that is made now.
+    /// Advances the seen version to the resource version of a list.
     ///
-    /// If a restore has set the versions back, those of earlier releases cannot be compared with new ones. Each watch notices
-    /// that at its own time, so the versions of other kinds stay.
+    /// The version of the list's newest object is not enough, because that object may be older than an object that was deleted before the
+    /// list. Another replica would mistake that deletion for the end of a claim that is made now.
+    ///
+    /// If a restore of etcd has set resource versions back, the versions of earlier releases cannot be compared with new versions, so
+    /// those releases are forgotten. Each watch notices the restore at its own time, so the seen versions of other kinds stay.
     pub(crate) fn list_ended(&mut self, kind: ObjectKind, version: u64, is_restored: bool) {
         let Some(seen) = self.seen.of(kind) else { return };
         *seen = if is_restored { version } else { version.max(*seen) };
@@ -109,7 +111,7 @@ impl Releases {
         self.changed.insert(service.clone(), (version, Instant::now()));
     }
 
-    /// Whether the Service was seen to be written after this version, and no such write changed its values.
+    /// Whether the watch has shown a write of the Service after this version, and no write since then has changed the Service's values.
     pub(crate) fn kept_values_since(&self, service: &ServiceKey, version: u64) -> bool {
         self.superseded.contains_key(&version)
             && self.changed.get(service).is_none_or(|(last, _)| *last < version)

@@ -16,8 +16,8 @@ use crate::text::Uid;
 pub type CachedVersion = Option<(Uid, u64)>;
 
 impl LedgerCache {
-    /// Applies a Service from a response, and returns true. If it is not cached, it is ignored: the watch has either delivered
-    /// its deletion or will deliver its creation.
+    /// Applies a Service from a response, and returns true. If the Service is not cached, this ignores it and returns false: the watch
+    /// has either delivered its deletion or will deliver its creation.
     pub fn apply_service_response(&mut self, service: &Service, now: Seconds) -> bool {
         let is_cached = self.service(&key_of(service)).is_some();
         if is_cached {
@@ -31,7 +31,8 @@ impl LedgerCache {
         self.service(key).map(|cached| (cached.uid.clone(), cached.version))
     }
 
-    /// Removes a Service that a request did not find, and returns true. If it has changed in the cache since `before`, it stays.
+    /// Removes a Service that a request did not find, and returns true. If the cached Service has changed since `before`, this keeps it
+    /// and returns false.
     pub fn service_not_found(&mut self, key: &ServiceKey, before: &CachedVersion, now: Seconds) -> bool {
         let is_unchanged = self.service_version(key) == *before;
         if is_unchanged {

@@ -1,4 +1,4 @@
-//! The cached Services, and those that are pending, which still need a value.
+//! The cached Services, and the set of pending Services. A Service is pending while it still needs a cluster IP or a node port.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -16,21 +16,23 @@ use crate::ledger::service::CachedService;
 use crate::report::trigger::Event;
 use crate::text::Uid;
 
-/// How many pending Services are enqueued when a value is released. Only one gets it, but others may be deleted meanwhile.
+/// How many pending Services are enqueued when a value is released. Only one Service gets the value, but some of the enqueued Services
+/// may be deleted meanwhile.
 const ENQUEUED_PER_RELEASE: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Services {
     pub(super) by_key: HashMap<ServiceKey, Box<CachedService>>,
-    /// The Services that were cached when the current list began. Any version replaces them, because etcd may have been restored.
+    /// The Services that were cached when the current list began. Even an older version replaces such a Service, because etcd may have
+    /// been restored from a backup.
     awaiting_relist: HashSet<ServiceKey>,
-    /// The keys of their labels, so that each is stored once.
+    /// The distinct sets of label keys that the Services have, so that each set is stored only once.
     label_keys: HashSet<Arc<str>>,
     /// The Services that still need a value.
     pending: BTreeSet<ServiceKey>,
-    /// The pending Services are enqueued in turn, and this was the last.
+    /// The pending Service that was enqueued last. Pending Services are enqueued in turn, starting after this key.
     last_enqueued: Option<ServiceKey>,
-    /// Whether the values that they get and release are logged.
+    /// Whether the values that Services get and release are logged.
     are_logged: bool,
 }
 
@@ -84,7 +86,7 @@ impl LedgerCache {
         self.services.awaiting_relist = self.services.by_key.keys().cloned().collect();
     }
 
-    /// Adds or updates a Service, unless the cache has the same version or a newer one.
+    /// Adds or updates a Service, unless the cache has the same or a newer version.
     pub fn set_service(&mut self, service: &Service, now: Seconds) {
         let key = key_of(service);
         let version = version_of(&service.metadata);

@@ -1,6 +1,7 @@
 //! The addresses that an API server has allocated, but that no cached Service has.
 //!
-//! Such an address belongs to a request in flight, or is left over from a deleted Service. Only the webhook needs to know.
+//! Such an address is called *unbound*. It belongs to a request in flight, or is left over from a deleted Service. Only the webhook needs
+//! to track these addresses.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,6 @@
 //! Counts how many values of each pool each namespace uses.
 //!
-//! All Services are counted on first use and after the pools change. Otherwise the counts follow single Services.
+//! All Services are counted on first use and after the pools change. Otherwise the counts are adjusted whenever a Service changes.
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Kind, PoolUsers, Pools};
@@ -10,7 +10,7 @@ use crate::ledger::service::CachedService;
 
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    /// `None` until they have been counted for the current pools.
+    /// `None` until the values have been counted for the current pools.
     counted: Option<PoolUsers>,
     #[cfg(test)]
     recounts: usize,
@@ -62,8 +62,8 @@ impl LedgerCache {
         }
     }
 
-    /// Up to `limit` namespaces with their number of a pool's values, largest first. `kind` restricts the count to one kind of
-    /// value. It is empty before [`Self::count_users`].
+    /// Up to `limit` namespaces, each with the number of the pool's values that it uses, largest first. `kind` restricts the count to one
+    /// kind of value. The result is empty before [`Self::count_users`] is called.
     pub(crate) fn largest_users(
         &self,
         pool: &str,
@@ -106,7 +106,7 @@ mod tests {
         cache.largest_users("gold", None, 3).map(|(namespace, count)| (namespace.to_owned(), count)).collect()
     }
 
-    /// After any change of a Service, the counts equal those of a full recount. Only a change of the pools causes one.
+    /// After any change of a Service, the counts equal the result of a full recount. Only a change of the pools causes a recount.
     #[test]
     fn incremental_counts_equal_a_full_recount() {
         let mut rng = StdRng::seed_from_u64(7);

@@ -1,6 +1,6 @@
 //! The stored Services that violate a pool, a reservation or an excluded range.
 //!
-//! The index is built on first use and after pools or ranges change; otherwise it follows single Services.
+//! The index is built on first use and after pools or ranges change. Otherwise only the entry of a Service that changes is updated.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ impl LedgerCache {
         }
     }
 
-    /// All violations, ordered by Service; none before [`Self::index_violations`].
+    /// All violations, ordered by Service. The result is empty before [`Self::index_violations`] is called.
     pub(crate) fn violations(&self) -> impl Iterator<Item = (&ServiceKey, &Violation)> {
         self.violations
             .index

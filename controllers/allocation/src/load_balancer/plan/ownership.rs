@@ -8,15 +8,16 @@ use service_allocators::load_balancer::{
 };
 use service_allocators::pools::Seconds;
 
-/// How long after its last write another controller is still reported.
-const RIVAL_REPORTED: Seconds = 300;
-/// After this many overwrites, an address is restored only once the other controller has been quiet for [`TRUCE`].
-const OVERWRITES: u32 = 3;
+/// For how long another controller that overwrote the status (a *rival*) is still reported after its last write.
+const RIVAL_REPORT_PERIOD: Seconds = 300;
+/// After this many overwrites, this controller restores its addresses only once the other controller has been quiet for [`TRUCE`].
+const OVERWRITES_BEFORE_TRUCE: u32 = 3;
 const TRUCE: Seconds = 60;
-/// How often a Service gets other addresses because of a conflict. A faulty host may claim every address.
-const REPLACEMENTS: u32 = 5;
-/// For how long a chosen address can be replaced. Later it may be in DNS, or work without the announcers, as with BGP.
-const TRIAL: Seconds = 300;
+/// The most times that a Service gets other addresses because of an address conflict. A faulty host may claim every address.
+const MAX_REPLACEMENTS: u32 = 5;
+/// For how long a newly chosen address can be replaced. After that, the address may be in DNS, or it may work without the announcers, as
+/// with BGP.
+const TRIAL_PERIOD: Seconds = 300;
 const ADDRESS_CONFLICT: &str = "AddressConflict";
 
 /// What is remembered of a Service beyond its stored state.
@@ -24,16 +25,17 @@ const ADDRESS_CONFLICT: &str = "AddressConflict";
 pub(crate) struct Ownership {
     /// The addresses that we assigned or adopted. They stay ours if their pool is deleted or another client clears the status.
     pub(crate) addresses: Vec<IpAddr>,
-    /// The addresses of a patch whose outcome the watch has not shown yet. It applies only to the cached version, so the next
-    /// version of the Service settles it.
+    /// The addresses of a patch whose outcome the watch has not shown yet. The patch applies only to the cached version, so the next
+    /// version of the Service shows whether the patch was stored.
     pub(crate) pending: Option<Vec<IpAddr>>,
     pub(crate) rival: Option<Rival>,
-    /// Until when no client depends on the addresses. Set only if this process chose all of them, and none may have worked.
+    /// The time until which no client is assumed to depend on the addresses. It is set only if this process chose all of the addresses,
+    /// and only while there is no sign that any of them has worked.
     untried_until: Option<Seconds>,
     replacements: u32,
 }
 
-/// Another writer of a status that was ours.
+/// Another controller that has overwritten a status which this controller wrote.
 #[derive(Debug, Clone)]
 pub(crate) struct Rival {
     pub(crate) manager: Option<String>,
@@ -42,19 +44,19 @@ pub(crate) struct Rival {
 }
 
 impl Rival {
-    /// When it stops being reported.
+    /// When the rival stops being reported.
     pub(crate) const fn forgotten_at(&self) -> Seconds {
-        self.last + RIVAL_REPORTED
+        self.last + RIVAL_REPORT_PERIOD
     }
 
-    /// If the rival is persistent, the time until which the addresses are left as it wrote them.
+    /// If the rival keeps overwriting the status, the time until which this controller leaves the addresses as the rival wrote them.
     pub(crate) fn truce_until(&self, now: Seconds) -> Option<Seconds> {
-        Some(self.last + TRUCE).filter(|end| self.overwrites >= OVERWRITES && now < *end)
+        Some(self.last + TRUCE).filter(|end| self.overwrites >= OVERWRITES_BEFORE_TRUCE && now < *end)
     }
 }
 
 impl Ownership {
-    /// For a Service that is seen for the first time.
+    /// The initial ownership of a Service that is seen for the first time.
     pub(crate) fn of(service: &Service) -> Self {
         let is_assigned =
             condition(service, ASSIGNED_CONDITION).is_some_and(|condition| condition.status == "True");
@@ -64,7 +66,8 @@ impl Ownership {
         }
     }
 
-    /// Follows a change of the Service. `manager` is the other field manager of its load balancer status, if there is one.
+    /// Updates the ownership after a change of the Service. `manager` is the other field manager of the Service's load balancer status,
+    /// if there is one.
     pub(crate) fn observe(&mut self, old: &Service, new: &Service, manager: Option<&str>, now: Seconds) {
         let has_condition = |service| condition(service, ASSIGNED_CONDITION).is_some();
         let lost_condition = has_condition(old) && !has_condition(new);
@@ -76,7 +79,7 @@ impl Ownership {
             if stored != self.addresses {
                 self.replacements += u32::from(self.untried_until.is_some());
                 if self.addresses.is_empty() && stored != virtual_addresses(old) {
-                    self.untried_until = Some(now + TRIAL);
+                    self.untried_until = Some(now + TRIAL_PERIOD);
                 }
             }
             self.addresses = stored;
@@ -90,11 +93,13 @@ impl Ownership {
         }
     }
 
-    /// Whether another host answers for an address that the Service can still exchange without harm.
+    /// Whether another host answers for an address of the Service, and that address can still be replaced without harm.
     pub(crate) fn should_replace(&self, service: &Service, now: Seconds) -> bool {
         let has_conflict =
             condition(service, ANNOUNCED_CONDITION).is_some_and(|own| own.reason == ADDRESS_CONFLICT);
-        has_conflict && self.untried_until.is_some_and(|end| now < end) && self.replacements < REPLACEMENTS
+        has_conflict
+            && self.untried_until.is_some_and(|end| now < end)
+            && self.replacements < MAX_REPLACEMENTS
     }
 
     /// Records the planned addresses. Returns whether they are new.
@@ -108,7 +113,8 @@ impl Ownership {
         is_new
     }
 
-    /// The addresses that no other Service may get: those in the status, whoever wrote them, and ours.
+    /// The addresses that no other Service may get: the addresses in the status, whichever controller wrote them, and the addresses that
+    /// this controller assigned or is assigning.
     pub(crate) fn held(&self, service: &Service) -> Vec<IpAddr> {
         let stored = ingress(service).iter().filter_map(|entry| entry.ip.as_ref()?.parse().ok());
         let mut held: Vec<IpAddr> =
@@ -119,7 +125,8 @@ impl Ownership {
     }
 }
 
-/// Whether an announcer may hold an address of the Service. With two addresses, a fault of either makes the condition false.
+/// Whether an announcer may hold an address of the Service. With two addresses, a fault of either address makes the condition false,
+/// although the other may be announced.
 fn may_be_announced(service: &Service) -> bool {
     condition(service, ANNOUNCED_CONDITION).is_some_and(|announced| {
         announced.status == "True"
@@ -159,7 +166,8 @@ mod tests {
         serde_json::from_value(json!({"spec": {"type": "LoadBalancer"}, "status": status})).unwrap()
     }
 
-    /// Assigns the addresses at time 0, when the announcers also report these reasons. Returns whether they are replaced at `now`.
+    /// Assigns the addresses at time 0, and then applies one announcer condition for each of `reasons`. Returns whether the addresses
+    /// would be replaced at `now`.
     fn is_replaced(addresses: &[&str], reasons: &[&str], now: Seconds) -> bool {
         let mut ownership = Ownership::default();
         let mut current = service(addresses, None);

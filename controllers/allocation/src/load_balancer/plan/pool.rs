@@ -17,7 +17,7 @@ use crate::allocation::{WantedCondition, level_in, with_condition};
 /// How many namespaces the status names.
 const USERS: usize = 5;
 
-/// The conditions of a pool whose status last recorded the level `before`.
+/// The conditions of a pool whose status last recorded the level of usage `before`.
 pub(crate) fn conditions<'a>(
     name: &str,
     usage: &Usage,
@@ -86,7 +86,7 @@ pub(crate) fn own_status(
         .collect();
     status.largest_users.sort_by_key(|user| std::cmp::Reverse(user.values));
     status.largest_users.truncate(USERS);
-    // The end of a cool-down needs no write, because its time is stored.
+    // The end of a cool-down needs no write, because readers can compute it from the time in the status.
     let has_new_release = usage.cooling_down.iter().any(|released| !before.cooling_down.contains(released));
     (status != before || has_new_release).then(|| {
         json!({"status": {

@@ -27,7 +27,7 @@ pub(crate) struct Decision {
     pub(crate) event: Option<(&'static str, String)>,
     /// The addresses that are ours once the patch is stored. `None` leaves them as they are.
     pub(crate) addresses: Option<Vec<IpAddr>>,
-    /// Whether it would take an address that became free.
+    /// Whether the Service would take an address that became free.
     pub(crate) is_waiting: bool,
     /// When the decision may change without any event.
     pub(crate) recheck_at: Option<Seconds>,
@@ -35,7 +35,7 @@ pub(crate) struct Decision {
     pub(crate) is_contested: bool,
 }
 
-/// Removes our conditions and annotations from a Service that is no longer a LoadBalancer. The API server clears the rest.
+/// Removes our conditions and annotations from a Service that is no longer a LoadBalancer. The API server clears `status.loadBalancer`.
 pub(crate) fn clean_up(service: &Service) -> Decision {
     let mut conditions = conditions(service).to_vec();
     conditions.retain(|condition| ![ASSIGNED_CONDITION, ANNOUNCED_CONDITION].contains(&&*condition.type_));
@@ -45,7 +45,7 @@ pub(crate) fn clean_up(service: &Service) -> Decision {
     Decision { patch: (conditions != self::conditions(service)).then_some(patch), ..Decision::default() }
 }
 
-/// Decides for a Service that this controller serves. `manager` is the other field manager of its status.
+/// Decides the status patch and the Event for a Service that this controller serves. `manager` is the other field manager of its status.
 pub(crate) fn decide(
     all: &LoadBalancers,
     (service, manager): (&Service, Option<&str>),
@@ -61,11 +61,11 @@ pub(crate) fn decide(
     let is_ours = |address: &IpAddr| ownership.addresses.contains(address) || all.pool_of(*address).is_some();
     let (with_ip, host_names): (Vec<_>, Vec<_>) =
         ingress(service).iter().partition(|entry| entry.ip.is_some());
-    // Next to our addresses, a host name comes from a DNS controller. Alone, it is that of a cloud's load balancer.
+    // Next to our addresses, a host name comes from a DNS controller. A host name without any address belongs to a cloud's load balancer.
     let is_only_named = with_ip.is_empty() && !host_names.is_empty() && ownership.addresses.is_empty();
     let is_foreign = is_only_named || stored.len() < with_ip.len() || !stored.iter().all(is_ours);
     let fresh = || all.plan(service, &[], namespace, second);
-    // A request that our pools can meet shows which controller the Service is meant for.
+    // If the Service requests an address or a pool, and our pools can meet that request, the Service is meant for this controller.
     let takes_over = is_foreign && has_request(service) && !fresh().addresses.is_empty();
     if (is_foreign && !takes_over) || truce.is_some() {
         let message = format!(
@@ -120,7 +120,8 @@ pub(crate) fn decide(
             conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);
         }
     }
-    // The record distinguishes a request for another pool from a change of the pools, so only a new address replaces it.
+    // The annotation that records the pool distinguishes a request for another pool from a change of the pools themselves. So the
+    // annotation is replaced only when the addresses change.
     let pools: Vec<_> = addresses.iter().filter_map(|address| all.pool_of(*address)).collect();
     if let Some(first) =
         pools.first().filter(|_| addresses != stored || recorded_pools(service).next().is_none())
@@ -155,7 +156,8 @@ fn conditions(service: &Service) -> &[Condition] {
     service.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
 }
 
-/// A merge patch of the annotations that leaves only the record of this kind of pool.
+/// A merge patch of the annotations that records the pool names under the key for their kind of pool, and removes the other pool
+/// annotations.
 fn records(pool: Option<(PoolKind, String)>) -> Value {
     let mut annotations: Value = POOL_RECORDS.into_iter().map(|key| (key, Value::Null)).collect();
     if let Some((kind, names)) = pool {

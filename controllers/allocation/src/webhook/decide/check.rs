@@ -12,8 +12,8 @@ use crate::report::words::few;
 use crate::webhook::review::Change;
 
 impl Input<'_> {
-    /// Rejects the first of `values` that breaks a rule. A system Service gets warnings instead, and so does any Service for a
-    /// value that its pool allows only as a fallback.
+    /// Rejects the first of `values` that breaks a rule. A system Service gets warnings instead. Any Service gets a warning for a value
+    /// that its pool allows only as a fallback.
     pub(super) fn check(&self, values: &[Value]) -> Decision {
         let found = self.violations(&self.change.new, values);
         let (fallbacks, violations): (Vec<_>, Vec<_>) = found.into_iter().partition(Violation::is_fallback);
@@ -64,7 +64,7 @@ impl Input<'_> {
         )
     }
 
-    /// A warning that lists the ranges, if the Service requests an address outside them. The API server's rejection names none.
+    /// A warning that lists the ranges, if the Service requests an address outside them. The API server's rejection names no range.
     pub(super) fn out_of_range(&self) -> Option<String> {
         let address = self.requested().into_iter().find_map(|value| match value {
             Value::Address(address) if !self.cache.allocations().addresses.is_usable(address) => {

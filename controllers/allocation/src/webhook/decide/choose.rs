@@ -1,4 +1,4 @@
-//! Chooses the cluster IPs and node ports that a Service leaves open, with the planner of `service-allocators`.
+//! Chooses the cluster IPs and node ports that a Service leaves unset, with the planner of `service-allocators`.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
@@ -33,13 +33,13 @@ enum Addresses {
     /// The Service has requested them, or the API server may choose them.
     Untouched,
     Set,
-    /// The Service requests one address that seems unavailable. When kube-apiserver rejects one address of a dual-stack Service,
-    /// it can leak the other, so that must not be a pool's.
+    /// The Service requests one address that seems unavailable. When kube-apiserver rejects one address of a dual-stack Service, it can
+    /// leak the other address. So the response does not set the other address from a pool.
     Withheld,
 }
 
 impl Input<'_> {
-    /// Makes one random choice.
+    /// Makes one random choice of the values that the Service needs.
     pub(super) fn choose(&self, share: Share, rng: &mut impl Rng) -> Decision {
         let service = self.prepared();
         let mut chooser = Chooser::new(self.cache.pool_state(), &service, self.namespace, self.now, rng)
@@ -66,7 +66,7 @@ impl Input<'_> {
         prepared
     }
 
-    /// Plans the kinds of value that are restricted for this Service.
+    /// Fills in the kinds of value for which the API server's own choice could break a rule for this Service.
     fn fill_in(
         &self,
         mut service: Service,
@@ -112,7 +112,8 @@ impl Input<'_> {
             Err(PlanError::Invalid(_)) if !requested.is_empty() => {}
             result => result?,
         }
-        // The API server knows best whether it still has a second family. A first address cannot be left open before a second.
+        // Addresses that no rule restricts are left to the API server, which knows best whether it still has a second family. Only
+        // trailing addresses are removed, because the first address cannot be unset while the second is set.
         let addresses = spec.cluster_ips.get_or_insert_default();
         let is_unrestricted = |text: &mut String| {
             !requested.contains(text)
@@ -240,8 +241,10 @@ impl Input<'_> {
         }
     }
 
-    /// Whether the API server might choose a port of a NodePortRange. It does not enter its lower band while the upper one has room.
-    /// Leaving the choice to it then means that a wrong `--service-node-port-range` harms no Service.
+    /// Whether the API server might choose a port of a NodePortRange.
+    ///
+    /// The server does not use the lower band of its range while the upper band has room. If all NodePortRanges end below the upper band,
+    /// the webhook leaves the choice to the server, so that a wrong `--service-node-port-range` harms no Service.
     fn ranges_restrict_ports(&self) -> bool {
         let server = self.cache.flag_ports();
         let upper_band = u64::from(server.first()) + port_band(server.size());
@@ -276,7 +279,7 @@ fn exhausted_pools(shortage: Option<&Shortage>) -> Vec<String> {
     shortage.map(|shortage| shortage.pools.clone()).unwrap_or_default()
 }
 
-/// Sets the node ports that `requested` leaves open.
+/// Sets the node ports that `requested` leaves unset.
 fn port_patch(requested: &ServiceSpec, planned: &ServiceSpec) -> Vec<Operation> {
     let pairs = ports(requested).iter().zip(ports(planned)).enumerate();
     pairs

@@ -24,14 +24,15 @@ impl Input<'_> {
         self.requests_used_value().then_some(Doubt::Cache)
     }
 
-    /// Whether the Service requests a value of a pool that seems to be in use. If it was just released, it may be cooling down.
+    /// Whether the Service requests a value of a pool that seems to be in use. If the value was just released, it may be cooling down.
     fn requests_used_value(&self) -> bool {
         self.requested()
             .into_iter()
             .any(|value| self.cache.is_in_a_pool(value) && self.cache.allocations().contains(value))
     }
 
-    /// Whether the Service's predecessor left an IPAddress that blocks a pool's address which the Service requests or is entitled to.
+    /// Whether a deleted Service of the same name left an IPAddress behind that blocks a pool's address. Only an address that the new
+    /// Service requests or is entitled to counts.
     fn has_leftover(&self) -> bool {
         let key = &self.change.key;
         let pools = self.cache.pool_state();

@@ -7,8 +7,8 @@
 //! | Note whether waiting a moment could give a better result | `doubt` | Mutating |
 //! | Predict whether the API server will reject the request | `outcome` | Mutating |
 //!
-//! Only kinds of value that a pool or range restricts are chosen here. Whether a requested value is free, and every other
-//! error in a Service, is left to the API server.
+//! The webhook chooses only the kinds of value that a pool or range restricts. The API server checks whether a requested value is free,
+//! and finds every other error in a Service.
 
 mod check;
 mod choose;
@@ -26,7 +26,7 @@ pub(super) use self::doubt::Doubt;
 use super::review::{Change, Stage, Verdict};
 use crate::ledger::LedgerCache;
 
-/// The validating stage cannot distinguish a requested value from one that the API server chose.
+/// The validating stage cannot distinguish a requested value from a value that the API server chose.
 const RETRY_ADVICE: &str =
     "; if the Service does not request this value, the API server chose it, and you can retry";
 
@@ -116,7 +116,7 @@ impl Input<'_> {
         }
     }
 
-    /// Values in `share` are preferred.
+    /// Decides the request at this stage. Values in `share` are preferred.
     pub(super) fn decide(&self, stage: Stage, share: Share, rng: &mut impl Rng) -> Decision {
         match stage {
             Stage::Mutate => self.mutate(share, rng),
@@ -160,7 +160,7 @@ impl Input<'_> {
     fn validate(&self) -> Decision {
         let mut requested = self.requested();
         if self.leaves_addresses_open() {
-            // The addresses may be placeholders, and the mutating stage has checked those that are not.
+            // The addresses may be placeholders, and the mutating stage has checked the addresses that are not placeholders.
             requested.retain(|value| value.kind() == Kind::Port);
         }
         if self.change.dry_run {
@@ -181,12 +181,13 @@ impl Input<'_> {
         decision
     }
 
-    /// The values that the request adds. Those that the Service already has are the audit's concern.
+    /// The values that the request adds. The audit controllers check the values that the Service already has.
     fn requested(&self) -> Vec<Value> {
         self.change.added(&self.change.new)
     }
 
-    /// In a dry run, kube-apiserver checks a cluster IP against a random one of its ranges. With several, it would reject ours.
+    /// Whether the cluster IPs must be left to the API server. In a dry run, kube-apiserver checks a cluster IP against one of its ranges
+    /// at random, so with several ranges it could reject the address that the webhook chose.
     fn leaves_addresses_open(&self) -> bool {
         self.change.dry_run
             && [Family::V4, Family::V6].into_iter().any(|family| self.ranges(family).count() > 1)

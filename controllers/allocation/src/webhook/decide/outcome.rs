@@ -1,7 +1,7 @@
-//! Predicts whether the API server will reject a request. No watch shows that afterwards.
+//! Predicts whether the API server will reject a request. A prediction is needed because no watch shows a rejection.
 //!
-//! The prediction only shortens the request's claim. It never changes the values, because the server's version may have other
-//! rules of validation than ours.
+//! The prediction only shortens the request's claim. It never changes the values, because the server's version may have validation rules
+//! that differ from ours.
 
 use service_api::errors::{ErrorKind, FieldError};
 use service_api::service::{validate_create, validate_update};
@@ -29,7 +29,7 @@ impl Input<'_> {
     }
 }
 
-/// Whether an error remains when the API server has completed the Service, which includes its name, UID and version.
+/// Whether an error remains after the API server has filled in the Service's remaining fields, including its name, UID and version.
 fn is_final(error: &FieldError) -> bool {
     let field = error.field.as_str();
     if field.starts_with("metadata") {

@@ -1,4 +1,4 @@
-//! The rule of evidence: a contradiction is a fault in any input, but a missing object is one only if nothing else could supply it.
+//! The rule of evidence: a contradiction is a fault in any input, but a missing object is a fault only if nothing else could supply it.
 
 use rstest::rstest;
 

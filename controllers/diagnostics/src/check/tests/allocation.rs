@@ -29,7 +29,8 @@ fn ours(kind: &str, name: &str, spec: &str) -> String {
     stored("service-control-plane.io/v1alpha1", kind, name, spec)
 }
 
-/// The six addresses of 10.96.0.8/29 and the four ports 30080-30083, of which the last ones are allocated.
+/// The six addresses of 10.96.0.8/29 and the four ports 30080-30083, of which the last `addresses` addresses and the last `ports` ports
+/// are allocated.
 fn ranges(addresses: u16, ports: u16) -> String {
     let holder = "parentRef: {resource: services, namespace: a, name: b}";
     let mut text = CIDR.replace("10.96.0.0/16", "10.96.0.8/29") + "\n";

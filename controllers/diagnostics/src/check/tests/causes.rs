@@ -332,7 +332,8 @@ fn a_selector_without_a_near_match_is_compared_with_a_workload() {
     assert_first(&[service, workload].join("\n"), "", expected);
 }
 
-/// A mirrored slice inherits the annotations of its Endpoints object, so this one differs in nothing else.
+/// A mirrored slice inherits the annotations of its Endpoints object, and the slice in this test differs from the desired slice only in
+/// those annotations.
 #[test]
 fn a_write_of_metadata_alone_is_described() {
     let endpoints =

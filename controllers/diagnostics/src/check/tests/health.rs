@@ -12,7 +12,7 @@ const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addr
     annotations: {service-control-plane.io/health-check: '{tcpSocket: {port: 80}}'}}, ports: [{port: 80}], \
     endpoints: [{addresses: [192.0.2.1]}, {addresses: [192.0.2.2], conditions: {ready: false}}]}";
 
-/// A Service with one checked slice, and Events with these reasons, in this order within one second.
+/// A Service with one slice that has a health check, and Events with these reasons, in this order within one second.
 fn cluster(reasons: &[&str], edits: &[&str]) -> String {
     let events = reasons.iter().enumerate().rev().map(|(number, reason)| {
         let type_ = if matches!(*reason, "EndpointsHealthy" | "HealthCheckResumed") { "Normal" } else { "Warning" };

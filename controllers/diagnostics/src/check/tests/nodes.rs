@@ -15,7 +15,7 @@ const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addr
     ports: [{port: 80}], endpoints: [{addresses: [10.1.0.1], nodeName: n1}]}";
 const UNREACHABLE: &str = "KubeletReady, status: \"True\" => NodeStatusUnknown, status: Unknown";
 const NOT_READY: &str = "KubeletReady, status: \"True\" => KubeletNotReady, status: 'False'";
-/// What the node lifecycle controller leaves of a ready pod.
+/// The conditions of a formerly ready pod after the node lifecycle controller has marked it as not ready.
 const MARKED: &str = "'True'}] => 'False'}, {type: ContainersReady, status: 'True'}]";
 const CRASHING: &str =
     "'True'}] => 'False'}], containerStatuses: [{name: c, state: {waiting: {reason: Error}}}]";

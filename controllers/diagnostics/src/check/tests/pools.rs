@@ -27,7 +27,7 @@ fn rival() -> String {
     other_service("type: LoadBalancer, ports: [{port: 80}]")
 }
 
-/// A stored Service with this address, if any, and conditions written as `Type Status Reason`, and a stored pool.
+/// A stored pool, and a stored Service with this address (unless it is empty) and these conditions, each written as `Type Status Reason`.
 fn cluster(address: &str, conditions: &[&str]) -> String {
     let conditions = conditions.iter().map(|words| {
         let [type_, status, reason] = words.split(' ').collect::<Vec<_>>()[..] else { panic!("{words}") };

@@ -116,7 +116,8 @@ fn found(manifests: &[Manifest]) -> Found {
     }
     let files: Vec<_> = files.iter().map(|(name, objects)| (name.as_str(), objects.join("\n"))).collect();
     let findings = checked(&files).findings.into_iter();
-    // A repetition is itself reported. As with kubectl, the order decides which Service loses a node port.
+    // `DuplicateService` is skipped, because repeating an object rightly causes it. The name of a rejected Service is ignored, because,
+    // as with kubectl, the order decides which Service loses a node port.
     findings
         .filter(|finding| finding.severity != Severity::Note && finding.code != "DuplicateService")
         .map(|finding| (finding.code, if finding.code == "Rejected" { String::new() } else { finding.name }))

@@ -48,7 +48,8 @@ impl Absent<'_> {
     fn is_often_separate(self) -> bool {
         match self {
             Self::Service { .. } | Self::PolicyRule | Self::Pool | Self::PortRange => true,
-            // Unless the Service looks meant for a workload, it lacks a selector so that a script can supply its endpoints.
+            // Unless the Service seems to be meant for a workload, it probably omits the selector on purpose, so that a script can supply
+            // its endpoints.
             Self::Endpoints { workload } => workload < Fit::Likely,
             Self::Pods { .. } | Self::Autoscaler => false,
         }
@@ -129,7 +130,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// Whether the input would have the absent object if the cluster did.
+    /// Whether the input would have the absent object if the cluster had it.
     fn is_complete(&self) -> bool {
         let snapshot = self.snapshot;
         match self.absent {
@@ -173,7 +174,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// A network plugin's own kind of policy. These are not evaluated, even on a cluster.
+    /// A network plugin's own kind of policy. Such policies are not evaluated, even on a cluster.
     fn other_policy(&self) -> Option<&String> {
         let others = &self.snapshot.related.other_policies;
         others.get(self.namespace()).or(others.get("")).filter(|_| matches!(self.absent, Absent::PolicyRule))

@@ -6,8 +6,9 @@ use super::{Application, Lookup};
 use crate::explain::related::{Key, ObjectId, selects};
 
 impl<'a> Lookup<'a> {
-    /// The Services that a manifest refers to, and those whose pods or clients it defines, configures or isolates.
-    /// A load balancer pool affects every Service that uses pools, and a ServicePool or NodePortRange affects all.
+    /// The Services that a manifest refers to, and the Services whose pods or clients a manifest defines, configures or isolates.
+    ///
+    /// A load balancer pool affects every Service that uses pools, and a ServicePool or NodePortRange affects all Services.
     pub(crate) fn affected(&self) -> HashSet<&'a Key> {
         let related = &self.snapshot.related;
         let workloads: HashSet<(&str, &str)> = related
