@@ -1,9 +1,9 @@
-//! Counts and lists in messages.
+//! Formats counts and lists for messages.
 
 /// The maximum number of items that a message lists.
 const MAX_LISTED: usize = 8;
 
-/// `1 pod`, `2 pods`, `3 addresses`.
+/// Formats a count with its noun, as in `1 pod`, `2 pods` or `3 addresses`.
 #[must_use]
 pub fn counted(count: usize, noun: &str) -> String {
     match count {
@@ -13,7 +13,7 @@ pub fn counted(count: usize, noun: &str) -> String {
     }
 }
 
-/// The distinct items in sorted order, shortened if there are many.
+/// Joins the distinct items in sorted order, and shortens the list if there are many.
 pub(crate) fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
     let mut items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     items.sort();

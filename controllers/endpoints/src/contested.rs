@@ -1,4 +1,5 @@
-//! Applies the backoff of `repairs.rs` to a reconcile, and names the other writer in an Event.
+//! Delays a reconcile by the backoff of `repairs.rs` if another client keeps changing the same objects. Emits an Event that names that
+//! client.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use tokio::time::timeout;
 
 use crate::context::Context;
 
-/// How long a repair waits for the name of the other writer.
-const OPTIONAL_READ: Duration = Duration::from_millis(500);
+/// The timeout of the request that looks up the other writer's name. The repair goes ahead without the name after this time.
+const WRITER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 struct Managed {
@@ -32,12 +33,12 @@ struct ManagedMeta {
 #[serde(default)]
 struct Manager {
     manager: String,
-    /// RFC 3339 in UTC, which sorts as text.
+    /// An RFC 3339 timestamp in UTC, so comparing the strings compares the times.
     time: Option<String>,
 }
 
 impl Context {
-    /// Call this before a write. If the write repairs an object that another client keeps changing, it returns how long to wait.
+    /// Call this before a write. If the write repairs an object that another client keeps changing, returns how long to delay the write.
     pub(crate) async fn delay_of_repair(
         &self,
         attempt: &Attempt,
@@ -75,9 +76,9 @@ impl Context {
             Controller::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
             _ => (ObjectKind::Slices, "EndpointSlices"),
         };
-        let found = timeout(OPTIONAL_READ, self.list::<Managed>(attempt, kind)).await;
+        let found = timeout(WRITER_LOOKUP_TIMEOUT, self.list::<Managed>(attempt, kind)).await;
         let found = found.ok().and_then(Result::ok).unwrap_or_default();
-        // A client that only deletes objects or removes fields leaves no entry.
+        // A client that only deletes objects or removes fields leaves no entry in `managedFields`.
         let writer = last_other_manager(found).map_or_else(
             || "Another client".to_owned(),
             |name| format!("The field manager {:?}", in_a_line(&name)),
@@ -92,7 +93,7 @@ impl Context {
     }
 }
 
-/// The API server names our field manager after our user agent.
+/// Returns the field manager that wrote most recently, other than ours. The API server names our field manager after our user agent.
 fn last_other_manager(objects: Vec<Managed>) -> Option<String> {
     let entries = objects.into_iter().flat_map(|object| object.metadata.managed_fields);
     let others = entries.filter(|entry| entry.manager != USER_AGENT);

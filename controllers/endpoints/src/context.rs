@@ -27,7 +27,7 @@ pub(crate) trait Server: ApiServer {
     /// Reads the JSON at a path.
     fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>>;
 
-    /// Whether this is shadow mode, in which no write is stored and so none has to wait for another.
+    /// Whether this is shadow mode, in which no write is stored and so no write has to wait for another write.
     fn is_shadow(&self) -> bool {
         false
     }
@@ -68,9 +68,11 @@ impl Context {
         result
     }
 
-    /// Postpones a reconcile that was enqueued before a relist began, or that has just read objects that are newer than its pods.
+    /// Postpones a reconcile if a cache that it reads awaits a relist.
+    ///
+    /// That happens if the reconcile was enqueued before the relist began, or has just read objects that are newer than the cached pods.
     pub(crate) fn require_usable_caches(&self, attempt: &Attempt) -> Result<(), Error> {
-        // It may be a removal, so it waits no longer than one.
+        // The reconcile may remove an endpoint, so the short time limit for removals applies.
         self.state.lock().blocker(attempt.key(), Urgency::Out).map_or(Ok(()), |_| Err(Error::Postponed))
     }
 
@@ -112,8 +114,9 @@ impl Context {
 
 /// Whether the objects must be read again after a write failed with this error.
 ///
-/// A server that is overloaded or denies the request has stored nothing. A `lone_update` with an unknown result can be repeated,
-/// because its resource version makes it conflict if it was stored.
+/// A server that is overloaded or denies the request has stored nothing. `lone_update` means that the plan's only write was an update. Such
+/// an update can be repeated if its result is unknown: if the first attempt was stored, the second has an outdated resource version and
+/// conflicts.
 pub(crate) fn requires_read(error: &RequestError, lone_update: bool) -> bool {
     match error {
         RequestError::Busy { .. } | RequestError::Rejected { code: 401 | 403, .. } => false,

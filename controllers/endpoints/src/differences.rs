@@ -1,7 +1,9 @@
-//! Recognises the intended differences from upstream's controllers, by their rows in `docs/differences.md`. Pure.
+//! Recognises the intended differences from upstream's controllers, and finds the row of the table in `docs/differences.md` that describes
+//! each difference. This module does no I/O.
 //!
-//! A row is named only if it explains the whole difference, because it would otherwise hide the rest. The caller reads the objects
-//! that [`name`] requests. Lists cover a namespace, so that its differences can share them.
+//! A row is returned only if it explains the whole difference, because it would otherwise hide the unexplained part. The caller reads the
+//! objects that [`name`] requests. A requested list covers a whole namespace, so that all differences in that namespace can use the same
+//! list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +11,8 @@ use serde_json::Value;
 
 use crate::keys;
 
-/// Rows that can be recognised from a cluster's state, each as its stable ID and title. The length is part of this constant's released
-/// type, so [`name`] can also return rows that were added later.
+/// Rows that can be recognised from a cluster's state, each as its stable ID and title. The array's length is part of the released API and
+/// cannot change, so [`name`] can also return newer rows that are not listed here.
 pub const ROWS: [&str; 11] = [
     NO_NODE,
     UNKNOWN_NODE,
@@ -57,9 +59,9 @@ pub struct Difference<'a> {
 /// The result of classifying a difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Named {
-    /// The row of [`ROWS`] that explains it.
+    /// The row of [`ROWS`] that explains the difference.
     Known(&'static str),
-    /// No row explains it.
+    /// No row explains the difference.
     New,
     /// The caller has to read this API path first.
     Read(String),
@@ -68,8 +70,8 @@ pub enum Named {
 /// The objects that have been read, by API path. `None` means that the object does not exist.
 pub type Around = BTreeMap<String, Option<Value>>;
 
-/// Finds the row that explains a difference. If the result is [`Named::Read`], the caller adds that path to `around` and calls this
-/// function again.
+/// Finds the row that explains a difference. If the result is [`Named::Read`], the caller reads that path, adds the result to `around` and
+/// calls this function again.
 pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
     let segments: Vec<&str> = difference.path.trim_matches('/').split('/').collect();
     let named = match segments[..] {
@@ -167,7 +169,7 @@ impl<'a> Evidence<'a> {
         Ok(foreign.then_some(EDITED))
     }
 
-    /// Explains a missing `Endpoints` object: the API server rejects the one that upstream creates if a selected pod has no Node.
+    /// Explains a missing `Endpoints` object: the API server rejects the object from upstream's controller if a selected pod has no Node.
     fn explain_missing_endpoints(&self) -> Result<Option<&'static str>, Missing> {
         let name = self.difference.body["metadata"]["name"].as_str().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{}/pods?fieldSelector=spec.nodeName%3D", self.namespace);
@@ -182,7 +184,7 @@ impl<'a> Evidence<'a> {
         Ok(None)
     }
 
-    /// Returns the first row if every removed or changed endpoint is explained by one. Returns `None` if an endpoint is unexplained or was
+    /// If a row explains each removed or changed endpoint, returns the first such row. Returns `None` if an endpoint is unexplained or was
     /// added.
     fn explain(
         &self,
@@ -234,7 +236,7 @@ fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
     list.and_then(|list| list["items"].as_array()).into_iter().flatten()
 }
 
-/// The row that explains why the controller ignores a slice of a Service and creates another one.
+/// The row that explains why the controller ignores a slice of a Service and creates another slice.
 fn explain_ignored_slice(slice: &Value) -> Option<&'static str> {
     let meta = &slice["metadata"];
     let by = meta["labels"][keys::MANAGED_BY].as_str().unwrap_or_default();
@@ -245,7 +247,7 @@ fn explain_ignored_slice(slice: &Value) -> Option<&'static str> {
     (is_owned && by != keys::SLICE_MANAGER).then_some(OTHER_MANAGER)
 }
 
-/// Endpoints by their address and the name in their `targetRef`.
+/// Endpoints, keyed by their address and the name in their `targetRef`.
 type Endpoints<'a> = BTreeMap<(String, String), &'a Value>;
 
 fn keyed<'a>(endpoint: &'a Value, address: &Value) -> ((String, String), &'a Value) {
@@ -269,7 +271,7 @@ fn addresses_of(endpoints: &Value) -> Endpoints<'_> {
     all.map(|address| keyed(address, &address["ip"])).collect()
 }
 
-/// The row that explains a change of only the Node, the zone or the hints of an endpoint.
+/// The row that explains why an endpoint changed, if nothing but its Node, its zone or its hints changed.
 fn explain_change(old: &Value, new: &Value) -> Option<&'static str> {
     let rest = |endpoint: &Value| {
         let mut rest = endpoint.clone();

@@ -3,10 +3,10 @@
 //! `docs/ARCHITECTURE.md` follows a pod event to its write. The main steps in this crate are:
 //!
 //! 1. `watches.rs` updates the cache and enqueues the Services that select the pod.
-//! 2. `reconcilers/endpointslice.rs` reconciles such a Service, when the runtime gives it a permit.
+//! 2. `reconcilers/endpointslice.rs` reconciles such a Service, when the runtime allows the reconcile to start.
 //! 3. `slices/mod.rs` sends the planned writes.
 //!
-//! The plans are pure functions, which the diagnostics call too.
+//! The planners are pure functions, which the diagnostics call too.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 

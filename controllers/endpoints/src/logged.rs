@@ -1,4 +1,4 @@
-//! What a controller remembers about a Service for the log. Both parts are absent while the Service is healthy.
+//! What a controller remembers about a Service for the log. A healthy Service has neither an outage nor a failed write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use service_client::text::Labels;
 use service_controllers_runtime::cache::Slice;
 use tokio::time::Instant;
 
-/// A client can put any word into a pod's status, so the reasons that one outage logs are limited.
+/// A client can put any word into a pod's status, so the number of reasons that are logged during one outage is limited.
 const MAX_REASONS: usize = 16;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,8 @@ pub(crate) struct Logged {
 /// A period in which a Service has no ready endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
-    /// The selector whose pods were searched for reasons. After that search, their events keep the reasons current.
+    /// The selector whose pods were scanned for the reasons why they are not ready. After that scan, the watch events of the pods keep the
+    /// reasons current.
     pub(crate) selector: Option<Labels>,
     reasons: BTreeSet<String>,
 }
@@ -33,11 +34,11 @@ impl Outage {
     }
 }
 
-/// A write has failed, and no reconcile has succeeded since. The API server may have stored it nevertheless.
+/// Records that a write has failed, and that no reconcile has succeeded since. The API server may have stored the write nevertheless.
 #[derive(Debug)]
 pub(crate) struct FailedWrite {
-    /// When the first such reconcile began.
+    /// When the first reconcile with a failed write began.
     pub(crate) since: Instant,
-    /// The slices according to the log.
+    /// The state of the slices that the log has reported so far.
     pub(crate) slices: Vec<Arc<Slice>>,
 }

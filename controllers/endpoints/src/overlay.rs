@@ -1,7 +1,7 @@
-//! Our own writes, laid over the cache until the watch delivers them. Pure.
+//! Overlays our own writes on the cache until the watch delivers them. This module does no I/O.
 //!
-//! Only the watch writes to the cache, and it may lag. Without the overlay, the next plan would create a slice twice, or update an outdated
-//! version. The overlay also distinguishes the events of our own writes from those of other clients.
+//! Only the watch writes to the cache, and the watch may lag. Without the overlay, the next plan would create a slice twice, or update an
+//! outdated version. The overlay also distinguishes the events of our own writes from the events of other clients' writes.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(crate) struct Observed {
     pub(crate) name: Text,
     pub(crate) uid: Uid,
     pub(crate) version: u64,
-    /// Whether it was deleted, or no longer belongs to this Service.
+    /// Whether the object was deleted, or no longer belongs to this Service.
     pub(crate) is_gone: bool,
     /// Whether a finalizer delays its deletion.
     pub(crate) is_terminating: bool,
@@ -45,7 +45,8 @@ pub(crate) struct Observed {
 #[derive(Debug)]
 pub(crate) struct Overlay<T> {
     entries: Vec<Entry<T>>,
-    /// The watch events that arrive while requests are in flight. An event may overtake its response, so it is classified afterwards.
+    /// The watch events that arrive while requests are in flight. The event of our own write may arrive before the response, so these
+    /// events are classified only after the responses.
     deferred: Option<Vec<Observed>>,
     needs_read: bool,
 }
@@ -87,7 +88,7 @@ impl<T: Managed> Overlay<T> {
         self.needs_read = true;
     }
 
-    /// Begins the read, if one is required.
+    /// Returns whether a read from the API server is required. If so, defers watch events until that read ends.
     pub(crate) fn begin_read(&mut self) -> bool {
         let needs_read = std::mem::take(&mut self.needs_read);
         if needs_read {
@@ -96,7 +97,7 @@ impl<T: Managed> Overlay<T> {
         needs_read
     }
 
-    /// Requests are about to be sent.
+    /// Defers watch events, because requests are about to be sent.
     pub(crate) fn begin(&mut self) {
         self.deferred.get_or_insert_default();
     }
@@ -118,14 +119,15 @@ impl<T: Managed> Overlay<T> {
         self.entries.push(entry);
     }
 
-    /// All responses are recorded. Returns the changes of other clients that the watch delivered meanwhile.
+    /// Ends the deferral of watch events, after all responses have been recorded. Returns the changes of other clients that the watch
+    /// delivered meanwhile.
     pub(crate) fn end<'a>(&mut self, cached: impl Fn(&Text) -> Option<&'a T>) -> Vec<Observed>
     where
         T: 'a,
     {
         let mut deferred = self.deferred.take().unwrap_or_default();
         deferred.retain(|event| self.observe(event));
-        // No event follows a read, or an update that changed nothing.
+        // A read, or an update that changed nothing, causes no watch event. So drop the entries that the cache already matches.
         self.entries.retain(|entry| {
             entry.object.is_none()
                 || cached(&entry.name).is_none_or(|cached| cached.identity() != (&entry.uid, entry.version))
@@ -152,15 +154,17 @@ impl<T: Managed> Overlay<T> {
         } else {
             (same_object && (event.is_gone || event.is_terminating), !same_object && is_newer)
         };
-        // Otherwise the event is older than the entry.
+        // An event that is neither ours nor foreign is older than the entry, so the entry stays.
         if is_ours || is_foreign {
             self.entries.swap_remove(position);
         }
         is_foreign
     }
 
-    /// A list has replaced the cache. Returns whether a read must decide between the list and our writes: resource versions
-    /// cannot, because the API server may have been restored.
+    /// Clears the overlay after a list has replaced the cache. Returns whether the objects must be read from the API server.
+    ///
+    /// Only a read can show whether the list or our writes are current. Resource versions cannot show that, because the API server may have
+    /// been restored from a backup.
     pub(crate) fn relisted(&mut self) -> bool {
         self.needs_read |= !self.is_empty();
         self.entries.clear();

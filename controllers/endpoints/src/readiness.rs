@@ -1,6 +1,7 @@
-//! Describes for the log how many of a Service's endpoints are ready and, if none is, which pods it is waiting for.
+//! Describes for the log how many of a Service's endpoints are ready and, if no endpoint is ready, which pods the Service is waiting for.
 //!
-//! A waiting pod's reason changes without a change of any endpoint, so the pod's event logs it, and no reconcile is needed.
+//! The reason why a pod is waiting can change although no endpoint changes. The handler of the pod's watch event therefore logs the new
+//! reason, and no reconcile is needed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +20,11 @@ use crate::state::State;
 use crate::target_ports;
 
 impl State {
-    /// The field `endpoints`, if the key's controller publishes the Service's endpoints in these slices.
+    /// Returns the log field `endpoints`, if the key's controller publishes the Service's endpoints in these slices.
     pub(crate) fn describe_readiness(&self, key: &Key, slices: &[Arc<Slice>]) -> Option<String> {
         let service = self.index.service(&key.namespace, &key.name)?;
-        // After a selector was added or removed, the other controller has the endpoints. Without a mirror, any client may have them.
+        // After a selector was added or removed, the other slice controller publishes the endpoints. If a Service has neither a selector
+        // nor mirrored slices, any client may publish its endpoints.
         let publishes = match key.controller {
             Controller::Slices => service.selects_pods(),
             _ => !service.selects_pods() && !slices.is_empty(),
@@ -30,9 +32,10 @@ impl State {
         publishes.then(|| print_readiness(&count(service, slices)))
     }
 
-    /// Begins or ends an outage, and returns the field `waiting` for the reasons that it has not logged yet.
+    /// Records the start or the end of an outage, which is a period without ready endpoints. Returns the log field `waiting`, with the
+    /// reasons of waiting pods that have not been logged during this outage.
     ///
-    /// `logged` has the reasons that the same line gives for its endpoints.
+    /// `logged` has the reasons that the same log line already gives for the changed endpoints.
     pub(crate) fn waiting_pods(
         &mut self,
         key: &Key,
@@ -55,7 +58,7 @@ impl State {
             return None;
         }
         outage.selector.clone_from(&service.selector);
-        // Pods that finished earlier stay until they are collected, and are not the cause.
+        // Pods that finished earlier exist until they are garbage collected, but did not cause the outage.
         let pods = self.index.namespace(&key.namespace)?.pods.pods_of(&key.name).filter(|pod| !pod.finished);
         let entries: Vec<String> =
             pods.filter_map(|pod| describe_waiting(&self.index, service, pod, outage)).collect();
@@ -71,7 +74,7 @@ impl State {
         }
     }
 
-    /// Logs a pod's reason for each of its Services that has no ready endpoint, unless that outage has had the reason already.
+    /// Logs why a pod is waiting, for each of its Services that has no ready endpoint. A reason is logged only once during an outage.
     pub(crate) fn log_waiting_pod(&mut self, namespace: &str, name: &str) {
         let Some(objects) = self.index.namespace(namespace) else { return };
         let Some((pod, _)) = objects.pods.get(name) else { return };
@@ -107,7 +110,7 @@ fn has_ready_endpoint(slices: &[Arc<Slice>]) -> bool {
 }
 
 fn describe_waiting(index: &Index, service: &Service, pod: &Pod, outage: &mut Outage) -> Option<String> {
-    // Without this reason, an earlier one such as ContainerCreating would seem to last.
+    // Without this reason, the log would suggest that an earlier reason, such as ContainerCreating, still applies.
     let awaits_probe = pod.can_be_endpoint() && !pod.ready && !pod.terminating;
     let why = index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()));
     let why = why.filter(|why| outage.add_reason(why))?;
@@ -119,7 +122,7 @@ fn describe_waiting(index: &Index, service: &Service, pod: &Pod, outage: &mut Ou
 fn count(service: &Service, slices: &[Arc<Slice>]) -> Vec<Readiness> {
     let has_named_ports = service.selects_pods() && !target_ports::all_by_number(service);
     let mut families: BTreeMap<AddressType, Readiness> = BTreeMap::new();
-    // A family is named even if a failed write has left it without a slice.
+    // An IP family is listed even if a failed write has left it without a slice.
     if service.selects_pods() && service.families.len() > 1 {
         families.extend(service.families.iter().map(|family| (*family, Readiness::default())));
     }

@@ -3,14 +3,14 @@
 //! A standby's API server may have lagged, so a new leader relists every kind. After a restore of etcd, the kinds are relisted
 //! one by one. `docs/decisions/0028-an-unwell-api-server.md` has the reasons.
 //!
-//! Before a new leader closes a watch to relist, it checks that lists work by requesting a single object. If the full list of
-//! pods then fails, removals wait until it succeeds, as they do with Kubernetes' controllers.
+//! Before a new leader closes a watch to relist, it requests a list of a single object to check that lists work. If the full list of pods
+//! then fails, removals of endpoints wait until that list succeeds, as they do with Kubernetes' controllers.
 //!
 //! * A reconcile waits for the lists of the kinds that it reads, for up to 10 s. The limit is about half a second if a list
 //!   fails, or if the leader has seen a change of a pod that removes an endpoint.
-//! * To proceed without a new list of pods, a reconcile needs a working watch of them. In the first 10 s, that watch must also
-//!   have caught up with the Service's last write by another process, so that no endpoint returns to an older state. If pods can
-//!   be neither listed nor watched, their endpoints stay as they are. The same holds for the Endpoints objects that are mirrored.
+//! * To proceed without a new list of pods, a reconcile needs a working watch of pods. In the first 10 s, that watch must also have caught
+//!   up with the last write that another process made for the Service, so that no endpoint returns to an older state. If pods can be
+//!   neither listed nor watched, their endpoints stay as they are. The same holds for the Endpoints objects that are mirrored.
 //!
 //! A restore closes every watch, so when a relist begins to arrive, the same rules apply to the kinds whose watches are
 //! interrupted. If the relist shows that resource versions went backwards, all other kinds are relisted too.
@@ -26,9 +26,9 @@ use service_controllers_runtime::startup::Watch;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// How long a removal waits for a list, and how long any work waits for a list that fails.
-const GRACE: Duration = Duration::from_millis(500);
-/// How long other work waits, if the cache is usable without the list.
+/// How long the removal of an endpoint waits for a list. Any other work waits this long too if the list is failing.
+const SHORT_WAIT: Duration = Duration::from_millis(500);
+/// How long all other work waits for a list, provided that the cache is usable without the list.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// The watches, and which of their caches await a list.
@@ -45,9 +45,9 @@ pub(crate) struct Relists {
 #[derive(Debug, Default)]
 struct Lists {
     progress: Progress,
-    /// Whether a list has ever completed, so that the next one is a relist.
+    /// Whether a list has ever completed, so that the next list is a relist.
     has_completed: bool,
-    /// Whether an object has shown that the API server was restored, and that has not been reported yet.
+    /// Whether there is an unreported restore: an object has shown that the API server was restored from a backup.
     saw_restore: bool,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Awaited {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Its watch was interrupted when another kind was relisted. After a restore, it will be relisted too.
+    /// This kind's watch was interrupted when another kind was relisted. If the cause was a restore, this kind will be relisted too.
     Suspected,
     /// A list has been requested, and has not begun.
     Requested,
@@ -137,7 +137,8 @@ impl Relists {
         }
     }
 
-    /// A restore closes every watch, so one that has been open for a while is not affected.
+    /// Marks the caches of the other kinds as possibly out of date. A restore closes every watch, so a cache whose watch has been open for
+    /// a while is not marked.
     fn suspect_others(&mut self, kind: ObjectKind) {
         for watch in &self.watches {
             if watch.kind() != kind && watch.has_objects() && !watch.is_steady() {
@@ -149,14 +150,14 @@ impl Relists {
         self.begun.notify_one();
     }
 
-    /// If the cache of a kind is at the stage `from`, the list in progress counts as the one that it awaits.
+    /// If the cache of a kind is at the stage `from`, the list in progress counts as the list that the cache awaits.
     fn advance(&mut self, kind: ObjectKind, from: Stage) {
         if let Some(awaited) = self.awaited.get_mut(&kind).filter(|awaited| awaited.stage == from) {
             awaited.stage = Stage::Listing;
         }
     }
 
-    /// A list is complete. It does not count if it began before the request.
+    /// Records that a list is complete. If the list began before a relist was requested, the cache still awaits that relist.
     pub(crate) fn finish_list(&mut self, kind: ObjectKind) {
         let lists = self.lists.entry(kind).or_default();
         (lists.progress, lists.has_completed) = (Progress::Idle, true);
@@ -172,7 +173,10 @@ impl Relists {
         });
     }
 
-    /// The cache for which a reconcile has to wait. `stored` returns the resource version that its source has to pass.
+    /// Returns the cache for which a reconcile has to wait, if any.
+    ///
+    /// `stored` returns the resource version of the Service's stored slices or Endpoints. The watch of the controller's source (pods, or
+    /// Endpoints for mirroring) has to be past that version.
     pub(crate) fn blocker(
         &self,
         controller: Controller,
@@ -185,10 +189,10 @@ impl Relists {
             _ => (Endpoints, &[Services, Slices]),
         };
         let has_waited = |awaited: &Awaited| {
-            let limit = if is_removal || awaited.watch.is_failing() { GRACE } else { MAX_WAIT };
+            let limit = if is_removal || awaited.watch.is_failing() { SHORT_WAIT } else { MAX_WAIT };
             awaited.since.elapsed() >= limit
         };
-        // Endpoints that come from a cache that is newer than the stored objects cannot go back in time.
+        // If the source's cache is newer than the stored objects, a plan from that cache cannot return an endpoint to an older state.
         let is_usable = |watch: &Watch| {
             watch.kind() != source || (watch.is_steady() && watch.resource_version() > stored())
         };

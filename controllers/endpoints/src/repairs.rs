@@ -1,4 +1,4 @@
-//! Slows down the repairs of objects that another client keeps changing. Pure.
+//! Slows down the repairs of objects that another client keeps changing. This module does no I/O.
 //!
 //! Every write reaches every node, so two writers that undo each other's changes load the whole cluster.
 
@@ -7,13 +7,14 @@ use std::time::Duration;
 use service_controllers_runtime::report::events::REPEAT_WARNINGS;
 use tokio::time::Instant;
 
-/// This many repairs may be undone before the next is delayed or reported.
-const TOLERATED: u32 = 3;
-/// A change this soon after a repair is a reaction to it. kube-controller-manager reacts after a second.
-const REACTION: Duration = Duration::from_secs(2);
-/// A change this long after a repair is unrelated to it.
-const UNRELATED: Duration = Duration::from_mins(10);
-/// The first delay, and the only one of a repair that changes where traffic goes. Upstream delays every repair by this much.
+/// This many repairs may be undone before the next repair is delayed or reported.
+const TOLERATED_UNDOS: u32 = 3;
+/// A change within this time after a repair counts as a reaction to the repair. kube-controller-manager reacts after a second.
+const REACTION_WINDOW: Duration = Duration::from_secs(2);
+/// A change at least this long after a repair counts as unrelated to the repair.
+const UNRELATED_AFTER: Duration = Duration::from_mins(10);
+/// The first delay of the backoff. A repair that changes where traffic goes is never delayed for longer. Upstream delays every repair by
+/// this much.
 const SHORTEST_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_secs(30);
 
@@ -25,21 +26,21 @@ pub(crate) struct Repairs {
     last: Option<Instant>,
     /// How many repairs in a row were undone.
     undone: u32,
-    /// How many of the latest of those were undone immediately.
+    /// How many of the most recent repairs in a row were undone immediately.
     reactions: u32,
     reported: Option<Instant>,
 }
 
 impl Repairs {
-    /// Another client has changed an object.
+    /// Records that another client has changed an object.
     pub(crate) fn changed_by_others(&mut self, now: Instant) {
         if std::mem::replace(&mut self.is_pending, true) {
             return;
         }
-        match self.last.map(|last| now - last).filter(|since| *since < UNRELATED) {
+        match self.last.map(|last| now - last).filter(|since| *since < UNRELATED_AFTER) {
             Some(since) => {
                 self.undone = self.undone.saturating_add(1);
-                self.reactions = if since < REACTION { self.reactions.saturating_add(1) } else { 0 };
+                self.reactions = if since < REACTION_WINDOW { self.reactions.saturating_add(1) } else { 0 };
             }
             None => *self = Self { is_pending: true, ..Self::default() },
         }
@@ -49,20 +50,20 @@ impl Repairs {
         self.is_pending
     }
 
-    /// Whether the pending repair is one of a series.
+    /// Whether the pending repair follows a series of repairs that were undone.
     pub(crate) const fn is_repeated(&self) -> bool {
-        self.undone >= TOLERATED
+        self.undone >= TOLERATED_UNDOS
     }
 
     /// How long the pending repair has to wait, if at all.
     pub(crate) fn delay(&self, changes_traffic: bool, now: Instant) -> Option<Duration> {
-        let doublings = self.reactions.checked_sub(TOLERATED)?;
+        let doublings = self.reactions.checked_sub(TOLERATED_UNDOS)?;
         let longest = if changes_traffic { SHORTEST_DELAY } else { LONGEST_DELAY };
         let due = self.last? + SHORTEST_DELAY.saturating_mul(2_u32.saturating_pow(doublings)).min(longest);
         (due > now).then(|| due - now)
     }
 
-    /// The pending repair is sent. Returns whether to report the series now.
+    /// Records that the pending repair is being sent. Returns whether to report now that repairs keep being undone.
     pub(crate) fn send(&mut self, now: Instant) -> bool {
         self.last = Some(now);
         let is_due = self.is_repeated() && self.reported.is_none_or(|at| now - at >= REPEAT_WARNINGS);
@@ -72,7 +73,7 @@ impl Repairs {
         is_due
     }
 
-    /// The objects are correct.
+    /// Records that the objects are correct, so no repair is pending.
     pub(crate) const fn synced(&mut self) {
         self.is_pending = false;
     }
@@ -82,7 +83,8 @@ impl Repairs {
 mod tests {
     use super::*;
 
-    /// The seconds at which repairs are sent, and reported, if another client undoes each of them after `reaction`.
+    /// Simulates a client that undoes each repair after `reaction` seconds. Returns the times at which repairs are sent, and the times at
+    /// which they are reported, in seconds.
     fn contest(reaction: u64, changes_traffic: bool) -> (Vec<u64>, Vec<u64>) {
         let start = Instant::now();
         let mut now = start;

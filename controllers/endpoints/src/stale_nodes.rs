@@ -1,6 +1,7 @@
 //! Publishes the pods of unknown Nodes while the watch of Nodes is failing.
 //!
-//! Normally such a pod is left out, because its Node has been deleted. A stale cache cannot tell that from a new Node.
+//! Normally such a pod is left out, because its Node has been deleted. With a stale cache, a deleted Node cannot be distinguished from a
+//! new Node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,13 +38,14 @@ pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth, nodes: Wa
     }
 }
 
-/// An unreachable server delivers no new pods either.
+/// Whether a failure can hide new Nodes while their pods still arrive. An unreachable server does not count, because it delivers no new
+/// pods either.
 fn hides_new_nodes(failure: &WatchFailure) -> bool {
     let is_unreachable = matches!(failure.error, WatchError::Refused(RequestError::Unreachable(_)));
     failure.kind == ObjectKind::Nodes && failure.stale && !is_unreachable
 }
 
-/// The Nodes of these pods. One that is not cached is assumed to exist, without a zone.
+/// The Nodes of these pods. A Node that is not cached is assumed to exist, without a zone.
 pub(crate) fn assume_all_exist<'a>(
     pods: impl Iterator<Item = &'a Arc<Pod>>,
     cached: &HashMap<Text, Node>,

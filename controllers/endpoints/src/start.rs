@@ -95,8 +95,8 @@ impl EndpointControllers {
         let context = Arc::clone(&self.context);
         let kind = K::KIND;
         let watch = runtime.watch(kind);
-        // Pods are listed last, so that they are at least as recent as the slices that were planned from them, and so
-        // that those of deleted Nodes are not published before the Nodes are known.
+        // Pods are listed last, so that they are at least as recent as the slices that were planned from pods. It also ensures that the
+        // pods of deleted Nodes are not published before the Nodes are known.
         let after = if kind == Pods { self.watches_of(&[Slices, Endpoints, Nodes]) } else { Vec::new() };
         context.state.lock().relists.watches.push(watch.clone());
         runtime.follow(watch.clone(), &after, move |event| {
@@ -106,7 +106,8 @@ impl EndpointControllers {
         watch
     }
 
-    /// Whether the cached slices or Endpoints are newer than the cached pods, so that they may have been planned from newer pods.
+    /// Whether the cached slices or Endpoints are newer than the cached pods, in which case they may have been planned from pod states that
+    /// the cache lacks.
     #[must_use]
     pub fn pods_may_be_behind(&self) -> bool {
         let written = self.watches_of(&[Slices, Endpoints]).iter().filter_map(Watch::resource_version).max();
@@ -130,7 +131,7 @@ impl EndpointControllers {
         let namespaces: Vec<Text> = self.context.state.lock().index.namespaces.keys().cloned().collect();
         let mut found = Oddities::default();
         for namespace in namespaces {
-            // The lock is released between namespaces, to let events in.
+            // The lock is released between namespaces, so that watch events can be handled meanwhile.
             self.context.state.lock().index.count_oddities(&namespace, &mut found);
         }
         found
@@ -157,7 +158,7 @@ fn apply_event<K: Watched>(
             state.index.mark_undecodable(kind, &object.namespace, &object.name);
         }
         WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
-        // The runtime reports it, and a list follows.
+        // The runtime reports the restore, and a list follows.
         WatchEvent::Restored => {}
         WatchEvent::ListEnds => {
             state.finish_list(kind);

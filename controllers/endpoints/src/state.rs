@@ -1,4 +1,4 @@
-//! The state of the three controllers: the cache, and what each remembers about each Service. This module does no I/O.
+//! The state of the three controllers: the cache, and what each controller remembers about each Service. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,11 +29,11 @@ pub(crate) struct State {
     /// The cache. Only watch events change it.
     pub(crate) index: Index,
     pub(crate) keys: HashMap<Key, KeyState>,
-    /// The controllers that run. A standby has none, and only keeps its cache current.
+    /// The controllers that run. A standby runs no controller, and only keeps its cache current.
     pub(crate) running: BTreeSet<Controller>,
     /// Whether Nodes are watched, but have not been listed yet.
     pub(crate) lacks_nodes: bool,
-    /// Whether the watch of Nodes is failing, so that the cache may lack new ones.
+    /// Whether the watch of Nodes is failing, so that the cache may lack new Nodes.
     pub(crate) nodes_are_stale: bool,
     /// Reconciles to request when the lock is released.
     pub(crate) work: Vec<WorkItem>,
@@ -55,11 +55,13 @@ pub(crate) struct KeyState {
     pub(crate) trigger_time: Option<Seconds>,
     pub(crate) slices: Overlay<Arc<Slice>>,
     pub(crate) endpoints: Overlay<EndpointsObject>,
-    /// Whether the Endpoints object has outlived its Service. Other Endpoints without a Service belong to their author.
+    /// Whether the Endpoints object has outlived its Service. Any other Endpoints object without a Service belongs to the client that
+    /// created it, and is not deleted.
     pub(crate) is_orphaned: bool,
-    /// Whether the Service may only be missing from a cache that has yet to be relisted.
+    /// Whether the Service may still exist, and be missing only because its cache has not been relisted yet.
     pub(crate) is_orphaned_unconfirmed: bool,
-    /// The highest resource version of our own writes. Those came from our caches, so they cannot be ahead of them.
+    /// The highest resource version of our own writes. Those writes were planned from our caches, so they cannot contain newer data than
+    /// the caches.
     pub(crate) last_written: u64,
     pub(crate) repairs: Repairs,
     pub(crate) slice_events: ServiceEvents,
@@ -94,7 +96,7 @@ impl State {
         }
     }
 
-    /// The cache for whose relist a key has to wait.
+    /// Returns the cache that must be relisted before this key can be reconciled, if any.
     pub(crate) fn blocker(&self, key: &Key, urgency: Urgency) -> Option<&Awaited> {
         self.relists.blocker(key.controller, urgency == Urgency::Out, || {
             let stored = match key.controller {
@@ -105,7 +107,7 @@ impl State {
         })
     }
 
-    /// Returns the requested work, except what has to wait for a relist.
+    /// Returns the requested work, except the items that have to wait for a relist.
     pub(crate) fn take_work(&mut self) -> Vec<WorkItem> {
         let mut runnable = Vec::new();
         for item in std::mem::take(&mut self.work) {
@@ -147,7 +149,8 @@ impl State {
         }
     }
 
-    /// Enqueues our own Endpoints that have no Service. A restore can bring them back, with no deletion of a Service to follow.
+    /// Enqueues the Endpoints objects that this controller wrote and that have no Service. A restore can bring such objects back, and no
+    /// delete event of a Service then triggers their cleanup.
     pub(crate) fn enqueue_leftover_endpoints(&mut self) {
         if !self.running.contains(&Controller::Endpoints) {
             return;
@@ -183,7 +186,8 @@ impl State {
 
     /// Enqueues a key because another client changed one of its objects.
     ///
-    /// This waits a moment: edits by hand come in series, and the object may have been deleted together with its Service.
+    /// The reconcile is debounced, because manual edits often come in series, and the object may have been deleted together with its
+    /// Service.
     pub(crate) fn changed_by_others(&mut self, key: &Key, object: &Observed) {
         let item = |event| WorkItem::new(key.clone(), Urgency::Settle, event);
         if key.controller != Controller::Endpoints {
@@ -223,7 +227,8 @@ impl State {
         }
     }
 
-    /// Ends the requests of a key, after their responses were recorded in its overlay.
+    /// Handles the watch events that were deferred while a key's requests were in flight. The responses must already be recorded in the
+    /// key's overlay.
     pub(crate) fn end_requests(&mut self, key: &Key) {
         let Some(state) = self.keys.get_mut(key) else { return };
         let index = &self.index;
@@ -237,7 +242,7 @@ impl State {
         }
     }
 
-    /// The last plan of a key was stored completely.
+    /// Records that the last plan of a key was stored completely.
     pub(crate) fn synced(&mut self, key: &Key) {
         let state = self.of(key);
         state.is_synced = true;
@@ -290,7 +295,8 @@ impl KeyState {
         self.is_orphaned = true;
     }
 
-    /// Begins a plan. Returns the pods that it has to cover, or `None` for all, and updates the trigger time from them.
+    /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time
+    /// from those pods.
     pub(crate) fn begin_plan(&mut self, service: &Service, pods: &PodIndex) -> Option<BTreeSet<Text>> {
         let is_incremental = std::mem::take(&mut self.is_synced) && self.trigger_times.is_known();
         let changed = self.changed_pods.replace(BTreeSet::new()).filter(|_| is_incremental);

@@ -1,4 +1,4 @@
-//! Resolves a Service's target ports on a pod, and warns of those that the pod lacks.
+//! Resolves a Service's target ports on a pod, and warns of the target ports that the pod lacks.
 
 use std::sync::Arc;
 

@@ -44,7 +44,8 @@ impl TriggerTimes {
         self.observe_service(service, earliest)
     }
 
-    /// Does the same for the pods that changed since the last plan. A pod is `None` if the Service no longer selects it.
+    /// Records only the pods that changed since the last plan, and returns the earliest new transition. A pod is `None` if the Service no
+    /// longer selects it.
     pub(crate) fn observe<'a>(
         &mut self,
         service: &Service,

@@ -21,14 +21,14 @@ use crate::state::{KeyState, State, cached_slices};
 use crate::target_ports;
 
 /// The controllers that publish pods.
-const OF_PODS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
+const POD_CONTROLLERS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
 
 impl State {
     pub(crate) fn apply_watched_pod(&mut self, watched: &WatchedPod) {
         let PodWire { metadata, status, .. } = &watched.pod;
         self.apply_pod(&watched.pod);
         self.index.apply_pod_details(watched);
-        // A watched pod has only its Ready condition.
+        // Of a watched pod's conditions, only the Ready condition is kept.
         if status.conditions.iter().all(|ready| ready.status != "True") {
             self.log_waiting_pod(&metadata.namespace, &metadata.name);
         }
@@ -50,12 +50,12 @@ impl State {
             };
             let urgency = match effect {
                 Effect::None => continue,
-                // The next plan reads the new transition time, which alone changes no endpoint.
+                // A new transition time alone changes no endpoint, so no reconcile is needed. The next plan reads that time.
                 Effect::Times => None,
                 Effect::Look | Effect::In => Some(Urgency::In),
                 Effect::Out => Some(Urgency::Out),
             };
-            for controller in OF_PODS {
+            for controller in POD_CONTROLLERS {
                 if self.running.contains(&controller) {
                     let key = Key::new(controller, namespace, service);
                     self.of(&key).pod_changed(name);
@@ -83,7 +83,7 @@ impl State {
 
     fn node_changed(&mut self, change: &NodeChange) {
         // Endpoints objects have no zones.
-        let controllers = if change.moved { &OF_PODS[..1] } else { &OF_PODS };
+        let controllers = if change.moved { &POD_CONTROLLERS[..1] } else { &POD_CONTROLLERS };
         for (namespace, service) in &change.services {
             for controller in controllers {
                 let key = Key::new(*controller, namespace, service);
@@ -112,7 +112,7 @@ impl State {
     /// Logs the changes of a Service that may lead to no write. A standby logs nothing.
     fn log_service_change(&self, ServiceChange { namespace, name, old, new }: &ServiceChange) {
         let (Some(&controller), Some(old)) = (self.running.first(), old) else { return };
-        // A relist shows a recreated Service only by its new UID.
+        // After a relist, only the new UID shows that a Service was deleted and recreated.
         if new.as_ref().is_none_or(|new| new.uid != old.uid) {
             let (namespace, service) = (&**namespace, &**name);
             line_of!(
@@ -141,7 +141,7 @@ impl State {
             item.detail = old.as_ref().zip(new.as_ref()).and_then(|(old, new)| describe(old, new));
             item
         };
-        for item in OF_PODS.map(item) {
+        for item in POD_CONTROLLERS.map(item) {
             let key = item.key.clone();
             if old != new || self.keys.get(&key).is_some_and(KeyState::has_changes) {
                 self.enqueue(item);
@@ -159,7 +159,7 @@ impl State {
         }
     }
 
-    /// Returns whether the slice is older than the cached one, which only a restore explains.
+    /// Stores a slice. Returns whether it is older than the cached slice, which happens only after a restore from a backup.
     pub(crate) fn apply_slice(&mut self, slice: SliceWire) -> bool {
         let (namespace, version) =
             (Text::from(slice.metadata.namespace.as_str()), cache::version(&slice.metadata));
@@ -190,14 +190,14 @@ impl State {
         } else {
             self.forget_if_unused(&key);
         }
-        // After a selector is added or removed, this slice decides what the other controller removes from its own.
+        // After a selector is added or removed, this slice determines which endpoints the other controller removes from its own slices.
         let other = Key::new(other, namespace, service);
         if slice.is_changed && !cached_slices(&self.index, &other).is_empty() {
             self.enqueue(WorkItem::new(other, Urgency::Settle, Event::SliceChanged).about(Some(&slice.name)));
         }
     }
 
-    /// Returns whether the object is older than the cached one, which only a restore explains.
+    /// Stores an Endpoints object. Returns whether it is older than the cached object, which happens only after a restore from a backup.
     pub(crate) fn apply_endpoints(&mut self, endpoints: EndpointsWire) -> bool {
         let (namespace, name) = self.index.names(&endpoints.metadata.namespace, &endpoints.metadata.name);
         let old = self.index.endpoints(&namespace, &name).cloned();
@@ -231,7 +231,7 @@ impl State {
         }
     }
 
-    /// An object of any kind was deleted.
+    /// Handles the deletion of an object of any kind.
     pub(crate) fn delete(&mut self, kind: ObjectKind, object: &IdentityWire) {
         let (namespace, name) = self.index.names(&object.namespace, &object.name);
         let version = object.resource_version.parse().unwrap_or(0);
@@ -278,7 +278,7 @@ impl State {
         self.index.close_if_empty(&namespace);
     }
 
-    /// A list is complete, and replaces both the cache and our record of our own writes.
+    /// Handles the end of a list. The list replaces both the cache and our record of our own writes.
     pub(crate) fn finish_list(&mut self, kind: ObjectKind) {
         for (namespace, name) in self.index.list_ends(kind) {
             let (namespace, name) = (namespace.to_string(), name.to_string());

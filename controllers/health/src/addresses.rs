@@ -1,4 +1,5 @@
-//! Which addresses must not be probed. A user who can write a slice must not reach the cluster's own addresses through us.
+//! Decides which addresses must not be probed. A user who can write a slice must not be able to reach the cluster's own addresses through
+//! this controller's probes.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -14,13 +15,13 @@ use service_client::watch::stream::WatchEvent;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// It is never the address of another host.
+    /// The address is special, such as a loopback address, and never belongs to another host.
     #[error("is a loopback, link-local, multicast or otherwise special address")]
     Special,
-    /// The administrator has not allowed it.
+    /// The administrator has not allowed the address.
     #[error("is outside --health-check-cidrs")]
     NotAllowed,
-    /// The cluster uses it.
+    /// The cluster itself uses the address.
     #[error("belongs to a node, a pod or a Service")]
     Internal,
 }
@@ -53,7 +54,7 @@ impl Internal for Node {
 
 impl Internal for PodWire {
     fn addresses(self) -> Vec<String> {
-        // A finished pod keeps its addresses in its status, but no longer has them.
+        // A finished pod keeps its addresses in its status, but no longer uses them.
         if matches!(&*self.status.phase, "Succeeded" | "Failed") {
             return Vec::new();
         }

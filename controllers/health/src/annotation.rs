@@ -1,4 +1,5 @@
-//! The annotation with which an EndpointSlice opts in: a probe as in a pod's spec, in JSON or YAML.
+//! The annotation with which an EndpointSlice opts in to health checks. Its value is a probe like those in a pod's spec, written in JSON or
+//! YAML.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use service_client::keys;
 
 /// The annotation's key.
 pub const HEALTH_CHECK: &str = "service-control-plane.io/health-check";
-/// The annotation in which the controller records the conditions that it has replaced, as JSON by address.
+/// The annotation in which the controller records the conditions that it has replaced, as a JSON object keyed by address.
 pub const ORIGINAL_CONDITIONS: &str = "service-control-plane.io/original-conditions";
 const MAX_BYTES: usize = 4096;
 const MAX_VALUE: u32 = 86_400;
@@ -21,25 +22,25 @@ pub enum InvalidCheck {
     /// The annotation is too long.
     #[error("it is longer than {MAX_BYTES} bytes")]
     TooLong,
-    /// It is not a probe, or has fields that are not supported.
+    /// The annotation is not a probe, or has fields that are not supported.
     #[error("it is not a supported probe: {0}")]
     Syntax(String),
-    /// It has no handler, or two.
+    /// The probe has neither `tcpSocket` nor `httpGet`, or has both.
     #[error("it must have either tcpSocket or httpGet")]
     Handler,
     /// A time or threshold is too large.
     #[error("{0} must be at most {MAX_VALUE}")]
     TooLarge(&'static str),
-    /// The port is not the slice's.
+    /// The probe's port is not a TCP port of the slice.
     #[error("port {0} is not a TCP port of this EndpointSlice; use the name or number of one")]
     Port(String),
-    /// The request cannot be sent.
+    /// The HTTP request has an unsupported header, or invalid characters in its path or host.
     #[error("httpGet may have only a Host header, and its path and that header must be ASCII without spaces")]
     Request,
-    /// The slice has DNS names.
+    /// The slice has DNS names instead of IP addresses.
     #[error("only IPv4 and IPv6 endpoints can be checked")]
     AddressType,
-    /// A controller would undo the writes.
+    /// Another controller manages the slice, and would undo the changes of its conditions.
     #[error("{}", managed_by(.0))]
     Managed(String),
 }
@@ -62,7 +63,7 @@ pub struct HealthCheck {
     pub(crate) timeout: Duration,
     pub(crate) success_threshold: u32,
     pub(crate) failure_threshold: u32,
-    /// Whether the endpoints stay ready if all of the Service's fail.
+    /// Whether the endpoints stay ready if all endpoints of the Service fail.
     pub(crate) fails_open: bool,
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct HttpRequest {
     pub(crate) uses_tls: bool,
 }
 
-/// As in a pod, zero means the default.
+/// The probe as it is written in the annotation. As in a pod's probe, a value of zero selects the default.
 #[derive(Default, Deserialize)]
 #[serde(
     rename_all = "camelCase",
@@ -189,13 +190,14 @@ impl HttpGet {
     }
 }
 
-/// Gives only the position of a syntax error, because the parser's message quotes the text.
+/// Gives only the position of a syntax error, because the parser's message quotes the annotation, which may contain a credential.
 fn malformed(error: &serde_saphyr::Error) -> InvalidCheck {
     let position = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
     InvalidCheck::Syntax(format!("invalid JSON or YAML{}", position.unwrap_or_default()))
 }
 
-/// Names the field but not its value. That may be a credential, and the message reaches logs, Events and the web UI.
+/// Describes an error by the name of the field, without its value. The value may be a credential, and the message reaches logs, Events and
+/// the web UI.
 fn unsupported(error: &serde_path_to_error::Error<serde_json::Error>) -> InvalidCheck {
     let cause = error.inner().to_string();
     let message = match cause.rsplit_once(", expected ") {

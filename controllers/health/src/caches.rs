@@ -26,9 +26,9 @@ pub(crate) struct Caches {
     slices: Cache<Slice>,
     /// The names of each Service's slices.
     slice_names: BTreeMap<ObjectName, BTreeSet<Text>>,
-    /// The Services with a slice that has a health check, or has leftovers of a removed one.
+    /// The Services with a slice that has a health check, or has leftovers of a removed check.
     checked: BTreeSet<ObjectName>,
-    /// The Services that have the annotation themselves, where it has no effect.
+    /// The Services that have the health check annotation on the Service object itself, where it has no effect.
     annotated_services: Cache<Reference>,
     /// The slices whose next watch event is the result of our own patch.
     pub(crate) patched: BTreeSet<ObjectName>,

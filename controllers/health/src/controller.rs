@@ -1,4 +1,5 @@
-//! Starts the watches, and reconciles one Service: plan, update its probers, report, and write its slices.
+//! Starts the watches, and reconciles one Service. A reconcile makes a plan, updates the Service's probers, reports the results, and writes
+//! the slices.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::probers::Probers;
 use crate::report::Reporter;
 
 const CONCURRENCY: usize = 8;
-/// How soon a slice beyond its namespace's limit is considered again.
+/// How soon a Service is reconciled again if one of its slices exceeds the namespace's limit on probes.
 const LIMITED_RETRY: Duration = Duration::from_secs(30);
 
 /// How endpoint-health-controller runs.
@@ -30,7 +31,7 @@ const LIMITED_RETRY: Duration = Duration::from_secs(30);
 pub struct Settings {
     /// The only addresses that may be probed.
     pub cidrs: Vec<IpNet>,
-    /// Its metrics.
+    /// The controller's metrics.
     pub metrics: HealthMetrics,
 }
 
@@ -54,7 +55,7 @@ pub fn add_to(runtime: &mut Runtime, Settings { cidrs, metrics }: Settings) {
 
 struct HealthController {
     caches: Arc<Mutex<Caches>>,
-    /// Locked before the caches.
+    /// If both locks are needed, this lock must be taken before the lock of `caches`.
     probers: Mutex<Probers>,
     reporter: Reporter,
     patcher: Patcher,
@@ -68,7 +69,8 @@ impl Reconciler<ObjectName> for HealthController {
     async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
         let service = attempt.key();
         let plan = {
-            // The lock is held across both steps, so that two Services cannot use the same capacity of their namespace.
+            // The lock is held from planning until the probers are updated, so that two Services cannot both claim the remaining probe
+            // capacity of their namespace.
             let mut probers = self.probers.lock();
             let plan = self.read_and_plan(service, &probers);
             probers.update(service, &plan.probes, plan.load);
@@ -103,7 +105,7 @@ impl HealthController {
         let slice = &*patch.slice;
         attempt.decided(|| patch.summary.clone());
         let name = ObjectName::of(&slice.metadata);
-        // The watch can deliver the patch before its response arrives.
+        // The watch can deliver the patch before the response arrives, so the patch is recorded before it is sent.
         let is_only_patch = self.caches.lock().patched.insert(name.clone());
         let stored = self.patcher.merge(attempt, (Resource::Slices, slice), None, patch.body.clone()).await;
         if is_only_patch && stored != Ok(true) {

@@ -1,4 +1,4 @@
-//! The results of probes, and the state of an endpoint that follows from them. Pure.
+//! The results of probes, and the state of an endpoint that follows from them. This module does no I/O.
 
 use std::fmt;
 
@@ -49,9 +49,9 @@ pub(crate) enum LocalError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Health {
     pub(crate) is_healthy: bool,
-    /// Whether the last probe passed. It is false before the first.
+    /// Whether the last probe passed. It is false before the first probe.
     pub(crate) last_passed: bool,
-    /// The first failure since it has been unhealthy.
+    /// The first failure that was recorded while the endpoint is unhealthy, or `None` if it is healthy.
     pub(crate) failure: Option<Failure>,
     /// Set once `failureThreshold` probes in a row could not be sent. The endpoint then counts as unchecked.
     pub(crate) local_error: Option<LocalError>,

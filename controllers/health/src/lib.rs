@@ -10,9 +10,9 @@
 //! | --- | --- |
 //! | `controller` | Starts the watches, and reconciles one Service |
 //! | `caches`, `slice`, `addresses` | Store the watched objects, and know which addresses must not be probed |
-//! | [`annotation`] | Reads a slice's health check. Pure |
-//! | `health` | Counts an endpoint's probe results against the thresholds. Pure |
-//! | `plan` | Decides what to probe, write and report. Pure |
+//! | [`annotation`] | Reads a slice's health check. Does no I/O |
+//! | `health` | Counts an endpoint's probe results against the thresholds. Does no I/O |
+//! | `plan` | Decides what to probe, write and report. Does no I/O |
 //! | `probers`, `permits`, `probe` | Run one task for each endpoint, limit the probes in flight, and send one probe |
 //! | `report`, `metrics` | Emit Events and set metrics |
 //!

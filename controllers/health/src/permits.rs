@@ -1,4 +1,5 @@
-//! Limits the probes in flight. Each needs a socket, and the API client and the health port must always get one too.
+//! Limits the probes in flight. Each probe needs a socket, and enough file descriptors must always remain for the API client and the health
+//! port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +10,15 @@ use service_client::text::Text;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-/// However many files may be open, more probes than this would starve the leader election when the CPU is scarce.
+/// This limit applies even if the limit on open files is higher. More probes would starve the leader election when CPU is scarce.
 const MAX_IN_FLIGHT: usize = 4096;
-/// A namespace may hold one of this many shares, so that its silent endpoints do not delay the probes of others.
+/// The permits are divided into this many shares, and a namespace may hold at most one share. Unresponsive endpoints in one namespace then
+/// do not delay the probes of other namespaces.
 const SHARES: usize = 4;
-/// How often the delay of one namespace's probes is logged.
+/// The minimum time between two warnings that a namespace's probes are delayed.
 const WARNING_INTERVAL: Duration = Duration::from_mins(5);
 
-/// The permits of the process.
+/// The permits for all probes of the process. A probe holds a permit while it is in flight.
 pub(crate) struct Permits {
     all: Arc<Semaphore>,
     share: usize,
@@ -41,7 +43,7 @@ impl Permits {
     }
 }
 
-/// The share of one namespace.
+/// One namespace's share of the permits.
 pub(crate) struct NamespacePermits {
     namespace: Text,
     limit: usize,
@@ -51,7 +53,7 @@ pub(crate) struct NamespacePermits {
 }
 
 impl NamespacePermits {
-    /// Waits until a probe may be sent, and logs a warning if that takes longer than its `period`.
+    /// Waits until a probe may be sent, and logs a warning if that takes longer than the probe's `period`.
     pub(crate) async fn acquire(&self, period: Duration) -> [Option<SemaphorePermit<'_>>; 2] {
         // The semaphores are never closed, so neither permit can be missing.
         let mut permits =

@@ -17,9 +17,9 @@ use tokio::time::timeout;
 use crate::annotation::{HealthCheck, HttpRequest};
 use crate::health::{Failure, LocalError, ProbeResult};
 
-/// How much is read before the headers must have ended. The body is never read.
+/// The maximum size of the status line and the headers, in bytes. The body is never read.
 const MAX_HEAD: u64 = 1024 * 1024;
-/// How much of each line is kept, which is enough for a status code.
+/// How many bytes at the start of each line are kept. This is enough for a status code.
 const LINE_START: usize = 32;
 
 pub(crate) async fn probe(target: SocketAddr, check: &HealthCheck) -> ProbeResult {
@@ -50,7 +50,7 @@ fn classify(error: &io::Error) -> ProbeResult {
     }
 }
 
-/// The status code of one request. A redirect is not followed.
+/// Sends one HTTP request, and returns the status code of the response. A redirect is not followed.
 async fn status(stream: TcpStream, target: SocketAddr, request: &HttpRequest) -> Result<u16, Failure> {
     let host = request.host.clone().unwrap_or_else(|| target.to_string());
     let mut stream: Box<dyn Connection> = if request.uses_tls {

@@ -1,4 +1,4 @@
-//! The tasks that probe the endpoints, one for each. A task enqueues its Service when a result matters.
+//! The tasks that probe the endpoints, one task for each endpoint. A task enqueues its Service when a probe changes the endpoint's state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -61,13 +61,13 @@ impl Probers {
         running.map(|(key, prober)| (key.clone(), *prober.health.lock())).collect()
     }
 
-    /// How much of the namespace's limit its other Services use.
+    /// How much of the namespace's limit on probes the other Services in the namespace use.
     pub(crate) fn load_of_others(&self, service: &ObjectName) -> usize {
         let total = self.namespaces.get(&service.namespace).map_or(0, |usage| usage.load);
         total - self.services.get(service).map_or(0, |probers| probers.load)
     }
 
-    /// Starts and stops the probers of a Service, so that exactly the `wanted` ones run.
+    /// Starts and stops the probers of a Service, so that exactly the `wanted` probers run.
     pub(crate) fn update(&mut self, service: &ObjectName, wanted: &BTreeMap<ProbeKey, Probe>, load: usize) {
         let mut old = self.services.remove(service).unwrap_or_default();
         let mut usage = self.namespaces.remove(&service.namespace).unwrap_or_else(|| NamespaceUsage {
@@ -131,10 +131,10 @@ impl Task {
         let mut due = first_turn(&self.service, period);
         loop {
             sleep_until(due).await;
-            // Boxed, because the task of every idle endpoint would otherwise have room for a TLS connection.
+            // The future is boxed, because every task would otherwise reserve memory for a TLS connection even while it is idle.
             let result = Box::pin(self.probe_once()).await;
             self.record(result);
-            // A probe that outlasts its period is followed by the next one immediately.
+            // If a probe takes longer than its period, the next probe starts immediately.
             due += period;
             while due + period <= Instant::now() {
                 due += period;
@@ -150,8 +150,8 @@ impl Task {
     fn record(&self, result: ProbeResult) {
         self.metrics.count(result);
         if self.health.lock().record(result, &self.check) {
-            // A failure that reaches a threshold above 1 is urgent. Other results are debounced, because the remaining probes of this round
-            // could still change the decision.
+            // A failed probe is urgent if `failureThreshold` is above 1. Other results are debounced, because the remaining probes of this
+            // round could still change the decision.
             let is_certain = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
             let urgency = if is_certain { Urgency::Out } else { Urgency::Settle };
             let mut item = WorkItem::new(self.service.clone(), urgency, Event::Time);
@@ -161,7 +161,8 @@ impl Task {
     }
 }
 
-/// The endpoints of one Service are probed together, and different Services are spread over the period.
+/// Returns the time of a task's first probe. The endpoints of one Service are probed together, and different Services are spread over the
+/// period.
 fn first_turn(service: &ObjectName, period: Duration) -> Instant {
     static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
     let offset = u128::from(BuildHasherDefault::<DefaultHasher>::default().hash_one(service));

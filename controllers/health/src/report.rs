@@ -1,4 +1,4 @@
-//! Emits the Events of a plan that are new, and sets the series of its unhealthy endpoints.
+//! Emits the Events of a plan that have not been emitted yet, and sets the metric series for the unhealthy endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -60,7 +60,7 @@ impl Reporter {
     fn replace(&self, service: &ObjectName, plan: &Plan) -> Reported {
         let mut reported = self.reported.lock();
         let before = reported.remove(service).unwrap_or_default();
-        // Every unhealthy endpoint is part of a warning.
+        // Every unhealthy endpoint causes a warning, so a plan without warnings has nothing to remember.
         if !plan.warnings.is_empty() {
             let current = Reported { warnings: plan.warnings.clone(), unhealthy: plan.unhealthy.clone() };
             reported.insert(service.clone(), current);

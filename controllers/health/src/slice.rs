@@ -12,7 +12,7 @@ use service_controllers_runtime::controller::{ControllerId, ObjectName};
 use crate::addresses::refusal;
 use crate::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
 
-/// Most slices have no health check. They matter only for the endpoints that they add to a checked Service.
+/// The cached form of a slice. Most slices have no health check, and matter only because they can add endpoints to a checked Service.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Slice {
     pub(crate) name: Text,
@@ -20,14 +20,14 @@ pub(crate) struct Slice {
     pub(crate) address_type: String,
     /// Whether it is generated from an Endpoints object.
     pub(crate) is_mirror: bool,
-    /// The names of its ports, by which they belong to ports of the Service.
+    /// The names of its ports, which link each port to a port of the Service.
     pub(crate) port_names: Vec<String>,
     /// The addresses of its ready endpoints that are inside `--health-check-cidrs`.
     pub(crate) ready_inside: Vec<IpAddr>,
-    /// Whether it has any other ready endpoint.
+    /// Whether the slice has a ready endpoint that is not in `ready_inside`.
     pub(crate) has_ready_outside: bool,
-    /// The whole object, if it has a health check or leftovers of a removed one: the recorded conditions, or our entry in its managed
-    /// fields.
+    /// The whole object, if it has a health check or leftovers of a removed check. The leftovers are the recorded conditions, or our entry
+    /// in its managed fields.
     pub(crate) object: Option<Arc<EndpointSlice>>,
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn is_terminating(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().is_some_and(|conditions| conditions.terminating == Some(true))
 }
 
-/// Whether proxies may send traffic to the endpoint. They use a terminating one only if no endpoint is ready.
+/// Whether proxies may send traffic to the endpoint. They use a terminating endpoint only if no endpoint is ready.
 pub(crate) fn takes_traffic(endpoint: &Endpoint) -> bool {
     let is_serving = endpoint.conditions.as_ref().is_none_or(|conditions| conditions.serving != Some(false));
     if is_terminating(endpoint) { is_serving } else { is_ready(endpoint) }

@@ -48,8 +48,8 @@ impl std::fmt::Debug for KubeApi {
 }
 
 impl KubeApi {
-    /// A client that sends at most `qps` requests a second, with bursts of `burst`, or any number if `qps` is not positive.
-    /// It sends writes only while `leadership` permits them.
+    /// A client that sends at most `qps` requests a second, with bursts of `burst`, or any number of requests if `qps` is not positive. It
+    /// sends writes only while `leadership` permits them.
     #[must_use]
     pub fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
         let mut requests = RequestLayer::new(client, qps, burst, leadership);
@@ -57,14 +57,14 @@ impl KubeApi {
         Self { requests, offers_protobuf: false.into(), rejects_protobuf: false.into() }
     }
 
-    /// Records the waits for the rate limit in `metrics`.
+    /// Records the time that requests wait for the rate limit in `metrics`.
     #[must_use]
     pub fn counted(mut self, metrics: RequestMetrics) -> Self {
         self.requests.metrics = metrics;
         self
     }
 
-    /// Sends protobuf from the first write on, for a server that has already responded in it.
+    /// Sends protobuf from the first write on, for a server that is already known to respond in protobuf.
     pub fn expect_protobuf(&self) {
         self.offers_protobuf.store(true, Relaxed);
     }
@@ -92,7 +92,7 @@ impl KubeApi {
         self.requests.shadow.get().is_some()
     }
 
-    /// Sends the write that `encode` returns, and returns the stored metadata, which includes what admission added.
+    /// Sends the write that `encode` builds. Returns the stored metadata, including anything that admission added.
     ///
     /// If the server rejects protobuf, this and all later writes are sent as JSON.
     pub async fn store(&self, encode: impl Fn(ContentType) -> Answer<Write>) -> Answer<MetaWire> {
@@ -126,7 +126,7 @@ impl KubeApi {
                     tracing::info!("{PROTOBUF_REJECTED}; sending JSON");
                 }
             })?;
-        // The rest of the response repeats the request, and arrives on the watch.
+        // Only the metadata is decoded. The rest of the response repeats the request, and the watch delivers it anyway.
         let metadata = if ContentType::of(&response) == ContentType::Protobuf {
             self.offers_protobuf.store(true, Relaxed);
             service_client::api::metadata_from_protobuf(&response).map_err(unreadable)?
@@ -241,7 +241,7 @@ impl ApiServer for KubeApi {
     }
 
     fn slice<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>> {
-        // The role allows `list`, but not `get`.
+        // The controllers' RBAC role allows `list`, but not `get`.
         let selector = format!("fieldSelector=metadata.name%3D{name}");
         async move { Ok(self.slices(namespace, &selector).await?.into_iter().next()) }.boxed()
     }

@@ -1,4 +1,5 @@
-//! The identity of each controller, from which its flag, metrics, log target and Events take their names, and its keys.
+//! The identity of each controller, and the keys that it reconciles. The identity determines the names of the controller's flag, metrics,
+//! log target and Event source.
 
 use std::fmt;
 
@@ -36,7 +37,7 @@ pub struct Names {
     pub flag: &'static str,
     /// The prefix of its own metrics.
     pub metrics: &'static str,
-    /// The source of its Events, which is upstream's if it replaces a controller of upstream.
+    /// The source of its Events. A controller that replaces an upstream controller uses upstream's name.
     pub component: &'static str,
     /// Its log target.
     pub target: &'static str,
@@ -123,7 +124,8 @@ impl Controller {
 /// Defines [`ControllerId`], its list and its names from one table.
 macro_rules! controller_ids {
     ($($(#[$doc:meta])* $variant:ident { flag: $flag:literal, metrics: $metrics:literal, target: $target:literal })*) => {
-        /// Any controller. [`Controller`] is exhaustive and released, so newer controllers are listed here.
+        /// Any controller. [`Controller`] is an exhaustive enum in the released API and cannot gain variants, so newer controllers are
+        /// listed here.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[non_exhaustive]
         pub enum ControllerId {

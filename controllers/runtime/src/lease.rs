@@ -1,10 +1,11 @@
 //! Leader election with a Lease. `decide` and `next` are pure; `Election` sends the requests.
 //!
-//! As in client-go, a replica never trusts another's clock: it measures the time since *it* saw the Lease change. The leader may
-//! write until the renew deadline, counted from the moment at which it sent its last successful update of the Lease. The rest of
-//! the Lease's duration is for the writes that are in flight then.
+//! As in client-go, a replica never trusts another replica's clock: it measures the time since *it* saw the Lease change. The leader may
+//! write until the renew deadline, counted from the moment at which it sent its last successful update of the Lease. The rest of the
+//! Lease's duration gives the writes that are still in flight at the deadline time to finish.
 //!
-//! A leader never gives up a Lease that it can renew, because a fault of its watches may affect every replica.
+//! A leader never gives up a Lease that it can renew, because a fault that breaks its watches may break the watches of every other replica
+//! too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ use crate::report::log::{About, Failure, FailureLog};
 
 /// How long a shutdown waits for a request in flight. An attempt that had less time than this is not reported as failed.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
-/// If a sleep ends this much too late, the process must have been stalled.
+/// If a sleep overruns by more than this, the process must have been stalled.
 const STALL: Duration = Duration::from_secs(1);
 /// For this many retry periods, a replica with incomplete or stale caches leaves a free Lease to the others.
 const DEFERRED_PERIODS: u32 = 2;
@@ -79,13 +80,13 @@ fn next(spec: Option<&LeaseSpec>, candidate: &Candidate, now: Timestamp, renewed
     let transitions = spec.and_then(|spec| spec.lease_transitions).unwrap_or_default();
     LeaseSpec {
         holder_identity: Some(candidate.identity.clone()),
-        // Rounded up: a standby must not take over before the renew deadline.
+        // The duration is rounded up, because a standby must not take over before the renew deadline.
         lease_duration_seconds: Some(
             i32::try_from(candidate.duration.as_nanos().div_ceil(1_000_000_000).max(1)).unwrap_or(i32::MAX),
         ),
         acquire_time: Some(acquired.unwrap_or_else(|| now.clone())),
         renew_time: Some(now),
-        // client-go counts an orderly handover too.
+        // As in client-go, taking a Lease that was released counts as a transition too.
         lease_transitions: Some(transitions.saturating_add(i32::from(spec.is_some() && !renewed))),
         ..LeaseSpec::default()
     }
@@ -101,7 +102,7 @@ pub struct Election {
     seen: Option<(LeaseSpec, Instant)>,
     /// The Lease as this replica last stored it.
     stored: Option<Lease>,
-    /// Whether the last update failed, but may have been stored. Repeating it would then only conflict.
+    /// Whether the last update failed, but may have been stored. If it was stored, repeating the update would only conflict.
     is_update_in_doubt: bool,
     /// Since when this replica has left a free Lease to the others.
     deferring_since: Option<Instant>,
@@ -125,7 +126,7 @@ impl Election {
         leadership: Leadership,
         failures: Arc<FailureLog>,
     ) -> Self {
-        // One request on a dead connection must not use up the term.
+        // One request on a dead connection must not use up all the time until the renew deadline.
         let limit = (candidate.renew_deadline / 2).max(LAST_ATTEMPT);
         Self {
             api: Api::namespaced(bounded_by(&client, limit), &candidate.namespace),
@@ -144,13 +145,14 @@ impl Election {
         }
     }
 
-    /// While one of `watches` is failing, this replica takes only a Lease that no other replica takes.
+    /// While one of `watches` is failing, this replica waits before it takes a free Lease, so that another replica can take it first.
     #[must_use]
     pub fn requiring_fresh(self, watches: WatchHealth) -> Self {
         Self { watches, ..self }
     }
 
-    /// Until `filled` is cancelled, this replica takes only a Lease that no other replica takes.
+    /// Until `filled` is cancelled, which signals that the caches are filled, this replica waits before it takes a free Lease, so that
+    /// another replica can take it first.
     #[must_use]
     pub fn requiring_filled(self, filled: CancellationToken) -> Self {
         Self { caches_filled: Some(filled), ..self }
@@ -171,7 +173,7 @@ impl Election {
                     self.leadership.begin(sent, self.candidate.renew_deadline);
                     let Candidate { name, identity, .. } = &self.candidate;
                     tracing::info!(lease = name, identity, "leading");
-                    // The Lease was just read over a live connection; the watches may be on an older one.
+                    // The Lease was just read over a working connection, but the watches may still use an older connection that is dead.
                     self.watches.reopen_all();
                     return true;
                 }
@@ -206,7 +208,8 @@ impl Election {
 
     async fn renew(&mut self, shutdown: &CancellationToken) -> TermEnd {
         let Candidate { renew_deadline, retry_period, .. } = self.candidate;
-        // client-go's deadline begins with the first attempt after a renewal. Writes stop sooner, and resume if an attempt succeeds.
+        // In client-go, the renew deadline counts from the first attempt after a renewal, which is one retry period later. Our writes stop
+        // before this timeout, and resume if an attempt succeeds.
         let renew_timeout = renew_deadline + retry_period;
         let mut renewed = Moment::now();
         let mut pause = retry_period;
@@ -231,7 +234,7 @@ impl Election {
                     retry_period
                 }
                 (Some(Attempt::AnotherLeads), _) => return TermEnd::Taken,
-                // A longer delay would cost the Lease.
+                // The server's requested delay is limited, because waiting longer would lose the Lease.
                 (None, Some(RequestError::Busy { after: Some(after), .. })) => {
                     (*after).clamp(retry_period / 2, retry_period)
                 }
@@ -255,8 +258,8 @@ impl Election {
         TermEnd::Overdue(format!("it was not renewed within {:?}: {cause}", self.candidate.renew_deadline))
     }
 
-    /// Tries once to take or renew the Lease, and reports a failure. A shutdown waits a moment, because a Lease that the request
-    /// takes has to be released.
+    /// Tries once to take or renew the Lease, and reports a failure. At shutdown, the request in flight gets a moment to finish: if it
+    /// takes the Lease, the Lease has to be released.
     async fn attempt(
         &mut self,
         verb: &'static str,
@@ -382,10 +385,10 @@ impl Election {
     }
 }
 
-/// The result of an attempt whose requests had responses.
+/// The result of an attempt in which the API server responded to every request.
 #[derive(Debug, Clone, Copy)]
 enum Attempt {
-    /// This replica leads, by a request that was sent at this moment.
+    /// This replica leads. The request that took or renewed the Lease was sent at this moment.
     Leads(Moment),
     /// Another replica leads.
     AnotherLeads,
@@ -393,7 +396,7 @@ enum Attempt {
     Undecided,
 }
 
-/// How a term ended.
+/// How this replica's term as the leader ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TermEnd {
     /// Another replica has the Lease.

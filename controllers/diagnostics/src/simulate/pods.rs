@@ -13,14 +13,15 @@ use crate::input::apply::{ready_pods, schedulable_nodes};
 use crate::input::workload::pod_address;
 use crate::text::{Labels, Text};
 
-/// Keeps the addresses of these pods apart from those of pods that are simulated for manifests.
+/// The number from which replacement pods get their addresses. It is high, so that they do not collide with the addresses of the pods that
+/// are simulated for manifests.
 const FIRST_ADDRESS: usize = 1 << 21;
 
 /// A pod's namespace and name.
 type PodKey = (Text, Text);
 type Pods = BTreeMap<PodKey, (Pod, Labels)>;
 
-/// Stands in for the scheduler and the workload controllers. A replacement keeps the name of its pod.
+/// Simulates the scheduler and the workload controllers. A replacement pod keeps the name of the pod that it replaces.
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
     /// The controller of each stored pod, as `Kind name`.
@@ -31,13 +32,14 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// The kind and name of a pod's controller. The kind is `Pod` if it has none.
+    /// The kind and name of a pod's controller. The kind is `Pod` if the pod has no controller.
     fn owner<'a>(&'a self, snapshot: &'a Snapshot, key: &PodKey) -> (&'a str, &'a str) {
         let owner = snapshot.related.predicted_pods.get(key).or_else(|| self.owners.get(key));
         owner.and_then(|owner| owner.split_once(' ')).unwrap_or(("Pod", ""))
     }
 
-    /// Marks the pods that have to leave a drained or lost node as terminating, and returns the models for their replacements.
+    /// Marks the pods that have to leave a drained or lost node as terminating, and returns copies of those pods as templates for their
+    /// replacements.
     pub(super) fn evict(&self, snapshot: &mut Snapshot, node: &str, is_lost: bool) -> Pods {
         let is_healthy = snapshot.index.nodes.get(node).is_some_and(|node| node.ready);
         let mut evicted = current(snapshot, |key, pod| {
@@ -73,7 +75,7 @@ impl Scheduler {
         self.schedule(snapshot);
     }
 
-    /// Gives new nodes a pod of each DaemonSet, and the pending pods.
+    /// Starts a pod of each DaemonSet on each new node, and then schedules the pending pods.
     pub(super) fn populate(&mut self, snapshot: &mut Snapshot, nodes: &[Text]) {
         let daemons = current(snapshot, |key, pod| pod.ready && self.owner(snapshot, key).0 == "DaemonSet");
         let by_set: BTreeMap<_, _> = daemons
@@ -92,7 +94,7 @@ impl Scheduler {
         self.schedule(snapshot);
     }
 
-    /// Starts the pending pods on the schedulable nodes in turn.
+    /// Starts the pending pods on the schedulable nodes, round-robin.
     fn schedule(&mut self, snapshot: &mut Snapshot) {
         let mut nodes = schedulable_nodes(snapshot);
         nodes.retain(|node| !self.drained.contains(node));
@@ -135,7 +137,8 @@ fn put(snapshot: &mut Snapshot, namespace: &Text, pod: Pod, labels: &Labels) {
     snapshot.mark_changed(&PodFact { namespace: Arc::clone(namespace), name, change });
 }
 
-/// Reports the Services whose ready pods are all evicted. Replacements are ready immediately here, but not in a cluster.
+/// Reports the Services whose ready pods are all evicted. In the simulation a replacement is ready immediately, but in a real cluster there
+/// would be an outage.
 fn report_outages(snapshot: &mut Snapshot, node: &str, evicted: &Pods) {
     for key in snapshot.services.keys() {
         let ready = ready_pods(snapshot, key);

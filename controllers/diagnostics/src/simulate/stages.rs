@@ -18,7 +18,7 @@ use crate::words::counted;
 /// The CPU of a new node in millicores, if the CPU of the other nodes is unknown.
 const DEFAULT_CPU: i64 = 4000;
 
-/// Runs the steps of an edit, or returns why it is not valid.
+/// Runs the steps of an edit, or returns the reason why the edit is invalid.
 pub(super) fn run(edit: &Edit, world: &mut World<'_>) -> Result<(), String> {
     let snapshot = &mut world.snapshot;
     if let Edit::Drain(node) | Edit::NodeGone(node) | Edit::NodeZone { node, .. } = edit
@@ -98,7 +98,7 @@ fn move_node(snapshot: &mut Snapshot, name: &str, zone: &str) {
     snapshot.index.apply_node(&NodeWire::deserialize(&object).unwrap_or_default());
 }
 
-/// A summary of the change, and the Service after it.
+/// Returns a summary of the change, and the changed Service.
 fn changed(old: &Service, change: &ServiceEdit) -> Result<(String, Service), String> {
     let mut object = json!(old);
     let summary = match change {

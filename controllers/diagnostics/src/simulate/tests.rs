@@ -39,7 +39,7 @@ fn cluster(what_if: &[&str]) -> Simulator {
     simulator
 }
 
-/// Writes of each step, as verb and kind.
+/// Returns the verb and the kind of every write, grouped by step.
 fn writes(simulation: &Simulation) -> Vec<Vec<(&str, &str)>> {
     let steps = simulation.steps.iter();
     steps.map(|step| step.writes.iter().map(|write| (write.verb, write.kind)).collect()).collect()
@@ -161,7 +161,7 @@ fn writes_are_filtered_by_namespace_and_selector() {
     assert_eq!(of(Some("shop"), Some("tier=db")), 0);
 }
 
-/// The workload starts with one pod on node `a`, or with one on each node. Node `c` is cordoned.
+/// The workload starts with one pod on node `a`, or with one pod on each node if it is a DaemonSet. Node `c` is cordoned.
 #[rstest]
 #[case("Deployment", "node.a=gone node.b=gone", "d")]
 #[case("Deployment", "node.a=drained node.b=drained", "d")]

@@ -7,7 +7,7 @@ use super::report::Write;
 use crate::explain::related::Key;
 use crate::explain::{Kind, Snapshot};
 
-/// The write that allocates a value to a Service.
+/// Returns the write that allocates a cluster IP or a node port to a Service.
 pub(super) fn allocation(snapshot: &Snapshot, (namespace, name): &Key, value: Value) -> Write {
     let (kind, what) = match value {
         Value::Address(_) => (Kind::IpAddress, "cluster IP"),
@@ -24,7 +24,7 @@ pub(super) fn allocation(snapshot: &Snapshot, (namespace, name): &Key, value: Va
     }
 }
 
-/// The Services, pools and reservations that are outside every range.
+/// Returns notes about the Services, pools and reservations that are outside every range.
 pub(super) fn notes(snapshot: &Snapshot) -> Vec<String> {
     let knows_cidrs = snapshot.knows_all_cidrs();
     if !knows_cidrs && snapshot.assumes_port_range() {

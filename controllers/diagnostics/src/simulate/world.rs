@@ -22,7 +22,7 @@ use crate::requests::endpoints as endpoints_request;
 use crate::requests::slices::{SliceWrite, request};
 use crate::text::{Text, Uid};
 
-/// The default limit on the mirrored addresses of a subset.
+/// The default limit on how many addresses of an Endpoints subset are mirrored.
 const MAX_MIRRORED: usize = 1000;
 
 /// A simulated cluster.
@@ -30,9 +30,9 @@ pub(super) struct World<'a> {
     pub(super) snapshot: Snapshot,
     pub(super) scheduler: Scheduler,
     pub(super) max_per_slice: usize,
-    /// In seconds since 1970.
+    /// The simulated time, in seconds since 1970.
     pub(super) now: i64,
-    /// Called after each Service, in each step.
+    /// A callback that runs in each step, after each Service has been planned.
     pub(super) planned: &'a dyn Fn(),
     pub(super) steps: Vec<Step>,
     /// The number of objects written so far.
@@ -40,7 +40,7 @@ pub(super) struct World<'a> {
 }
 
 impl World<'_> {
-    /// A resource version that is later than that of any real object.
+    /// Returns a new resource version, which is higher than the resource version of any real object.
     fn next(&mut self) -> u64 {
         self.written += 1;
         (1 << 62) + self.written

@@ -1,4 +1,4 @@
-//! The Endpoints controller: it maintains the legacy object that lists a Service's pods by their ports.
+//! The Endpoints controller: it maintains the legacy object that lists a Service's pods, grouped by their ports.
 
 pub mod plan;
 

@@ -88,12 +88,12 @@ pub fn labels(service: &Service) -> Labels {
 /// truncated in proportion to its size.
 fn truncate(subsets: &mut [Subset]) -> bool {
     let ready: usize = subsets.iter().map(|s| s.ready.len()).sum();
-    let others: usize = subsets.iter().map(|s| s.not_ready.len()).sum();
-    if ready + others <= CAPACITY {
+    let not_ready_count: usize = subsets.iter().map(|s| s.not_ready.len()).sum();
+    if ready + not_ready_count <= CAPACITY {
         return false;
     }
     let cut_ready = ready > CAPACITY;
-    let (total, room) = if cut_ready { (ready, CAPACITY) } else { (others, CAPACITY - ready) };
+    let (total, room) = if cut_ready { (ready, CAPACITY) } else { (not_ready_count, CAPACITY - ready) };
     let mut left = room;
     for subset in subsets {
         let list = if cut_ready { &mut subset.ready } else { &mut subset.not_ready };

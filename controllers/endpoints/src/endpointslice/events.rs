@@ -1,5 +1,5 @@
-//! The Events about a Service's slices, each emitted once for each new state: changes of the hints, and pods that are left
-//! out because their Node does not exist.
+//! Builds the Events about a Service's slices: changes of the hints, and pods that are left out because their Node does not exist. An Event
+//! is emitted only once each time the state changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::index::pods::PodIndex;
 use crate::report::note::Note;
 use crate::text::Text;
 
-/// The state of an IP family's hints in the last Event.
+/// The state of an IP family's hints, as the last Event reported it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HintState {
     /// The endpoints have hints.
@@ -30,12 +30,13 @@ pub(crate) struct ServiceEvents {
     hints: SmallVec<[(AddressType, HintState); 2]>,
     /// The pods that were reported as left out.
     left_out: BTreeSet<Text>,
-    /// Whether it was reported that only some endpoints have a zone.
+    /// Whether an Event has reported that only some endpoints have a zone.
     zones_incomplete: bool,
 }
 
 impl ServiceEvents {
-    /// Forgets the warnings that were emitted, so that the next plan repeats those that still apply. Returns whether there were any.
+    /// Forgets the warnings that were emitted, so that the next plan repeats the warnings that still apply. Returns whether any warning had
+    /// been emitted.
     pub(crate) fn forget_warnings(&mut self) -> bool {
         let hints = self.hints.len();
         self.hints.retain(|(_, state)| *state == HintState::Given);
@@ -43,7 +44,7 @@ impl ServiceEvents {
         std::mem::take(&mut self.zones_incomplete) || !left_out.is_empty() || self.hints.len() < hints
     }
 
-    /// The Events that follow from a plan and have not been emitted yet. `changed` is as in [`Self::left_out`].
+    /// The Events that follow from a plan and have not been emitted yet. `changed` has the same meaning as in [`Self::left_out`].
     pub(crate) fn for_plan(
         &mut self,
         service: &Service,
@@ -145,8 +146,8 @@ impl ServiceEvents {
         Some(Note::on(service, Controller::Slices, "TrafficDistributionIncomplete", message))
     }
 
-    /// The Event about pods that are left out for lack of a Node, if there is a new one. `changed` has the pods that the plan
-    /// covered, or is `None` if it covered all.
+    /// Returns the Event about pods that are left out because they lack a Node, if any such pod has not been reported yet. `changed` has
+    /// the pods that the plan covered, or is `None` if the plan covered all pods.
     pub(crate) fn left_out(
         &mut self,
         service: &Service,
@@ -157,13 +158,14 @@ impl ServiceEvents {
         let left_out: BTreeSet<&Text> = plan.without_node.iter().collect();
         self.left_out
             .retain(|pod| left_out.contains(pod) || changed.is_some_and(|changed| !changed.contains(pod)));
-        let fresh: Vec<&Text> = left_out.into_iter().filter(|pod| !self.left_out.contains(*pod)).collect();
-        let first = fresh.first()?;
+        let unreported: Vec<&Text> =
+            left_out.into_iter().filter(|pod| !self.left_out.contains(*pod)).collect();
+        let first = unreported.first()?;
         let node = pods.pod_of(&service.name, first).and_then(|pod| pod.node.as_ref());
         let why =
             node.map_or("it is not bound to a Node".to_owned(), |node| format!("Node {node} Not Found"));
         let (namespace, name) = (&service.namespace, &service.name);
-        let more = match fresh.len() - 1 {
+        let more = match unreported.len() - 1 {
             0 => String::new(),
             more => format!(", and {more} more such Pods"),
         };
@@ -171,7 +173,7 @@ impl ServiceEvents {
             "Error updating Endpoint Slices for Service {namespace}/{name}: skipping Pod {first} for Service \
              {namespace}/{name}: {why}{more}"
         );
-        self.left_out.extend(fresh.into_iter().map(Arc::clone));
+        self.left_out.extend(unreported.into_iter().map(Arc::clone));
         Some(Note::on(service, Controller::Slices, "FailedToUpdateEndpointSlices", message))
     }
 }

@@ -5,7 +5,7 @@ use crate::index::Index;
 use crate::target_ports;
 use crate::verdict::{self, LeftOut};
 
-/// Returns one line for each pod that is skipped, lacks a named target port, or has that name twice.
+/// Returns one line for each pod that is skipped, lacks a named target port, or has several ports with that name.
 #[must_use]
 pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
     let Some(space) = index.namespace(namespace) else { return Vec::new() };

@@ -13,7 +13,7 @@ use crate::text::Text;
 pub struct Inputs<'a> {
     /// The Service.
     pub service: &'a Service,
-    /// The existing slices whose labels name this Service and this controller, without those that are being deleted.
+    /// The existing slices whose labels name this Service and this controller. Slices that are being deleted are excluded.
     pub slices: &'a [Arc<Slice>],
     /// The Nodes, by name.
     pub nodes: &'a HashMap<Text, Node>,
@@ -21,7 +21,7 @@ pub struct Inputs<'a> {
     pub topology: &'a Topology,
     /// The value of `--max-endpoints-per-slice`.
     pub max_per_slice: usize,
-    /// When the change that triggered this plan happened, for the annotation `last-change-trigger-time`.
+    /// The time of the change that triggered this plan, for the annotation `last-change-trigger-time`.
     pub trigger: Option<Seconds>,
 }
 

@@ -17,7 +17,7 @@ use crate::text::{Address, Labels, Text, Uid};
 pub struct MirrorPlan {
     /// The writes.
     pub writes: Vec<SliceWrite>,
-    /// The number of addresses that are skipped because their subset has too many.
+    /// The number of addresses that are skipped because their subset has too many addresses.
     pub skipped: usize,
     /// The number of addresses that are skipped because they are not valid IP addresses.
     pub invalid: usize,
@@ -29,7 +29,7 @@ pub struct MirrorPlan {
     pub removed: usize,
 }
 
-/// Whether an `Endpoints` object is mirrored. It is not if it has the label `skip-mirror` or is the lock of a leader election.
+/// Whether an `Endpoints` object is mirrored. It is not mirrored if it has the label `skip-mirror` or is the lock of a leader election.
 #[must_use]
 pub fn is_mirrored(object: &EndpointsObject) -> bool {
     object.labels.get(keys::SKIP_MIRROR).is_none_or(|v| &**v != "true")
@@ -54,7 +54,7 @@ impl MirroredSlice {
         wanted
     }
 
-    /// Adds an endpoint, or replaces the one with the same identity. Duplicates occur because one address can have several text forms.
+    /// Adds an endpoint, or replaces the endpoint with the same identity. Duplicates occur because one address can have several text forms.
     fn add(&mut self, endpoint: Endpoint) {
         let position = *self.positions.entry(identity(&endpoint)).or_insert(self.endpoints.len());
         match self.endpoints.get_mut(position) {

@@ -17,9 +17,9 @@ use crate::endpoints::plan::{self, Desired};
 use crate::requests::endpoints as requests;
 use crate::state::State;
 
-/// Up to this many pods, every change is written immediately.
+/// If a Service has at most this many pods, every change is written immediately.
 const FEW_PODS: u32 = 100;
-/// The object is rebuilt from all pods, so a larger Service pauses for this long per pod after each plan.
+/// Each plan rebuilds the Endpoints object from all pods, so the next reconcile of a larger Service is delayed by this much per pod.
 const PAUSE_PER_POD: Duration = Duration::from_micros(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -44,7 +44,7 @@ impl Job {
 }
 
 impl Reconciler for EndpointsController {
-    /// Also enqueues Endpoints without a Service. As in upstream, those that exist at start-up are treated as leftovers.
+    /// Also enqueues Endpoints without a Service. As in upstream, such objects are treated as leftovers if they exist at start-up.
     fn enqueue_all(&self) {
         self.0.update(|state| {
             state.start(Controller::Endpoints, |namespace| {
@@ -93,7 +93,10 @@ impl EndpointsController {
         found.map(drop)
     }
 
-    /// Waits for the cache of Services if a relist of Endpoints was ahead of it.
+    /// Checks with the API server that the Service of an apparently orphaned Endpoints object is really gone.
+    ///
+    /// A relist of Endpoints can be ahead of the cache of Services. If the Service exists but is not cached yet, the reconcile is
+    /// postponed.
     async fn confirm_orphan(&self, attempt: &Attempt) -> Result<(), Error> {
         let (Self(context), key) = (self, attempt.key());
         if context.state.lock().of(key).is_orphaned_unconfirmed {
@@ -121,7 +124,8 @@ impl EndpointsController {
         state.is_orphaned = false;
         if !service.selects_pods() {
             state.begin_plan_without_pods();
-            // An ExternalName Service loses the object that was generated from its pods. Otherwise the object now belongs to the user.
+            // If the Service is an ExternalName, delete the object that was generated from its pods. If the Service only lost its selector,
+            // the object now belongs to the user.
             return old.filter(|old| service.external_name && old.is_made_here()).map(Job::Delete);
         }
 
@@ -175,7 +179,7 @@ impl EndpointsController {
     }
 }
 
-/// The reason and the message of the Event about a failed write. Both are upstream's.
+/// The reason and the message of the Event about a failed write. Both are the same as in upstream's controller.
 fn failure_event(
     verb: Verb,
     Key { namespace, name, .. }: &Key,

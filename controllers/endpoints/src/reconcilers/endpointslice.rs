@@ -64,14 +64,14 @@ impl Reconciler for SliceController {
         // 2. Plan the writes.
         let plan = self.plan(attempt);
 
-        // 3. Back off if another client keeps undoing them.
+        // 3. Back off if another client keeps undoing the writes.
         if !plan.writes.is_empty()
             && let Some(delay) = context.delay_of_repair(attempt, || changes_traffic(&plan.writes)).await
         {
             return Ok(Some(delay));
         }
 
-        // 4. Send them. If one fails, the runtime retries the whole reconcile.
+        // 4. Send the writes. If a write fails, the runtime retries the whole reconcile.
         self.apply(attempt, plan).await?;
         context.state.lock().synced(attempt.key());
         Ok(None)
@@ -123,7 +123,8 @@ impl SliceController {
             trigger: service_state.trigger_time,
         };
 
-        // The cache finds a pod's slice by its position, so an incremental plan needs exactly the cached slices.
+        // The cache's index gives the position of each pod's slice in the cached list. An incremental plan therefore works only if the
+        // planned slices are exactly the cached slices.
         let cache_has_our_writes = service_state.slices.is_empty();
         let are_cached = cache_has_our_writes && live.len() == slices.len();
         let plan = changed_pods
@@ -158,7 +159,8 @@ impl SliceController {
         Ok(())
     }
 
-    /// Succeeds if the plan was made with a complete mirror of the Service's Endpoints, or none is expected. Returns the Event to emit.
+    /// Postpones the reconcile if the Service's Endpoints should be mirrored, but the plan was made with an incomplete mirror. Otherwise
+    /// returns the Event to emit.
     ///
     /// It reads the Endpoints from the API server, because another process may do the mirroring.
     async fn require_mirror(&self, attempt: &Attempt, lost: &LostSelector) -> Result<Note, Error> {
@@ -224,7 +226,7 @@ fn full_plan(inputs: &Inputs<'_>, namespace: &Namespace) -> SlicePlan {
     plan::plan(inputs, &Scope::All(pods)).unwrap_or_default()
 }
 
-/// Logs the newest version of all slices, from which a reader can tell whether the earlier lines have every write.
+/// Logs the highest resource version of all slices. From it, a reader of the log can tell whether the earlier lines cover every write.
 fn log_start(index: &Index) {
     let sets = index
         .namespaces

@@ -20,7 +20,7 @@ pub(crate) struct MirrorController(pub(crate) Arc<Context>);
 
 /// The source of a mirror.
 enum Source {
-    /// An object that could not be decoded. The mirror stays as it is.
+    /// The Service or its Endpoints object could not be decoded. The mirror stays as it is.
     Unknown,
     /// There is no source, so the mirror is deleted.
     None,
@@ -71,8 +71,8 @@ impl Reconciler for MirrorController {
 impl MirrorController {
     async fn source(&self, attempt: &Attempt) -> Answer<Source> {
         match self.cached_source(attempt.key()) {
-            // The cache drops the addresses of objects that the Endpoints controller wrote. Such an object is mirrored after
-            // its Service loses its selector.
+            // The cache drops the addresses of objects that the Endpoints controller wrote. Such an object is mirrored after its Service
+            // loses its selector, so its addresses have to be read from the API server.
             Source::Endpoints(cached) if cached.subsets.is_none() => {
                 let current = self.0.read_endpoints(attempt).await?.filter(plan::is_mirrored);
                 Ok(current.map_or(Source::None, Source::Endpoints))
@@ -126,8 +126,8 @@ impl MirrorController {
         }
     }
 
-    /// Succeeds when the EndpointSlice controller has published the pods of a Service that gained a selector.
-    /// An existing slice does not show that, because it may be left over from an earlier selector.
+    /// Postpones the reconcile until the EndpointSlice controller has published the pods of a Service that gained a selector. An existing
+    /// slice does not prove that the pods are published, because the slice may be left over from an earlier selector.
     fn require_slices_from_pods(&self, key: &Key) -> Result<(), Error> {
         let key = Key { controller: Controller::Slices, ..key.clone() };
         let is_published = self.0.state.lock().keys.get(&key).is_some_and(KeyState::has_published_pods);

@@ -1,4 +1,4 @@
-//! Writes of `Endpoints` objects.
+//! Builds the requests that write `Endpoints` objects.
 
 use serde::Serialize;
 use service_client::protobuf::ContentType;
@@ -44,7 +44,7 @@ pub fn put(
     put_as(ContentType::Json, namespace, name, known, labels, annotations, subsets)
 }
 
-/// Like [`put`], with the object in this encoding.
+/// Like [`put`], but encodes the object as `content_type`.
 pub fn put_as(
     content_type: ContentType,
     namespace: &Text,

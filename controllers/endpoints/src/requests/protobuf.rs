@@ -1,4 +1,4 @@
-//! The protobuf bodies of slices and Endpoints. They carry the same fields as the JSON ones.
+//! The protobuf bodies of slices and Endpoints. They carry the same fields as the JSON bodies.
 
 use service_client::objects::messages::{
     EndpointPort, EndpointSlice, EndpointSubset, Endpoints, Entry, ObjectMeta,

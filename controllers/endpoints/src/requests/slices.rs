@@ -45,7 +45,7 @@ pub fn request(namespace: &Text, write: &SliceWrite) -> Result<Write, serde_json
     request_as(ContentType::Json, namespace, write)
 }
 
-/// Like [`request`], with the slice in this encoding.
+/// Like [`request`], but encodes the slice as `content_type`.
 pub fn request_as(
     content_type: ContentType,
     namespace: &Text,

@@ -1,4 +1,4 @@
-//! Compares the endpoints of slices for the log. Pure.
+//! Compares the endpoints of slices for the log. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use service_controllers_runtime::report::format::EndpointState;
 /// The endpoints of some slices with their ports, by pod and address.
 pub(super) type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
 
-/// An endpoint that changed. One that only moved between slices has not.
+/// An endpoint that changed. An endpoint that only moved between slices does not count as changed.
 pub(super) struct Changed<'a> {
-    /// The new endpoint, or the old one if it was removed.
+    /// The new endpoint, or the old endpoint if it was removed.
     pub(super) endpoint: &'a Endpoint,
     pub(super) change: Change,
     pub(super) from: EndpointState,
@@ -78,7 +78,7 @@ fn state(endpoint: &Endpoint) -> EndpointState {
     }
 }
 
-/// Collects the endpoints of slices. One that is in several slices gets traffic if any copy is ready.
+/// Collects the endpoints of slices. An endpoint that is in several slices gets traffic if any copy is ready, so a ready copy is preferred.
 pub(super) fn endpoints_of<'a>(slices: impl IntoIterator<Item = &'a Slice>) -> Endpoints<'a> {
     let mut endpoints = Endpoints::new();
     for slice in slices {

@@ -21,7 +21,8 @@ use crate::context::{Context, requires_read};
 use crate::requests::slices::{SliceWrite, request_as};
 use crate::state::manager;
 
-/// How many writes of one Service are in flight at a time. Each holds a seat of the API server while admission runs.
+/// How many writes of one Service are in flight at a time. Each write occupies a seat (a concurrency slot of API Priority and Fairness)
+/// while admission runs.
 const CONCURRENT_WRITES: usize = 4;
 
 impl Context {

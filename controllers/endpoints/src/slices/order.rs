@@ -1,4 +1,4 @@
-//! Orders the writes of a plan so that readers see new endpoints before they lose the old ones. Pure.
+//! Orders the writes of a plan so that readers see new endpoints before they lose the old endpoints. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,21 @@ use service_controllers_runtime::cache::{Endpoint, Slice};
 
 use crate::requests::slices::SliceWrite;
 
-/// The writes of one stage are sent concurrently, after those of the earlier stages have returned.
+/// The writes of one stage are sent concurrently, after the writes of the earlier stages have returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     /// Creates and most updates.
     First,
-    /// Updates that leave a slice without a ready endpoint. If they came first, the whole Service could briefly have none.
+    /// Updates that leave a slice without a ready endpoint. If they came first, the whole Service could briefly have no ready endpoint.
     Draining,
-    /// Updates that give an endpoint to another slice, because its ports have changed.
+    /// Updates that remove an endpoint which moves to another slice, because the endpoint's ports have changed.
     Moving,
     Deleting,
 }
 
 impl Stage {
-    /// Whether a failed write of an earlier stage cancels this one. A rejected create must not keep an unready pod in service.
+    /// Whether a failed write of an earlier stage cancels this stage. Draining is not cancelled, because a rejected create must not keep an
+    /// unready pod in service.
     pub(super) fn requires_success(self) -> bool {
         self >= Self::Moving
     }
@@ -50,7 +51,8 @@ pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>>
     stages
 }
 
-/// Identifies the endpoints of a slice. The pod counts too, because an address that another pod reuses has not moved.
+/// Identifies the endpoints of a slice. The pod is part of the identity, because an address that another pod reuses is not a moved
+/// endpoint.
 fn members(slice: Option<&Slice>) -> HashSet<(&[Address], Option<&Text>)> {
     let endpoints = slice.into_iter().flat_map(|slice| slice.endpoints.iter());
     endpoints.map(|endpoint| (&endpoint.addresses[..], endpoint.pod())).collect()

@@ -22,7 +22,7 @@ use crate::requests::slices::SliceWrite;
 use crate::state::State;
 use crate::target_ports;
 
-/// Adds the effect of the `stored` writes on the slices `before` to the report of a reconcile.
+/// Adds to the report of a reconcile how the `stored` writes changed the slices. `before` has the slices before those writes.
 pub(super) fn report(
     attempt: &Attempt,
     state: &mut State,
@@ -31,7 +31,7 @@ pub(super) fn report(
     capacity: usize,
 ) {
     let key = attempt.key();
-    // A failed write or another client can leave an endpoint in two slices. Otherwise it is enough to compare the written ones.
+    // A failed write or another client can leave an endpoint in two slices. Otherwise it is enough to compare the written slices.
     let may_have_copies =
         state.of(key).logged.failed_write.is_some() || !attempt.first_event().is_some_and(Event::is_of_pod);
     let after;
@@ -63,7 +63,7 @@ pub(super) fn report(
     attempt.wrote_slices(Planned::default(), capacity, (!parts.is_empty()).then(|| parts.join(", ")), None);
 }
 
-/// Remembers the slices as the log shows them after a reconcile in which only the `stored` writes succeeded.
+/// Records a reconcile in which only the `stored` writes succeeded, and remembers the state of the slices that the log reports for it.
 pub(super) fn record_failure(
     attempt: &Attempt,
     state: &mut State,
@@ -75,7 +75,8 @@ pub(super) fn record_failure(
     *failed_write = Some(Box::new(FailedWrite { since, slices: with_writes(before, stored) }));
 }
 
-/// The changes of endpoints since a failed write, which no line has reported. If its response was lost, they are that write's own.
+/// Returns the changes of endpoints since a failed write that the log has not reported yet. If only the response was lost, the failed write
+/// itself made these changes.
 pub(crate) fn unlogged_changes(
     attempt: &Attempt,
     state: &mut State,
@@ -96,7 +97,7 @@ pub(crate) fn unlogged_changes(
     })
 }
 
-/// The slices after some writes. The written ones lack their new metadata.
+/// Returns the slices with `writes` applied. The written slices lack the metadata that the API server assigns.
 fn with_writes(slices: &[Arc<Slice>], writes: &[SliceWrite]) -> Vec<Arc<Slice>> {
     let written = writes.iter().map(SliceWrite::before_and_after);
     let replaced: Vec<_> = written.clone().filter_map(|(old, _)| Some(&old?.name)).collect();
@@ -104,7 +105,7 @@ fn with_writes(slices: &[Arc<Slice>], writes: &[SliceWrite]) -> Vec<Arc<Slice>> 
     kept.chain(written.filter_map(|(_, new)| new.cloned().map(Arc::new))).collect()
 }
 
-/// Names the changed endpoints with their reasons, and logs each at DEBUG.
+/// Lists the changed endpoints with the reasons for their changes, and logs each change at DEBUG.
 fn describe(
     attempt: &Attempt,
     state: &mut State,
@@ -146,7 +147,7 @@ fn describe(
     let slices = state.slices(key);
     named.readiness = state.describe_readiness(key, &slices);
     named.waiting = state.waiting_pods(key, &slices, &reasons);
-    // The versions of mirrored slices have gaps in the log, because some of their writes are only logged at DEBUG.
+    // The log omits the resource versions of mirrored slices. They would have gaps, because some of their writes are only logged at DEBUG.
     if key.controller == Controller::Slices {
         named.newest = Some(print_newest(newest_version(before), newest_version(&slices)));
     }
@@ -196,7 +197,7 @@ fn describe_count(change: Change, count: usize) -> String {
     }
 }
 
-/// The reason for a change, unless it is the usual one for joining.
+/// The reason for a change, unless the endpoint simply joined in the usual way.
 fn why_changed(index: &Index, key: &Key, endpoint: &Endpoint, change: Change) -> Option<String> {
     match change {
         Change::Added | Change::Ready if endpoint.is_ready() && endpoint.serving == Some(false) => {
@@ -210,7 +211,7 @@ fn why_changed(index: &Index, key: &Key, endpoint: &Endpoint, change: Change) ->
     }
 }
 
-/// Reports that the ports of an endpoint changed, or that a new endpoint has none.
+/// Reports that the ports of an endpoint changed, or that a new endpoint has no ports.
 fn describe_ports(old: &Endpoints<'_>, new: &Endpoints<'_>) -> Option<String> {
     let list = |ports: &Ports| {
         let ports = ports.iter().map(|port| {

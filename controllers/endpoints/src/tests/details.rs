@@ -1,4 +1,5 @@
-//! Behaviour of Kubernetes v1.36's controllers that no recorded case covers: hints, and which change determines the trigger time.
+//! Behaviour of Kubernetes v1.36's controllers that no test case recorded from those controllers covers: hints, and which change determines
+//! the trigger time.
 
 use service_client::keys;
 use service_client::objects::{HintsWire, IpWire, NamedWire, Pairs, SliceWire};

@@ -47,7 +47,7 @@ impl Outbox {
         response.map(Result::unwrap).boxed()
     }
 
-    /// A new process, on standby.
+    /// Returns the context of a new controller process, which starts as a standby.
     pub(super) fn process(self: &Arc<Self>, max_per_slice: usize, max_per_subset: usize) -> Arc<Context> {
         self.work.lock().clear();
         let outbox = Arc::clone(self);
@@ -127,7 +127,7 @@ impl Sim {
         }
     }
 
-    /// Reconciles a key, and enqueues it again if that fails. Returns the time after which it wants another reconcile.
+    /// Reconciles a key, and enqueues it again if that fails. Returns the time after which the controller requests another reconcile.
     pub(crate) fn reconcile(&mut self, key: &Key) -> Option<Duration> {
         thread_local!(static METRICS: Metrics = Metrics::default());
         let attempt = METRICS

@@ -24,7 +24,7 @@ fn a_slice_without_owner_is_replaced() {
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
-    // The same happens if its labels are wrong too.
+    // The slice is also replaced if its labels are wrong too.
     let mut sim = served();
     let name = edit(&mut sim, "web", true, |s| {
         s.metadata.owner_references.clear();
@@ -33,7 +33,7 @@ fn a_slice_without_owner_is_replaced() {
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
-    // A slice that this process has only listed, and never written, is also reconciled after a change of its metadata alone.
+    // A change of metadata alone also triggers a reconcile if this process has only listed the slice and never written it.
     let mut sim = served();
     sim.restart();
     assert_eq!(sim.settle(), 0);

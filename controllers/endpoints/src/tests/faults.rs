@@ -196,7 +196,7 @@ fn a_list_replaces_the_cache_although_its_objects_are_older() {
     let (slices, endpoints, _) = sim.saved();
     sim.set_ready("p2", false);
     sim.settle();
-    // A restore with a revision bump.
+    // Restore the old objects, but raise the server's resource version, as etcd's `--bump-revision` does.
     sim.restore(&(slices, endpoints, 1000));
     assert_eq!(sim.settle(), 2);
     assert_eq!(sim.listed("web"), sim.wanted("web"));

@@ -43,7 +43,7 @@ proptest! {
         let mut pods: Vec<Option<Labels>> = vec![None; 8];
         let mut selectors: Vec<Option<Labels>> = vec![None; 4];
         for op in ops {
-            let before = walk(&pods, &selectors);
+            let before = linear_search(&pods, &selectors);
             let notified: BTreeSet<String> = match op {
                 Op::Pod(i, pairs) => {
                     let labels: Labels = pairs.into_iter().collect();
@@ -62,7 +62,7 @@ proptest! {
                     (0..4).map(|i| format!("s{i}")).collect()
                 }
             };
-            let after = walk(&pods, &selectors);
+            let after = linear_search(&pods, &selectors);
             for i in 0..4 {
                 let name = format!("s{i}");
                 let found: BTreeSet<String> = population.pods_of(&name).map(|p| p.name.to_string()).collect();
@@ -80,7 +80,7 @@ proptest! {
     }
 }
 
-fn walk(pods: &[Option<Labels>], selectors: &[Option<Labels>]) -> Vec<BTreeSet<String>> {
+fn linear_search(pods: &[Option<Labels>], selectors: &[Option<Labels>]) -> Vec<BTreeSet<String>> {
     let matching = |selector: &Option<Labels>| {
         let Some(selector) = selector else { return BTreeSet::new() };
         let hit = |labels: &Option<Labels>| labels.as_ref().is_some_and(|l| l.contain_all(selector));

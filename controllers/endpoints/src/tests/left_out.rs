@@ -42,7 +42,7 @@ fn a_pod_whose_node_does_not_exist_is_reported_once() {
     sim.change_service("web", |s| s.metadata.generation += 1);
     assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
 
-    // A second such pod gets a new Event, which names only that pod.
+    // A second pod on the missing Node gets a new Event, which names only that pod.
     sim.pod(on("gone", pod("lost-too", "web", "10.1.0.3")));
     let warnings = take_warnings(&mut sim);
     assert_eq!(warnings.len(), 1);

@@ -1,5 +1,5 @@
-//! The real event handlers and reconcilers against an API server in memory, which can reject writes, lose responses, and
-//! delay or cut watches. The tests choose the order of events and reconciles themselves, so no clock is involved.
+//! Tests the real event handlers and reconcilers against an in-memory API server, which can reject writes, lose responses, and delay or cut
+//! watches. The tests choose the order of events and reconciles themselves, so no clock is involved.
 
 mod details;
 mod driver;

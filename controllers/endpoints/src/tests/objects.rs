@@ -69,7 +69,7 @@ pub(crate) fn served() -> Sim {
     sim
 }
 
-/// The annotation `last-change-trigger-time` of a Service's only slice, and that of its `Endpoints`.
+/// The annotation `last-change-trigger-time` of a Service's only slice, and the same annotation of its `Endpoints`.
 pub(crate) fn triggers(sim: &Sim, service: &str) -> [Option<String>; 2] {
     let slice = annotation(&only_slice(sim, service).metadata, keys::TRIGGER_TIME);
     let endpoints = annotation(&sim.endpoints[service].metadata, keys::TRIGGER_TIME);

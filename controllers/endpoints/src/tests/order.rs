@@ -24,7 +24,7 @@ enum Shape {
 #[derive(Clone, Copy, Debug)]
 enum Op {
     Service(&'static str, Shape),
-    /// A new UID without a delete event, as a relist shows a restored Service.
+    /// Gives the Service a new UID without a delete event. That is how a restored Service appears in a relist.
     ReplaceService(&'static str),
     DeleteService(&'static str),
     Pod {
@@ -111,7 +111,7 @@ fn labelled(meta: &MetaWire, key: &str, value: &str) -> bool {
 }
 
 impl History {
-    /// An empty cluster, with the backup of another one whose pods no longer exist.
+    /// An empty cluster, with the backup of another cluster whose pods no longer exist.
     fn new() -> Self {
         let mut old = served();
         old.service(bare("db"));
@@ -238,7 +238,8 @@ impl History {
         fresh.pods.clone_from(&self.sim.pods);
         fresh.nodes.clone_from(&self.sim.nodes);
         fresh.restore(&self.sim.saved());
-        // As in upstream, Endpoints without a Service are deleted only at start-up, because a restore creates them before the Service.
+        // As in upstream, Endpoints without a Service are deleted only at start-up, because a restore from a backup creates the Endpoints
+        // before the Service.
         fresh.endpoints.retain(|name, _| self.sim.services.contains_key(name));
         fresh.restart();
         assert_eq!(fresh.settle(), 0, "a fresh controller wrote {:?}", fresh.writes);

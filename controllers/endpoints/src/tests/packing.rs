@@ -12,8 +12,8 @@ use service_client::objects::{
 use super::server::{Sim, named_port, pod, service, with_ports};
 
 const MAX: usize = 4;
-/// The port group without ports. Pods are in the groups 0 and 1, and group 2 has a port that no pod has.
-const NONE: u8 = 3;
+/// The number of the port group that has no ports. Pods are in the groups 0 and 1, and group 2 has a port that no pod has.
+const PORTLESS_GROUP: u8 = 3;
 
 /// An existing slice. Each of its `members` is the number of a pod, and whether that pod's endpoint is up to date.
 #[derive(Clone, Debug)]
@@ -27,12 +27,8 @@ struct ExistingSlice {
 fn slice() -> impl Strategy<Value = ExistingSlice> {
     let members = prop::collection::vec((0..24_u8, prop::bool::weighted(0.8)), 0..7);
     let (labelled, owned) = (prop::bool::weighted(0.75), prop::bool::weighted(0.8));
-    (0..=NONE, members, labelled, owned).prop_map(|(group, members, labelled, owned)| ExistingSlice {
-        group,
-        members,
-        labelled,
-        owned,
-    })
+    (0..=PORTLESS_GROUP, members, labelled, owned)
+        .prop_map(|(group, members, labelled, owned)| ExistingSlice { group, members, labelled, owned })
 }
 
 /// Generates slices in which no pod appears twice, because it is arbitrary which of two copies is removed.
@@ -100,11 +96,11 @@ fn model(wanted: &BTreeMap<u8, BTreeSet<u8>>, found: &[ExistingSlice]) -> Outcom
     deleted.extend(found.iter().filter(|s| s.owned && !wanted.contains_key(&s.group)));
     if found.len() == deleted.len() && created.is_empty() {
         match deleted[..] {
-            [one] if one.group == NONE && one.members.is_empty() && one.labelled => {
-                out.sizes.entry(NONE).or_default().push(0);
+            [one] if one.group == PORTLESS_GROUP && one.members.is_empty() && one.labelled => {
+                out.sizes.entry(PORTLESS_GROUP).or_default().push(0);
                 deleted.clear();
             }
-            _ => created.push((NONE, 0)),
+            _ => created.push((PORTLESS_GROUP, 0)),
         }
     }
     let recycled = deleted.iter().filter(|s| s.owned).count().min(created.len());
@@ -177,11 +173,11 @@ fn wire(index: usize, existing: &ExistingSlice) -> SliceWire {
         },
         address_type: "IPv4".into(),
         endpoints: existing.members.iter().map(endpoint).collect(),
-        ports: if existing.group == NONE { Vec::new() } else { vec![port] },
+        ports: if existing.group == PORTLESS_GROUP { Vec::new() } else { vec![port] },
     }
 }
 
-fn ours(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
+fn actual_outcome(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
     let mut sim = Sim::new(MAX);
     for i in pods {
         let pod = pod(&format!("p{i}"), "web", &format!("10.1.0.{i}"));
@@ -202,7 +198,8 @@ fn ours(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
         sizes: BTreeMap::new(),
     };
     for slice in sim.slices_of("web") {
-        let group = slice.ports.first().map_or(NONE, |p| u8::try_from(p.port.unwrap() - 8080).unwrap());
+        let group =
+            slice.ports.first().map_or(PORTLESS_GROUP, |p| u8::try_from(p.port.unwrap() - 8080).unwrap());
         out.sizes.entry(group).or_default().push(slice.endpoints.len());
     }
     for sizes in out.sizes.values_mut() {
@@ -211,7 +208,8 @@ fn ours(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
     out
 }
 
-/// The one intended difference: a slice whose pods all have other ports gets those ports, where upstream redistributes the pods.
+/// Applies the only intended difference from upstream. If all pods of a slice now have other ports, our controller updates the slice's
+/// ports, whereas upstream redistributes the pods.
 fn with_new_ports(wanted: &BTreeMap<u8, BTreeSet<u8>>, slice: &ExistingSlice) -> ExistingSlice {
     let group_of = |pod: &u8| wanted.iter().find(|(_, pods)| pods.contains(pod)).map(|(group, _)| *group);
     match slice.members.iter().find_map(|(pod, _)| group_of(pod)) {
@@ -235,6 +233,6 @@ proptest! {
             wanted.entry(i % 2).or_default().insert(*i);
         }
         let updated: Vec<ExistingSlice> = found.iter().map(|slice| with_new_ports(&wanted, slice)).collect();
-        prop_assert_eq!(ours(&pods, &found), model(&wanted, &updated));
+        prop_assert_eq!(actual_outcome(&pods, &found), model(&wanted, &updated));
     }
 }

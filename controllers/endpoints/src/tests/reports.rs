@@ -128,7 +128,7 @@ fn p07_a_finished_pod_is_removed_because_its_address_can_be_reused() {
     assert_eq!(sim.in_endpoints("web-all"), ["10.1.1.3"]);
 }
 
-/// A simulation with the Nodes z1, z2 and z3 in the zones A, B and C. `counts` is the number of pods with `app=hint` on each.
+/// A simulation with the Nodes z1, z2 and z3 in the zones A, B and C. `counts` is the number of pods with `app=hint` on each Node.
 fn zones(counts: [u8; 3]) -> Sim {
     let mut sim = Sim::new(100);
     sim.node_deleted("n1");
@@ -151,7 +151,7 @@ fn auto(name: &str) -> service_client::objects::ServiceWire {
     service
 }
 
-/// How many endpoints of a Service have a hint, and how many of these for their own zone.
+/// Returns how many endpoints of a Service have a zone hint, and how many of them are hinted for their own zone.
 fn hints(sim: &Sim, service: &str) -> (usize, usize) {
     let endpoints: Vec<&EndpointWire> = sim.slices_of(service).flat_map(|s| &s.endpoints).collect();
     let zone = |e: &EndpointWire| e.hints.as_ref().and_then(|h| h.for_zones.first()).map(|z| z.name.clone());

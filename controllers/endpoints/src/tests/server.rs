@@ -1,4 +1,4 @@
-//! An API server for slices and Endpoints in memory, with watches that feed the controllers' cache.
+//! An in-memory API server for slices and Endpoints, with watches that feed the controllers' cache.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,10 +43,10 @@ pub(crate) struct Sim {
     pub(crate) slow_watch: bool,
     /// A Service whose slices must contain all of its endpoints after each write.
     pub(crate) always_complete: Option<String>,
-    /// Admission: it may change the metadata of a create or an update, or reject it by returning false.
+    /// Simulates admission. The function may change the metadata of a create or an update, or reject the write by returning false.
     pub(crate) admit: fn(Verb, &mut MetaWire) -> bool,
     pub(crate) write_outcomes: Vec<WriteOutcome>,
-    /// Whether another client deletes the objects of a read before the response arrives.
+    /// Whether another client deletes the objects that a read returns, before the response arrives.
     pub(crate) vanish_during_read: bool,
     /// The number of rejected writes.
     pub(crate) rejected: usize,

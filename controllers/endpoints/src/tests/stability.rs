@@ -29,7 +29,7 @@ fn slice_by_pod(sim: &Sim) -> BTreeMap<String, String> {
     pairs.collect()
 }
 
-/// A Service that has shrunk, so that its three slices of up to ten endpoints have one, two and three.
+/// A Service that has shrunk, so that its three slices have one, two and three endpoints. Each slice has room for ten.
 fn shrunken() -> Sim {
     let mut sim = Sim::new(10);
     sim.service(service("web", "web"));

@@ -97,7 +97,7 @@ impl Model {
         self.endpoints.reconcile(&self.pods, self.label);
     }
 
-    /// Applies a change of a pod. `triggers_reconcile` is whether such a change triggers a reconcile.
+    /// Applies a change to a pod of the model. `triggers_reconcile` specifies whether the real controllers reconcile after such a change.
     fn pod(&mut self, i: u8, triggers_reconcile: bool, change: impl FnOnce(&mut Member)) {
         let Some(pod) = self.pods.get_mut(&i) else { return };
         let before = pod.selected;

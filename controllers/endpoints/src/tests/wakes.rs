@@ -1,4 +1,4 @@
-//! Which changes trigger a reconcile immediately, which later, and which never.
+//! Tests which changes trigger a reconcile immediately, which trigger a delayed reconcile, and which trigger no reconcile.
 
 use service_client::objects::{IgnoredValue, PortWire};
 use service_controllers_runtime::{controller::Controller, reconcile::pacing::Urgency};

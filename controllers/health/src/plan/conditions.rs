@@ -1,8 +1,8 @@
 //! Plans the patches that set the conditions of a slice's endpoints, and that later restore the conditions that its author wrote.
 //!
-//! While an endpoint differs from what its author wrote, the annotation [`ORIGINAL_CONDITIONS`] records the author's form.
-//! When none differs any more, a second patch removes the annotation and our entry in the managed fields. `endpoints` is an
-//! atomic list, so that entry would make the author's next server-side apply conflict.
+//! While an endpoint differs from what its author wrote, the annotation [`ORIGINAL_CONDITIONS`] records the author's conditions. When no
+//! endpoint differs any more, a second patch removes the annotation and our entry in the managed fields. `endpoints` is an atomic list, so
+//! that entry would make the author's next server-side apply conflict.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,12 +32,12 @@ pub(crate) struct SlicePatch {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Wanted {
     Unchanged,
-    /// Those that its author wrote.
+    /// The conditions that the slice's author wrote.
     Original,
     Serving(bool),
 }
 
-/// The two conditions that the controller writes. An absent one means true.
+/// The two conditions that the controller writes. An absent condition means true.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Readiness {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,7 +62,8 @@ impl Readiness {
         Self { ready: self.ready.or(Some(true)), serving: self.serving.or(Some(true)) }
     }
 
-    /// Whether the controller could have written this in place of `original`. If not, the author has written it since.
+    /// Whether the controller could have written these conditions in place of `original`. If not, the author has written them since
+    /// `original` was recorded.
     fn could_replace(self, original: Self) -> bool {
         self == self.with_defaults() && self != original.with_defaults()
     }
@@ -85,7 +86,8 @@ pub(super) fn patch(coverage: &Coverage<'_>, wanted: impl Fn(IpAddr) -> Wanted) 
         let recorded = known.get(&address).copied().filter(|original| current.could_replace(*original));
         let original = recorded.unwrap_or(current);
         let new = readiness_for(endpoint, original, wanted(address));
-        // An endpoint that was found marked as failed is never set back to that, because the mark may well be ours.
+        // If an endpoint was already marked as failed when it was first seen, that state is not recorded and so never restored. This
+        // controller may well have set the mark itself.
         if new != original && original != Readiness::FAILED {
             originals.insert(address, original);
         }
@@ -114,7 +116,8 @@ pub(super) fn patch(coverage: &Coverage<'_>, wanted: impl Fn(IpAddr) -> Wanted) 
     (stored != Some(originals)).then(|| SlicePatch { slice: Arc::clone(slice), body, summary })
 }
 
-/// Returns the conditions to write. The author's form is kept if it is equivalent to them. A terminating endpoint never becomes ready.
+/// Returns the conditions to write. The author's conditions are kept as written if they mean the same. A terminating endpoint never becomes
+/// ready.
 fn readiness_for(endpoint: &Endpoint, original: Readiness, wanted: Wanted) -> Readiness {
     let explicit = match wanted {
         Wanted::Unchanged => return Readiness::of(endpoint),
@@ -128,7 +131,8 @@ fn readiness_for(endpoint: &Endpoint, original: Readiness, wanted: Wanted) -> Re
     if original.with_defaults() == explicit { original } else { explicit }
 }
 
-/// Version 0.2.0 marked endpoints without recording anything. Only its entry in the managed fields shows that it did.
+/// Reconstructs the original conditions of the endpoints that version 0.2.0 marked as failed. That version did not record them, so only the
+/// controller's entry in the managed fields shows that it changed the endpoints.
 fn unrecorded_originals(coverage: &Coverage<'_>) -> Originals {
     if !owns_endpoints(coverage.object) {
         return Originals::new();
@@ -145,7 +149,7 @@ fn release(slice: &Arc<EndpointSlice>) -> SlicePatch {
     if let Some(entries) = &slice.metadata.managed_fields {
         let own = Some(ControllerId::EndpointHealth.name());
         let others: Vec<_> = entries.iter().filter(|entry| entry.manager.as_deref() != own).collect();
-        // The API server ignores an empty list, and clears the managed fields for one empty entry.
+        // The API server ignores an empty list, but clears the managed fields if the list has a single empty entry.
         body["metadata"]["managedFields"] = if others.is_empty() { json!([{}]) } else { json!(others) };
     }
     let summary = "give up the ownership of the endpoints".to_owned();

@@ -1,4 +1,4 @@
-//! Which endpoints of a Service are probed.
+//! Decides which endpoints of a Service are probed.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,10 +12,10 @@ use crate::annotation::{HealthCheck, InvalidCheck};
 use crate::health::{Failure, Health};
 use crate::slice::{Slice, address, endpoints, takes_traffic};
 
-/// The load that a namespace may have: the number of its checked endpoints, or of their probes in 10 s if that is higher.
+/// The maximum load of a namespace. A checked endpoint counts once for each of its probes in 10 s, and at least once.
 pub(super) const NAMESPACE_LIMIT: usize = 10_000;
 
-/// A slice that has a health check, or has leftovers of a removed one.
+/// A slice that has a health check, or has leftovers of a removed check.
 pub(super) struct Coverage<'a> {
     pub(super) slice: &'a Slice,
     pub(super) object: &'a Arc<EndpointSlice>,
@@ -35,7 +35,8 @@ pub(super) enum Check {
     Running(Arc<HealthCheck>),
 }
 
-/// Slices get the namespace's remaining capacity in the order of their names.
+/// Decides for each slice of a Service which endpoints are probed. Slices get the namespace's remaining capacity in the order of their
+/// names.
 pub(super) fn of_service<'a>(input: &Input<'a>) -> Vec<Coverage<'a>> {
     let mut capacity = NAMESPACE_LIMIT.saturating_sub(input.load_of_others);
     let mut covered = Vec::new();
@@ -66,7 +67,8 @@ impl<'a> Coverage<'a> {
             if let Some(refusal) = input.addresses.refusal(address) {
                 coverage.refused.insert(address, refusal);
             } else if matches!(coverage.check, Check::Running(_)) {
-                // A new prober starts from the stored conditions, so that a new leader changes nothing before its own probes do.
+                // A new prober starts from the stored conditions, so that a new leader changes no condition until its own probes have
+                // results.
                 let current = input.health.get(&coverage.key(address)).copied();
                 coverage.endpoints.insert(address, current.unwrap_or(Health::new(takes_traffic(endpoint))));
             }

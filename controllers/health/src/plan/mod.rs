@@ -1,4 +1,4 @@
-//! Decides for one Service which endpoints to probe, which conditions to write, and what to report. Pure.
+//! Decides for one Service which endpoints to probe, which conditions to write, and what to report. This module does no I/O.
 
 mod conditions;
 mod coverage;
@@ -25,12 +25,12 @@ use crate::slice::Slice;
 pub(crate) struct Input<'a> {
     /// All slices of the Service.
     pub(crate) slices: Vec<&'a Slice>,
-    /// The Service, if it has the annotation itself.
+    /// The Service, if the Service object itself has the health check annotation, where it has no effect.
     pub(crate) annotated_service: Option<&'a Reference>,
     pub(crate) addresses: &'a Addresses,
     /// The state of the endpoints that are already being probed.
     pub(crate) health: BTreeMap<ProbeKey, Health>,
-    /// How much of the namespace's limit its other Services use.
+    /// How much of the namespace's limit on probes the other Services in the namespace use.
     pub(crate) load_of_others: usize,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The probes that should run.
     pub(crate) probes: BTreeMap<ProbeKey, Probe>,
-    /// How much of the namespace's limit they use.
+    /// How much of the namespace's limit these probes use.
     pub(crate) load: usize,
     /// Whether a slice is not probed because of that limit.
     pub(crate) is_limited: bool,
@@ -46,7 +46,7 @@ pub(crate) struct Plan {
     /// The warnings that apply now, whether or not they have been emitted before.
     pub(crate) warnings: BTreeSet<Notice>,
     pub(crate) unhealthy: Vec<(IpAddr, Failure)>,
-    /// The slices that have a health check, or have leftovers of a removed one.
+    /// The slices that have a health check, or have leftovers of a removed check.
     slices: Vec<Reference>,
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn plan(input: &Input<'_>) -> Plan {
 fn wanted(coverage: &Coverage<'_>, address: IpAddr, overall: Overall) -> Wanted {
     let (check, health) = match (&coverage.check, coverage.health(address)) {
         (Check::Running(check), Some(health)) => (check, health),
-        // A typing error must not send traffic to endpoints that are known to be dead.
+        // A typo in the annotation must not send traffic to endpoints that are known to be dead.
         (Check::Invalid(_), _) => return Wanted::Unchanged,
         _ => return Wanted::Original,
     };
@@ -119,7 +119,8 @@ enum Overall {
 }
 
 impl Overall {
-    /// The best endpoint decides. A terminating one counts too: if it passes, the controller's own path works.
+    /// The healthiest endpoint determines the state. A terminating endpoint counts too: if it passes its probe, the network path from the
+    /// controller to the endpoints works.
     fn of(address_type: &str, covered: &[Coverage<'_>], unchecked: &BTreeSet<&str>) -> Self {
         if unchecked.contains(address_type) {
             return Self::SomeWork;

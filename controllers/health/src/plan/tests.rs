@@ -1,4 +1,4 @@
-//! Plans for a Service whose slices are stored in memory, and whose probe results the tests choose.
+//! Tests the plans for a Service whose slices are stored in memory, and whose probe results the tests choose.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
 use crate::health::{LocalError, ProbeResult};
 
 struct Cluster {
-    /// The first has the health check, and the endpoints 192.0.2.1 and 192.0.2.2.
+    /// The first slice has the health check, and the endpoints 192.0.2.1 and 192.0.2.2.
     slices: Vec<Value>,
     allowed: &'static str,
     load_of_others: usize,
@@ -27,7 +27,7 @@ impl Cluster {
         cluster
     }
 
-    /// Plans and applies the patches until there are none. Returns how many there were.
+    /// Plans and applies patches until a plan has no patch. Returns the number of applied patches.
     fn settle(&mut self) -> usize {
         for round in 0..4 {
             let allowed = vec![self.allowed.parse().unwrap()];
@@ -173,7 +173,7 @@ fn a_form_that_the_author_applies_during_a_failure_replaces_the_recorded_one() {
 fn an_endpoint_that_is_no_longer_probed_is_restored(#[case] stop: fn(&mut Cluster)) {
     let mut cluster = Cluster::new("failureThreshold: 1");
     cluster.probe("+-");
-    // An edit of any endpoint makes its client the field manager of all of them.
+    // A client that edits any endpoint becomes the field manager of the whole list of endpoints.
     cluster.slices[0]["metadata"]["managedFields"] = json!([{"manager": "kubectl-edit"}]);
     stop(&mut cluster);
     cluster.settle();

@@ -1,4 +1,4 @@
-//! The warnings about a Service's health checks, and the Events that report when one has been resolved.
+//! The warnings about a Service's health checks, and the Events that report when a warning no longer applies.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -79,7 +79,7 @@ pub(super) fn of_annotated_service(service: &Reference) -> Notice {
     Notice { object: service.clone(), reason: INVALID, message }
 }
 
-/// `slices` are all slices of the Service, and `covered` are those with a health check.
+/// `slices` are all slices of the Service, and `covered` are the slices that have a health check or leftovers of a removed check.
 pub(super) fn of_slice(
     coverage: &Coverage<'_>,
     overall: Overall,

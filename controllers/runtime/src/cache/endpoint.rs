@@ -85,7 +85,7 @@ impl Endpoint {
         self.ready != Some(false)
     }
 
-    /// Whether both have the same addresses, hostname and pod name, which is how upstream identifies an endpoint.
+    /// Whether both endpoints have the same addresses, hostname and pod name, which is how upstream identifies an endpoint.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.addresses == other.addresses && self.hostname == other.hostname && self.pod() == other.pod()
@@ -97,7 +97,7 @@ impl Endpoint {
         self.target.as_ref().map(Target::unversioned)
     }
 
-    /// Whether both are equal, ignoring their hints and the `resourceVersion` in `targetRef`.
+    /// Whether both endpoints are equal, ignoring their hints and the `resourceVersion` in `targetRef`.
     #[must_use]
     pub fn equals_ignoring_hints(&self, other: &Self) -> bool {
         self.is_same(other)

@@ -1,4 +1,4 @@
-//! A table with one copy of each value, whose size follows the values that are still in use.
+//! A table that stores one shared copy of each value. It drops unused values, so its size depends on how many values are still in use.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl<T: Shared> Table<T> {
         }
         if self.0.len() == self.0.capacity() {
             self.0.retain(|known| known.references() > 1);
-            // Without spare room, a table that is nearly full of used values would be scanned for every new one.
+            // Without spare room, a table that is nearly full of used values would be scanned for every new value.
             self.0.reserve(self.0.len());
         }
         self.0.insert(value.clone());

@@ -19,7 +19,7 @@ pub use pod::{NamedPort, Pod};
 pub use port::{Port, Ports, Protocol};
 pub use service::{Hinting, Service, ServicePort, TargetPort, Traffic};
 pub use slice::{AddressType, Owner, Slice, SliceManager, manager};
-// These are the names in releases up to 0.4.0.
+// These aliases keep the names from releases up to 0.4.0.
 pub use slice::{SliceManager as SliceKeeper, manager as keeper};
 pub use target::{PodAt, RefBody, Target};
 

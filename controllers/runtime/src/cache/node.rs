@@ -20,9 +20,9 @@ pub struct Node {
     pub ready: bool,
     /// Whether it has a control plane role label. Its CPU then does not count for `topology-mode: Auto`.
     pub control_plane: bool,
-    /// The hints of its endpoints under `PreferSameZone`, or `None` if it has no zone.
+    /// The hints of the Node's endpoints for `PreferSameZone`, or `None` if the Node has no zone.
     pub zone_hints: Option<Arc<Hints>>,
-    /// The hints of its endpoints under `PreferSameNode`: the Node, and its zone if it has one.
+    /// The hints of the Node's endpoints for `PreferSameNode`: the Node, and its zone if it has one.
     pub node_hints: Arc<Hints>,
 }
 

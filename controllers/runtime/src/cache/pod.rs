@@ -34,7 +34,7 @@ pub struct Pod {
     pub hostname: Option<Text>,
     /// `spec.subdomain`. Only the Service of this name publishes the hostname.
     pub subdomain: Option<Text>,
-    /// The named ports of its containers, followed by those of its sidecars.
+    /// The named ports of its containers, followed by the named ports of its sidecars.
     pub named_ports: Arc<[NamedPort]>,
     /// The `lastTransitionTime` of the Ready condition.
     pub ready_since: Option<Seconds>,
@@ -70,7 +70,7 @@ impl Pod {
             && ports_with_names(wire).eq(self.named_ports.iter().map(|p| (&*p.name, p.protocol, p.number)))
     }
 
-    /// This pod with the status and the deletion state of `wire`, which must satisfy [`Pod::has_same_spec`].
+    /// Returns a copy of this pod with the status and the deletion state of `wire`, which must satisfy [`Pod::has_same_spec`].
     #[must_use]
     pub fn with_status_of(&self, wire: &PodWire) -> Self {
         let (ready, ready_since) = readiness(wire);
@@ -103,7 +103,7 @@ impl Pod {
         (pod, shared.texts.labels(&wire.metadata.labels.0))
     }
 
-    /// Whether the pod has an address and is not in a terminal phase, which every endpoint requires.
+    /// Whether the pod has an address and is not in a terminal phase. A pod must meet both conditions to be an endpoint.
     #[must_use]
     pub fn can_be_endpoint(&self) -> bool {
         !self.finished && !self.ips.is_empty()
@@ -128,7 +128,7 @@ fn addresses(wire: &PodWire) -> impl Iterator<Item = Address> {
     listed.chain(first).map(|ip| Address::from(ip).canonical())
 }
 
-/// The named ports of the containers, followed by those of the sidecars.
+/// The named ports of the containers, followed by the named ports of the sidecars.
 fn ports_with_names(wire: &PodWire) -> impl Iterator<Item = (&str, Protocol, i32)> {
     let sidecars = wire.spec.init_containers.iter().filter(|c| c.restart_policy.as_deref() == Some("Always"));
     let ports = wire.spec.containers.iter().chain(sidecars).flat_map(|c: &ContainerWire| &c.ports);

@@ -112,7 +112,7 @@ impl Ports {
         self.0.iter()
     }
 
-    /// Whether there are none.
+    /// Whether there are no ports.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

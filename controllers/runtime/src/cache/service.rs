@@ -41,7 +41,7 @@ pub enum Traffic {
 }
 
 impl Traffic {
-    /// Every known value. Any other is ignored.
+    /// Every known value. Any other value is ignored.
     pub const ALL: [Self; 3] = [Self::Close, Self::SameZone, Self::SameNode];
 
     /// The value in the API.
@@ -61,7 +61,7 @@ pub enum Hinting {
     /// The endpoints have no hints.
     #[default]
     Off,
-    /// The annotation `topology-mode: Auto`, which takes precedence over the field.
+    /// The annotation `topology-mode: Auto`, which takes precedence over the field `trafficDistribution`.
     TopologyMode,
     /// The field `trafficDistribution`.
     Field(Traffic),
@@ -101,7 +101,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// The address types of its slices: its IP families, or both if it has none.
+    /// The address types of its slices: its IP families, or IPv4 and IPv6 if it has no families.
     #[must_use]
     pub fn slice_families(&self) -> &[AddressType] {
         if self.families.is_empty() { &[AddressType::IPv4, AddressType::IPv6] } else { &self.families }
@@ -170,7 +170,7 @@ impl Service {
     }
 }
 
-/// The families of a Service, or that of its cluster IP if it was stored before dual stack.
+/// The IP families of a Service. For a Service that was stored before dual stack, this is the family of its cluster IP.
 fn families(wire: &ServiceWire) -> SmallVec<[AddressType; 2]> {
     let stated: SmallVec<[AddressType; 2]> = wire
         .spec

@@ -58,7 +58,7 @@ pub struct Slice {
     pub uid: Uid,
     /// `metadata.resourceVersion`.
     pub version: u64,
-    /// `metadata.generation`, which also counts changes of labels.
+    /// `metadata.generation`, which also increases when the labels change.
     pub generation: i64,
     /// `metadata.generateName`.
     pub generate_name: Option<Text>,

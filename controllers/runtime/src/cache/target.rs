@@ -19,7 +19,7 @@ pub enum Target {
         /// Its UID.
         uid: Uid,
     },
-    /// Such a pod with a `resourceVersion`, which older controllers wrote.
+    /// A pod in the slice's own namespace, with a `resourceVersion`. Older controllers wrote such references.
     PodAt(Box<PodAt>),
     /// Any other reference, unchanged.
     Other(Box<RefWire>),

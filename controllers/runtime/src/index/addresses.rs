@@ -17,7 +17,8 @@ pub struct Parent {
     pub name: Text,
 }
 
-/// The address of an `IPAddress` that a Service allocator created. Like upstream, the ServiceCIDR controller ignores all others.
+/// Returns the address of an `IPAddress` if a Service allocator created it. As in upstream, the ServiceCIDR controller ignores all other
+/// `IPAddress` objects.
 pub fn service_address(wire: &IpAddressWire) -> Option<IpAddr> {
     let ip: IpAddr = wire.metadata.name.parse().ok()?;
     let family = if ip.is_ipv6() { "IPv6" } else { "IPv4" };
@@ -26,7 +27,7 @@ pub fn service_address(wire: &IpAddressWire) -> Option<IpAddr> {
 }
 
 impl Index {
-    /// Adds or updates an `IPAddress`. Returns its address if that was added to or removed from the Services' addresses.
+    /// Adds or updates an `IPAddress`. Returns its address if the address was added to or removed from the Services' addresses.
     pub fn apply_address(&mut self, wire: &IpAddressWire) -> Option<IpAddr> {
         let name = self.shared.texts.text(&wire.metadata.name);
         self.listings.addresses.see("", &name);
@@ -36,7 +37,7 @@ impl Index {
         self.addresses.insert(ip, Parent { namespace, name }).is_none().then_some(ip)
     }
 
-    /// Removes an `IPAddress`. Returns its address if that was a Service's.
+    /// Removes an `IPAddress`. Returns its address if the address was allocated to a Service.
     pub fn delete_address(&mut self, name: &str) -> Option<IpAddr> {
         let ip: IpAddr = name.parse().ok()?;
         self.addresses.remove(&ip).map(|_| ip)

@@ -10,11 +10,11 @@ use crate::cache::Pod;
 pub enum Effect {
     /// The Service is not affected.
     None,
-    /// Only the transition time of its Ready condition changed. That needs no reconcile.
+    /// Only the transition time of the pod's Ready condition changed. That needs no reconcile.
     Times,
     /// No endpoint changes, but the Service is reconciled to update its trigger time.
     Look,
-    /// Its endpoint is added, becomes ready, or changes in another way.
+    /// The pod's endpoint is added, becomes ready, or changes in another way.
     In,
     /// A usable endpoint is removed, becomes unready, or starts to terminate.
     Out,
@@ -54,7 +54,7 @@ impl Effect {
         match (pod.can_be_endpoint(), pod.ready) {
             (false, _) => Self::Look,
             (true, true) => Self::Out,
-            // It gets no traffic, so its removal is not urgent.
+            // The pod gets no traffic, so its removal is not urgent.
             (true, false) => Self::In,
         }
     }

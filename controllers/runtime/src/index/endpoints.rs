@@ -72,7 +72,7 @@ impl EndpointsObject {
         self.is_managed() && !self.deleting
     }
 
-    /// Whether it is the lock of a leader election.
+    /// Whether the object is the lock of a leader election.
     #[must_use]
     pub fn is_lock(&self) -> bool {
         self.annotations.get(keys::LEADER).is_some()
@@ -106,7 +106,7 @@ impl Index {
         let (namespace, name) = self.names(&wire.metadata.namespace, &wire.metadata.name);
         self.listings.endpoints.see(&namespace, &name);
         let mut object = EndpointsObject::read(wire, &mut self.shared);
-        // The digest is enough to compare the Endpoints controller's objects with their pods.
+        // The addresses of the Endpoints controller's own objects are dropped, because the digest is enough to compare them with the pods.
         if object.is_managed() {
             object.subsets = None;
         }

@@ -10,7 +10,7 @@ use super::Index;
 use crate::objects::ObjectKind;
 use crate::text::Text;
 
-/// The progress of the current list of one kind, if there is one.
+/// The progress of the current list of one kind, if a list is in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     seen: Option<HashSet<(Text, Text)>>,
@@ -36,7 +36,7 @@ impl Listing {
     }
 }
 
-/// The lists of all kinds.
+/// The progress of the current list of each kind.
 #[derive(Debug, Default)]
 pub(crate) struct Listings {
     /// Nodes.
@@ -51,7 +51,7 @@ pub(crate) struct Listings {
     pub endpoints: Listing,
     /// IPAddresses.
     pub addresses: Listing,
-    /// Existing objects of which some version failed to decode.
+    /// The objects that still exist and that failed to decode in at least one version.
     undecodable: HashSet<(ObjectKind, (Text, Text))>,
 }
 
@@ -77,7 +77,7 @@ impl Index {
     /// Records that a list of this kind has begun.
     #[allow(deprecated, reason = "the deprecated write records follow the lists")]
     pub fn list_begins(&mut self, kind: ObjectKind) {
-        // With no pod cached, the list can miss none, and tracking their names would raise the peak memory.
+        // If no pod is cached, no cached pod can be missing from the list. Tracking the listed names would only raise the peak memory.
         if kind == ObjectKind::Pods
             && self.namespaces.values().all(|space| space.pods.names().next().is_none())
         {
@@ -101,7 +101,7 @@ impl Index {
         self.listings.undecodable.insert((kind, key));
     }
 
-    /// Removes the mark of a deleted object.
+    /// Forgets that an object failed to decode, because the object has been deleted.
     pub fn clear_undecodable(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
         if !self.listings.undecodable.is_empty() {
             self.listings.undecodable.remove(&(kind, (namespace.into(), name.into())));
@@ -115,7 +115,7 @@ impl Index {
         self.listings.undecodable.contains(&(kind, (Arc::clone(namespace), Arc::clone(name))))
     }
 
-    /// Completes the list of this kind. Returns the cached objects that it did not contain, which have been deleted.
+    /// Completes the list of this kind. Returns the cached objects that the list did not contain. Those objects have been deleted.
     #[must_use = "the missing objects have to be removed from the cache"]
     #[allow(deprecated, reason = "the deprecated write records follow the lists")]
     pub fn list_ends(&mut self, kind: ObjectKind) -> Missing {

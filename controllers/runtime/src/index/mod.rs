@@ -38,7 +38,8 @@ use crate::text::{Labels, Text};
 pub struct Namespace {
     /// Pods and selectors.
     pub pods: PodIndex,
-    /// The details of the pods that have any, by name. Only the controllers' watch fills this, so it is empty in the diagnostics.
+    /// The status details that explain why a pod is not ready, by pod name, for the pods that have any. Only the controllers' watch fills
+    /// this map, so it is empty in the diagnostics.
     pub pod_details: HashMap<Text, PodDetails>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
@@ -103,7 +104,7 @@ pub struct NodeChange {
     pub shares: Vec<(Text, Text)>,
 }
 
-/// A change of a pod, with its name.
+/// A change of a pod, with the pod's namespace and name.
 #[derive(Debug)]
 pub struct PodFact {
     /// The namespace of the pod.
@@ -127,7 +128,7 @@ pub struct Index {
     unready_nodes: BTreeSet<Text>,
     /// The IP addresses that are allocated to Services, each with its Service.
     pub addresses: BTreeMap<IpAddr, Parent>,
-    /// The zones' shares of the cluster's CPU; maintained only while a Service uses them.
+    /// Each zone's share of the cluster's CPU. It is kept current only while a Service has `topology-mode: Auto`.
     pub topology: Topology,
     /// Strings, labels and ports that objects share.
     pub shared: Interners,
@@ -139,7 +140,7 @@ pub struct Index {
 }
 
 impl Index {
-    /// The shared copies of a namespace's and an object's name.
+    /// Returns the interned copies of a namespace and of an object's name.
     pub fn names(&mut self, namespace: &str, name: &str) -> (Text, Text) {
         (self.shared.texts.text(namespace), self.shared.texts.text(name))
     }
@@ -227,7 +228,7 @@ impl Index {
         found
     }
 
-    /// Updates the zones' shares. Returns the Services that use them if they changed.
+    /// Recomputes each zone's share of the CPU. If the shares changed, returns the Services that use them.
     fn shares_changed(&mut self) -> Vec<(Text, Text)> {
         if self.topology_services.is_empty() {
             return Vec::new();
@@ -267,7 +268,7 @@ impl Index {
         Some(ServiceChange { namespace, name, old: Some(old), new: None })
     }
 
-    /// Stores a pod. Returns `None` if no field changed that an endpoint depends on.
+    /// Stores a pod. Returns `None` if the update changes no field that an endpoint depends on.
     pub fn apply_pod(&mut self, wire: &PodWire) -> Option<PodFact> {
         let known = self.namespaces.get_key_value(wire.metadata.namespace.as_str());
         let known = known.and_then(|(namespace, space)| {

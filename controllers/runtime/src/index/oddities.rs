@@ -34,8 +34,8 @@ impl Index {
 
 /// Whether a Service's `Endpoints` object and its slices have different numbers of ready addresses.
 ///
-/// The object has only the primary IP family and omits pods that have none of the target ports, so only the matching slices count. A
-/// truncated object is not compared.
+/// The `Endpoints` object has only the primary IP family and omits pods that have none of the target ports, so only the matching slices
+/// count. A truncated object is not compared.
 fn disagree(space: &Namespace, service: &Service) -> bool {
     let Some(object) = space.endpoints.get(&service.name) else { return false };
     let known = object.is_made_here() && object.digest.is_some();

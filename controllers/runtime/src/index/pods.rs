@@ -1,4 +1,4 @@
-//! Which Services select a pod, and which pods a Service selects.
+//! An index of which Services select a pod, and which pods a Service selects.
 //!
 //! Watch events update this index incrementally, and a reconcile never rebuilds it. The pods of one workload have the same labels, so pods
 //! are grouped by label set, and a selector is matched once per set instead of once per pod.
@@ -112,7 +112,7 @@ impl PodIndex {
         }
     }
 
-    /// Sets the selector of a Service. A Service without one selects no pods.
+    /// Sets the selector of a Service. A Service without a selector selects no pods.
     pub fn select(&mut self, service: &Text, selector: Option<&Labels>) {
         if self.services.get(service).map(|s| &s.selector) == selector {
             return;
@@ -139,7 +139,7 @@ impl PodIndex {
         }
         self.services.insert(Arc::clone(service), Selection { selector: selector.clone(), sets });
         // A matching pod has every label of the selector, so it is enough to index the Service under one of them. Choosing the least used
-        // label keeps the lists short when selectors share a label, as Helm's do.
+        // label keeps the lists short when selectors share a label, as the selectors in Helm charts do.
         if let Some(pair) = selector.iter().min_by_key(|pair| self.by_pair.get(*pair).map_or(0, Vec::len)) {
             self.by_pair.entry(pair.clone()).or_default().push(Arc::clone(service));
         }
@@ -189,7 +189,7 @@ impl PodIndex {
         names
     }
 
-    /// All pods by their labels.
+    /// All pods, grouped by their labels.
     pub fn by_labels(&self) -> impl Iterator<Item = (&Labels, impl ExactSizeIterator<Item = &Arc<Pod>>)> {
         self.sets.iter().map(|(labels, set)| (labels, set.pods.values()))
     }

@@ -7,7 +7,7 @@ use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
 use crate::text::Text;
 
-/// The reason of a pod that runs, but fails its readiness probe or has not passed it yet.
+/// The reason that is logged for a pod that runs, but fails its readiness probe or has not passed it yet.
 pub const NOT_READY: &str = "not ready";
 
 impl Index {
@@ -65,7 +65,7 @@ impl Index {
     fn why_unavailable(&self, namespace: &str, pod: &Pod) -> Option<String> {
         let none = PodDetails::default();
         let details = self.namespace(namespace)?.pod_details.get(&pod.name).unwrap_or(&none);
-        // The containers explain neither a deletion nor the loss of a Node.
+        // The containers' reason is not used if the pod was deleted or its Node was lost, because it explains neither.
         let (of_pod, of_containers) = (details.reason.as_deref(), details.unready_reason.as_deref());
         let node = pod.node.as_ref();
         let is_node_unready = node.is_some_and(|node| self.unready_nodes.contains(node));
@@ -160,7 +160,7 @@ mod tests {
             ),
             (running(json!([restarted("10:00:01")])), "not ready: OOMKilled"),
             (running(json!([restarted("09:59:59")])), "not ready: OOMKilled"),
-            // It was ready after the restart, so this is a failed probe.
+            // The pod was ready after the restart, so the cause is a failed probe and not the restart.
             (running(json!([restarted("09:59:50")])), "not ready"),
             (with_init(&unready, is("terminated", "OOMKilled")), "not ready: OOMKilled"),
             (

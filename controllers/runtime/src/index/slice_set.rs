@@ -1,6 +1,6 @@
 //! The slices that one controller manages for one Service, with an index from each pod to the slice that has its endpoint.
 //!
-//! Each watch event updates the index. It is rebuilt only while a pod is in several slices.
+//! Each watch event updates the index. The index is rebuilt from scratch only while a pod is in several slices.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ fn family_index(family: AddressType) -> usize {
 }
 
 impl SliceSet {
-    /// A set that finds slices by pod.
+    /// Returns an empty set that indexes its slices by pod.
     #[must_use]
     pub fn indexed() -> Self {
         Self { indexed: true, ..Self::default() }
@@ -42,7 +42,7 @@ impl SliceSet {
         self.slices.iter().find(|s| &*s.name == name)
     }
 
-    /// Adds a slice, or replaces and returns the one of the same name.
+    /// Adds a slice. If a slice of the same name exists, replaces it and returns the old slice.
     pub fn put(&mut self, slice: Arc<Slice>) -> Option<Arc<Slice>> {
         let position = self.slices.iter().position(|s| s.name == slice.name);
         if let Some(position) = position {

@@ -26,7 +26,7 @@ pub struct SliceKept {
     pub home: Home,
     /// Its name.
     pub name: Text,
-    /// The slice as it was cached before, if that had the same UID.
+    /// The slice as it was cached before, if the cached slice had the same UID.
     pub old: Option<Arc<Slice>>,
     /// The current slice, or `None` if only its metadata was received and the rest has to be read.
     pub new: Option<Arc<Slice>>,
@@ -61,8 +61,8 @@ impl Index {
         SliceChange { left, kept }
     }
 
-    /// Removes a slice from its previous controller and Service if its labels have changed them. Returns what was removed, and the current
-    /// controller and Service. Returns `None` if none of our controllers manages the slice, either before or now.
+    /// Removes a slice from its previous controller and Service if its labels now name another controller or Service. Returns the removed
+    /// slice, and the current controller and Service. Returns `None` if none of our controllers manages the slice, either before or now.
     pub(crate) fn slice_moves(&mut self, meta: &MetaWire) -> Option<(Option<SliceLeft>, Option<Home>)> {
         let before = self.home_of(&meta.namespace, &meta.name);
         let now = home(meta);

@@ -10,10 +10,11 @@ use foldhash::HashMap;
 use crate::cache::Node;
 use crate::text::Text;
 
-/// Begins every reason that blames one Node. [`Topology::Unknown`] is released, so it cannot gain a field for that.
-const ONE_NODE: &str = "node ";
+/// The prefix of every reason that blames one Node. [`Topology::Unknown`] is part of the released API, so it cannot gain a field to mark
+/// such reasons.
+const NODE_REASON_PREFIX: &str = "node ";
 
-/// The zones' shares of the allocatable CPU of the ready Nodes, without those of the control plane.
+/// The zones' shares of the allocatable CPU of the ready Nodes. Control plane Nodes do not count.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Topology {
     /// The share of each zone. They add up to 1.
@@ -35,7 +36,7 @@ impl Topology {
     /// Whether the shares are unknown because a ready Node has no zone or no CPU.
     #[must_use]
     pub fn lacks_node_info(&self) -> bool {
-        matches!(self, Self::Unknown { why } if why.starts_with(ONE_NODE))
+        matches!(self, Self::Unknown { why } if why.starts_with(NODE_REASON_PREFIX))
     }
 
     /// Computes the shares for these Nodes. They are unknown if any ready Node has no zone or no CPU, or if the cluster has only one zone
@@ -47,11 +48,13 @@ impl Topology {
             match &node.zone {
                 None => {
                     return Self::Unknown {
-                        why: format!("{ONE_NODE}{name} has no label topology.kubernetes.io/zone"),
+                        why: format!("{NODE_REASON_PREFIX}{name} has no label topology.kubernetes.io/zone"),
                     };
                 }
                 Some(_) if node.cpu == 0 => {
-                    return Self::Unknown { why: format!("{ONE_NODE}{name} has no allocatable CPU") };
+                    return Self::Unknown {
+                        why: format!("{NODE_REASON_PREFIX}{name} has no allocatable CPU"),
+                    };
                 }
                 Some(zone) => *cpu.entry(Arc::clone(zone)).or_default() += node.cpu,
             }

@@ -8,7 +8,8 @@
 //! * `ready` is true if the pod is serving and not terminating. With `publishNotReadyAddresses`, it is always true, and the pod
 //!   needs no Node.
 //!
-//! Proxies send traffic to ready endpoints. If there are none, they fall back to those that are terminating but still serving.
+//! Proxies send traffic to ready endpoints. If no endpoint is ready, they fall back to the endpoints that are terminating but still
+//! serving.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ pub(super) struct DesiredEndpoints {
     resolved: Vec<(Arc<[NamedPort]>, usize)>,
 }
 
-/// Endpoints with the same ports. Only these can share a slice, because a slice has one list of ports.
+/// Endpoints with the same ports. Only such endpoints can share a slice, because a slice has one list of ports.
 ///
 /// A Service has several groups if its pods give a named `targetPort` different numbers.
 #[derive(Debug, Default)]
@@ -62,7 +63,8 @@ impl DesiredEndpoints {
         if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
             return;
         }
-        // As in upstream, a pod that is skipped for another reason still has a group, which keeps an empty slice with its ports.
+        // As in upstream, a pod that is skipped for another reason still gets a port group. An existing empty slice with that group's ports
+        // is then kept.
         let group = self.group_for(inputs.service, pod);
         match verdict {
             Ok(conditions) => {
@@ -92,8 +94,8 @@ impl DesiredEndpoints {
         &mut self.groups[index]
     }
 
-    /// The ports that an existing slice should have. It keeps its own, unless all of its remaining pods now have other ports.
-    /// Returns `None` if neither its ports nor its pods are needed.
+    /// The ports that an existing slice should have. The slice keeps its current ports, unless all of its remaining pods now have other
+    /// ports. Returns `None` if no port group has the slice's ports or any of its pods.
     pub(super) fn ports_for(&self, ports: &Ports, endpoints: &[Endpoint]) -> Option<&Ports> {
         let group_of = |pod: &Text| self.groups.iter().find(|group| group.index_by_pod.contains_key(pod));
         let groups_of_pods = || endpoints.iter().filter_map(Endpoint::pod).filter_map(group_of);

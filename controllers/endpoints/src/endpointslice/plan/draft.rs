@@ -19,7 +19,7 @@ pub(super) struct Draft {
     /// The stored slice, or `None` for a new one.
     pub existing: Option<Arc<Slice>>,
     pub ports: Ports,
-    /// These are shared with the stored slice until one of them changes.
+    /// The list is shared with the stored slice until an endpoint changes.
     pub endpoints: Arc<Vec<Endpoint>>,
     pub action: Action,
     /// Whether the stored slice has wrong labels, ports or endpoints. As in upstream, wrong hints do not count.
@@ -47,7 +47,8 @@ impl Draft {
         self.is_outdated = true;
     }
 
-    /// Replaces the endpoints at these ascending indexes, where `None` removes one. A slice that becomes empty is deleted.
+    /// Replaces the endpoints at the given indexes, which must be ascending. A replacement of `None` removes the endpoint. A slice that
+    /// becomes empty is deleted.
     pub(super) fn replace_endpoints(&mut self, replacements: Vec<(usize, Option<Endpoint>)>) {
         let endpoints = Arc::make_mut(&mut self.endpoints);
         for (index, replacement) in replacements.into_iter().rev() {

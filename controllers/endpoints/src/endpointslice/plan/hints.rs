@@ -1,10 +1,10 @@
 //! Assigns the zone hints of a Service with the annotation `topology-mode: Auto` (KEP-2433).
 //!
-//! A proxy uses only the endpoints that are hinted for its zone. A zone's traffic is assumed to be proportional to the CPU of its Nodes,
-//! so each zone gets that share of the ready endpoints, from other zones if necessary. If there are too few to give each zone its
+//! A proxy uses only the endpoints that are hinted for its zone. A zone's traffic is assumed to be proportional to the CPU of its Nodes, so
+//! each zone gets that share of the ready endpoints, from other zones if necessary. If there are too few endpoints to give each zone its
 //! minimum, all hints are withheld, and proxies use every endpoint. As in upstream, the shares are approximate, to save writes.
 //!
-//! The hints of `spec.trafficDistribution` depend only on an endpoint's own Node, so `desired` sets those.
+//! The hints of `spec.trafficDistribution` depend only on an endpoint's own Node, so the module `desired` sets them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,9 +15,9 @@ use crate::cache::{Endpoint, Hints};
 use crate::index::topology::Topology;
 use crate::text::Text;
 
-/// An endpoint may get this much more than an even share of the traffic.
+/// The fraction by which an endpoint's traffic may exceed an even share.
 const OVERLOAD_THRESHOLD: f64 = 0.2;
-/// The fraction of its proportional number of endpoints that keeps a zone within that threshold.
+/// To stay within the overload threshold, a zone needs at least this fraction of its proportional number of endpoints.
 const MINIMUM_FRACTION: f64 = 1.0 / (1.0 + OVERLOAD_THRESHOLD);
 
 /// Whether the endpoints of one IP family have hints.
@@ -43,7 +43,7 @@ pub struct Withheld {
 pub enum WithheldCause {
     /// A ready node lacks its zone or its CPU.
     InsufficientNodeInfo,
-    /// All ready nodes are in one zone, or there are none.
+    /// All ready nodes are in one zone, or no node is ready.
     SingleZone,
     /// There are fewer ready endpoints than zones.
     InsufficientEndpoints,
@@ -70,7 +70,7 @@ impl WithheldCause {
 /// How many ready endpoints should be hinted for a zone.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Allocation {
-    /// With more, another zone would fall below its minimum.
+    /// If this zone had more endpoints, another zone would fall below its minimum.
     maximum: usize,
     /// The number that is proportional to the zone's CPU, but at least the zone's minimum.
     desired: f64,
@@ -197,7 +197,7 @@ fn distribute(drafts: &mut [Draft], allocations: &Allocations) -> Result<(), Wit
         endpoint.hints = Some(for_zone(&zone));
         *hinted.entry(zone).or_default() += 1;
     }
-    // Step 4: zones with a surplus give some of those endpoints to zones with a deficit.
+    // Step 4: in zones with a surplus, some endpoints from step 3 are hinted for a zone with a deficit instead.
     let (mut to_give, mut to_receive) = transfers(allocations, &hinted);
     for endpoint in to_assign {
         let surplus = endpoint.zone.as_ref().and_then(|zone| to_give.get_mut(zone));
@@ -216,8 +216,8 @@ fn for_zone(zone: &Text) -> Arc<Hints> {
     Arc::new(Hints { zones: [Arc::clone(zone)].into_iter().collect(), ..Hints::default() })
 }
 
-/// Returns `hinted` with the slice's hints added, or `None` if they must be assigned again. They are kept if the slice needs no other
-/// write, every ready endpoint is hinted only for known zones, and no zone exceeds its maximum.
+/// Returns `hinted` with the slice's hints added, or `None` if the slice's hints must be assigned again. The hints are kept if the slice
+/// needs no other write, every ready endpoint is hinted only for known zones, and no zone exceeds its maximum.
 fn counts_if_hints_are_kept(
     draft: &Draft,
     hinted: &CountByZone,

@@ -11,8 +11,8 @@ use crate::requests::slices::SliceWrite;
 
 /// Removes the pods that are not in the `mirror` of the Service's Endpoints object, and deletes the slices that become empty.
 ///
-/// The other pods stay as they are, as with upstream, because removing them would be a move to the mirror. Slices that the Service
-/// does not own were created by a user, and are not changed.
+/// The mirrored pods stay in their old slices, as they do with upstream's controller. If they were removed, readers would see them move
+/// from one slice to another. Slices that the Service does not own were created by a user, and are not changed.
 #[must_use]
 pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> SlicePlan {
     if slices.is_empty() {
@@ -21,7 +21,7 @@ pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<
     let mirror = mirror.iter().filter(|slice| !slice.deleting && !service.external_name);
     let mirrored = mirror.flat_map(|slice| slice.endpoints.iter());
     let addresses: HashSet<_> = mirrored.clone().map(|endpoint| &endpoint.addresses).collect();
-    // An Endpoints object has only one IP family, so a pod's other address is found by its name.
+    // An Endpoints object has only one IP family, so a pod's endpoint in the other family is matched by the pod's name.
     let pods: HashSet<_> = mirrored.filter_map(Endpoint::pod).collect();
     let is_mirrored = |endpoint: &&Endpoint| {
         addresses.contains(&endpoint.addresses) || endpoint.pod().is_some_and(|pod| pods.contains(pod))

@@ -93,7 +93,7 @@ fn update_ports_and_labels(draft: &mut Draft, slice: &Slice, ports: &Ports, serv
     }
 }
 
-/// Proxies ignore a slice that has this label, so a wrong one cuts off the Service. Upstream does not compare it.
+/// Proxies ignore a slice that has this label, so setting it by mistake cuts off the Service. Upstream does not compare the label.
 fn has_wrong_headless_label(slice: &Slice, service: &Service) -> bool {
     slice.labels.get(keys::HEADLESS).is_some() != service.headless
 }

@@ -87,14 +87,14 @@ fn reuse(inputs: &Inputs<'_>, old: Arc<Slice>, new: Slice) -> SliceWrite {
     SliceWrite::Update { old, new }
 }
 
-/// The labels of a Service's slices: the Service's own, and the reserved ones, which only the controller sets.
+/// The labels of a Service's slices: the Service's own labels, and the reserved labels, which only the controller sets.
 pub(super) fn slice_labels(service: &Service) -> Labels {
     let labels = service.labels.without(keys::is_reserved);
     let labels = labels.with(keys::SERVICE_NAME, &service.name).with(keys::MANAGED_BY, keys::SLICE_MANAGER);
     if service.headless { labels.with(keys::HEADLESS, "") } else { labels }
 }
 
-/// Sets the annotation `last-change-trigger-time`, or removes it if this write has no such time.
+/// Sets the annotation `last-change-trigger-time`, or removes it if this write has no trigger time.
 pub(super) fn with_trigger_time(annotations: &Labels, trigger_time: Option<Seconds>) -> Labels {
     match trigger_time {
         Some(time) => annotations.with(keys::TRIGGER_TIME, &rfc3339(time)),
