@@ -1,6 +1,6 @@
 //! Measures choosing, allocating and releasing one value.
 //!
-//! The name of each benchmark has the size of the range and how full it is.
+//! The name of each benchmark states the size of the range and how full the range is.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::hint::black_box;
@@ -83,7 +83,7 @@ fn node_ports(c: &mut Criterion) {
     group.finish();
 }
 
-/// Allocates a new address and releases a random older one, so that the usage stays constant while the addresses change.
+/// Allocates a new address and releases a random older address, so that the usage stays constant while the addresses change.
 fn churn(c: &mut Criterion) {
     let mut group = c.benchmark_group("churn");
     group.warm_up_time(Duration::from_millis(500)).measurement_time(Duration::from_secs(1)).sample_size(20);

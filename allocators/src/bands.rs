@@ -1,7 +1,7 @@
 //! The two bands of a range.
 //!
-//! The lower band is the first part of a range, and the upper band is the rest. Automatic allocation uses the lower band only when
-//! the upper one is full, which leaves it for Services that request a specific value. A Service may request a value of either
+//! The lower band is the first part of a range, and the upper band is the rest. Automatic allocation uses the lower band only when the
+//! upper band is full, which leaves the lower band for Services that request a specific value. A Service may request a value of either
 //! band. KEP-3070 defines the bands for addresses, and KEP-3668 for node ports.
 
 use std::fmt;
@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use crate::value::Key;
 
-/// The smallest lower band. A range that is no larger than this has only an upper band.
+/// The minimum size of a lower band. A range that is no larger than this has only an upper band.
 const MIN_LOWER_SIZE: u128 = 16;
 
 /// One of the two parts of a range.
@@ -54,7 +54,7 @@ fn lower_band_size(range_size: u128, divisor: u128, max: u128) -> u64 {
 pub(crate) struct Bands {
     first: Key,
     first_upper: Key,
-    /// The value after the last one.
+    /// The exclusive end of the range.
     end: Key,
 }
 
@@ -76,13 +76,13 @@ impl Bands {
         self.first..self.end
     }
 
-    /// The band that contains `value`, or `None` if it is outside the range.
+    /// The band that contains `value`, or `None` if `value` is outside the range.
     pub(crate) fn band_of(self, value: Key) -> Option<Band> {
         let band = if value < self.first_upper { Band::Lower } else { Band::Upper };
         self.all().contains(&value).then_some(band)
     }
 
-    /// Like [`Self::band_of`], but `None` if the range has no lower band, so that a message need not mention its only band.
+    /// Like [`Self::band_of`], but `None` if the range has no lower band, so that messages mention no band for a range that has only one.
     pub(crate) fn reported_band(self, value: Key) -> Option<Band> {
         self.band_of(value).filter(|_| !self.lower().is_empty())
     }

@@ -1,4 +1,4 @@
-//! Why an address, a port or a whole Service is rejected. The messages are those that clients get from kube-apiserver.
+//! Why an address, a port or a whole Service is rejected. The messages match the messages that clients get from kube-apiserver.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -11,10 +11,10 @@ use crate::refusal::PoolRefusal;
 /// Why an address cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// It is not in any ready range.
+    /// The address is not in any ready range.
     #[error("the provided network does not match the current range")]
     MismatchedNetwork,
-    /// It is the network or broadcast address of a ready range.
+    /// The address is the network or broadcast address of a ready range.
     #[error(
         "provided IP cannot be allocated to a Service; the usable addresses of {prefix} are {first} to {last}"
     )]
@@ -26,10 +26,10 @@ pub enum AddressError {
         /// Its last usable address.
         last: IpAddr,
     },
-    /// It is not a usable address of a ready range. Only a dry run returns this.
+    /// The address is not a usable address of a ready range. Only a dry run returns this error.
     #[error("provided IP is not in the valid range. The range of valid IPs is {0}")]
     NotInRange(ServicePrefix),
-    /// It is already allocated.
+    /// The address is already allocated.
     #[error("provided IP is already allocated")]
     Allocated,
     /// No address is left.
@@ -38,7 +38,7 @@ pub enum AddressError {
     /// No range is ready.
     #[error("allocator not ready")]
     NotReady,
-    /// A ServicePool withholds it.
+    /// A ServicePool withholds the address.
     #[error(transparent)]
     Pool(#[from] PoolRefusal),
 }
@@ -46,10 +46,11 @@ pub enum AddressError {
 /// Why a Service is rejected. Nothing has been allocated.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PlanError {
-    /// A 422 with these causes, in upstream's order.
+    /// An HTTP 422 response with these causes, in upstream's order.
     Invalid(FieldErrors),
-    /// A 500 `InternalError` that is not the user's mistake, such as a full range. The text is its only cause, and follows
-    /// `Internal error occurred: ` in its message.
+    /// An HTTP 500 `InternalError` response, for a problem that is not the user's mistake, such as a full range.
+    ///
+    /// The string is the response's only cause. In the response's message, it follows `Internal error occurred: `.
     Internal(String),
 }
 

@@ -5,7 +5,8 @@
 //!
 //! # Allocating for a Service
 //!
-//! Plan the Service against the cluster's [`Allocations`], store it, and then commit the plan. A plan succeeds or fails as a whole.
+//! Plan the Service against the cluster's [`Allocations`], store the Service, and then commit the plan. A plan succeeds or fails as a
+//! whole.
 //!
 //! ```
 //! use service_allocators::{Allocations, ClusterFamilies, Family, PlanOptions, PortLedger, PortSharing, RangeState};
@@ -41,9 +42,8 @@
 //!
 //! # The two bands
 //!
-//! As in Kubernetes, each range has a small lower band and an upper band. Automatic allocation uses the lower band only when the
-//! upper one is full, so a Service that requests a low value, such as 10.96.0.10 for DNS, is likely to find it free. [`bands`] has
-//! the sizes.
+//! As in Kubernetes, each range has a small lower band and an upper band. Automatic allocation uses the lower band only when the upper band
+//! is full, so a Service that requests a low value, such as 10.96.0.10 for DNS, is likely to find it free. [`bands`] has the sizes.
 //!
 //! ```
 //! use service_allocators::{AddressError, AddressLedger, Family, RangeState};
@@ -64,12 +64,12 @@
 //!
 //! # How a free value is chosen
 //!
-//! An allocator that tries values until one is free slows down as the range fills. This one counts instead. If a band has `n` free
-//! values, it draws one random number `k` below `n`, and takes the `k`-th free value. Every free value is equally likely, and the
-//! last one is as easy to find as the first. The source has one module for each step:
+//! An allocator that tries values until one is free slows down as the range fills. This allocator counts the free values instead. If a band
+//! has `n` free values, it draws one random number `k` below `n`, and takes the `k`-th free value. Every free value is equally likely, and
+//! finding the last free value of a range is as fast as finding a value in an empty range. The source has one module for each step:
 //!
 //! 1. `bands` divides a range into its two bands.
-//! 2. `segments` splits overlapping ranges into disjoint parts, and offers those of the upper bands first.
+//! 2. `segments` splits overlapping ranges into disjoint parts, and offers the parts in the upper bands first.
 //! 3. `pick` draws `k`, and finds the part that contains the `k`-th free value.
 //! 4. [`free`] finds that value within the part. It keeps counts for groups of values, and skips whole groups.
 //!

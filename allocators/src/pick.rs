@@ -8,8 +8,8 @@
 //! rank            0           1   2
 //! ```
 //!
-//! Each free value has exactly one rank, so drawing a random rank and looking up its value is a uniform choice. It never lands on
-//! an allocated value, so it needs no retries, however full the intervals are.
+//! Each free value has exactly one rank, so drawing a random rank and looking up its value is a uniform choice. The draw never lands on an
+//! allocated value, so it needs no retries, however full the intervals are.
 
 use rand::{Rng, RngExt};
 use smallvec::SmallVec;
@@ -59,7 +59,7 @@ impl<'a> Interval<'a> {
         Some(self.base + u128::from(offset))
     }
 
-    /// The rank of `value` within the interval, if it is one of its free values.
+    /// The rank of `value` within the interval, if `value` is free and inside the interval.
     fn rank(&self, value: u128) -> Option<u64> {
         let offset = u64::try_from(value.checked_sub(self.base)?).ok()?;
         let is_free = (self.start..self.end).contains(&offset) && !self.set.contains(offset);
@@ -67,16 +67,16 @@ impl<'a> Interval<'a> {
     }
 }
 
-/// With more excluded values than this, rejection sampling is tried before their ranks are computed.
+/// If more values than this are excluded, rejection sampling is tried first, to avoid computing the ranks of the excluded values.
 const SAMPLING_THRESHOLD: usize = 8;
 /// The number of draws after which rejection sampling gives up.
 const MAX_DRAWS: usize = 32;
 
 /// Chooses a free value uniformly, without allocating it. The intervals must not overlap, and `excluded` must be in ascending order.
 ///
-/// `excluded` has values that are still free but must not be chosen, such as the node ports already planned for the same Service.
-/// Computing all of their ranks for each port of a large Service would take quadratic time. So if there are many, this first
-/// tries rejection sampling: it draws again whenever the result is excluded. That fails only if most free values are excluded.
+/// `excluded` has values that are still free but must not be chosen, such as the node ports already planned for the same Service. Computing
+/// all of their ranks for each port of a large Service would take quadratic time. So if many values are excluded, this function first tries
+/// rejection sampling: it draws again whenever the result is excluded. Rejection sampling fails only if most free values are excluded.
 pub(crate) fn uniform<N: Copy + Ord + Into<u128>>(
     intervals: &[Interval<'_>],
     excluded: &[N],
@@ -116,7 +116,8 @@ fn value_at_rank(intervals: &[Interval<'_>], mut rank: u128) -> Option<u128> {
     None
 }
 
-/// Chooses in a single draw: draws a rank among the permitted values, and then moves it past each excluded value at or before it.
+/// Chooses in a single draw: draws a rank among the permitted values, and then increases the rank by one for each excluded value at or
+/// before that rank.
 fn draw_skipping_excluded<N: Copy + Into<u128>>(
     intervals: &[Interval<'_>],
     excluded: &[N],

@@ -89,7 +89,7 @@ impl ServicePrefix {
         self.net.network()
     }
 
-    /// The number of addresses, including those that are never allocated.
+    /// The number of addresses, including the addresses that are never allocated.
     pub fn size(self) -> u128 {
         1 << (self.net.max_prefix_len() - self.net.prefix_len()).min(127)
     }

@@ -1,4 +1,4 @@
-//! The allocated values of a set of ranges, and the choice of a free one. Cluster IPs and node ports share this code.
+//! The allocated values of a set of ranges, and the choice of a free value. Cluster IPs and node ports share this code.
 //!
 //! Ranges may overlap, and each has its own two bands. So the values are split at every boundary of a range or a band. The
 //! resulting *segments* do not overlap, and all values of one segment are in the same ranges and bands:
@@ -9,8 +9,8 @@
 //! segments   | lower | upper | lower |     upper     | upper |
 //! ```
 //!
-//! Every value is therefore stored once, and is as likely to be chosen as any other of its band, however many ranges contain it.
-//! The usage of a range is the sum over its segments. The segments change only when a range does.
+//! Every value is therefore stored once, and is as likely to be chosen as any other value of its band, however many ranges contain it. The
+//! usage of a range is the sum over its segments. The segments change only when a range changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -43,7 +43,7 @@ struct Segment {
 }
 
 impl Segment {
-    /// The value after the last one.
+    /// The exclusive end of the segment.
     fn end(&self) -> Key {
         self.first + Key::from(self.set.universe())
     }
@@ -63,7 +63,7 @@ pub(crate) struct Segments {
 }
 
 impl Segments {
-    /// Chooses a free value uniformly from the upper bands or, if they have none, from the lower bands. It skips the values in
+    /// Chooses a free value uniformly from the upper bands or, if those have no free value, from the lower bands. It skips the values in
     /// `excluded`, which must be in ascending order.
     pub(crate) fn choose<N: Copy + Ord + Into<Key>>(
         &self,
@@ -77,7 +77,7 @@ impl Segments {
         })
     }
 
-    /// The segments of `band`: the first value of each, the value after its last, and its allocated offsets.
+    /// The segments of `band`. Each item has the segment's first value, its exclusive end, and the offsets of its allocated values.
     pub(crate) fn in_band(&self, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
         self.segments
             .iter()
@@ -114,7 +114,7 @@ impl Segments {
         }
     }
 
-    /// All allocated values: first those in segments, and then the others, each in ascending order.
+    /// All allocated values: first the values in segments, and then the values outside them. Each of the two groups is in ascending order.
     pub(crate) fn allocated(&self) -> impl Iterator<Item = Key> + '_ {
         self.segments.iter().flat_map(Segment::allocated).chain(self.outside.iter().copied())
     }
@@ -134,7 +134,7 @@ impl Segments {
 
     /// Splits the values at `boundaries`, after a range has changed. Allocated values stay allocated.
     ///
-    /// `mode_at` is called with the first value of each part, and returns `None` if that part is not to be a segment.
+    /// `mode_at` is called with the first value of each part, and returns `None` if that part should not become a segment.
     pub(crate) fn rebuild(
         &mut self,
         boundaries: impl Iterator<Item = Key>,

@@ -1,4 +1,4 @@
-//! Accessors for the allocated values of a Service, in addition to those of `service-api`.
+//! Accessors for the allocated values of a Service, in addition to the accessors in `service-api`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -37,8 +37,8 @@ pub(crate) fn holds_addresses(spec: &ServiceSpec) -> bool {
     needs_cluster_ip(spec) && stored_cluster_ips(spec) != [CLUSTER_IP_NONE]
 }
 
-/// Parses a cluster IP as kube-apiserver allocates it: an IPv4-mapped address is the IPv4 address. Validation rejects that
-/// spelling in a request, but an older API server may have stored it.
+/// Parses a cluster IP as kube-apiserver allocates it: an IPv4-mapped IPv6 address counts as the plain IPv4 address. Validation rejects
+/// that spelling in a request, but an older API server may have stored it.
 pub(crate) fn address(text: &str) -> Option<IpAddr> {
     parse_lenient(text).map(|address| address.to_canonical())
 }
@@ -53,7 +53,8 @@ pub(crate) fn held_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
 
 /// The cluster IPs that a Service does not write in canonical form, each with its spelling.
 ///
-/// kube-apiserver's repair loop compares the spelling with the name of the IPAddress, and so deletes that object as unused.
+/// kube-apiserver's repair loop compares the spelling with the name of the IPAddress, finds no match, and so deletes the IPAddress as
+/// unused.
 pub fn non_canonical_addresses(spec: &ServiceSpec) -> impl Iterator<Item = (IpAddr, &str)> {
     // An IPv4 address that parses strictly is canonical, so most Services need no formatting.
     let candidates = stored_cluster_ips(spec).iter().filter(|text| text.parse::<Ipv4Addr>().is_err());

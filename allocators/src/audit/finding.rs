@@ -17,7 +17,7 @@ pub enum Finding {
         /// Its address.
         address: IpAddr,
     },
-    /// A Service's address is allocated to another object. Only an administrator can decide which of them keeps it.
+    /// A Service's address is allocated to another object. Only an administrator can decide which of the two objects keeps the address.
     AddressOfAnother {
         /// The Service.
         service: ServiceKey,
@@ -32,7 +32,7 @@ pub enum Finding {
         service: ServiceKey,
         /// Its address.
         address: IpAddr,
-        /// The range of which it is the network or broadcast address, if any.
+        /// If the address is the network or broadcast address of a range, that range.
         edge_of: Option<ServicePrefix>,
     },
     /// A Service's cluster IP is not a valid address.
@@ -42,7 +42,7 @@ pub enum Finding {
         /// The value of the field.
         text: String,
     },
-    /// An address is allocated to a Service that does not exist or does not have it. The repair is to release it.
+    /// An address is allocated to a Service that does not exist or does not use the address. The repair is to release the address.
     AddressLeaked {
         /// The address.
         address: IpAddr,
@@ -58,7 +58,7 @@ pub enum Finding {
         /// The name of the NodePort object.
         entry: String,
     },
-    /// Two Services hold a port for the same protocol, or for any protocols if ports may not be shared.
+    /// Two Services hold a port in conflict: they use the same protocol, or the cluster does not let Services share a port at all.
     PortOfAnother {
         /// The Service that came later.
         service: ServiceKey,
@@ -79,7 +79,7 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// The reason of its Event, as upstream names it.
+    /// The `reason` field of the finding's Event, as upstream names it.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::AddressNotAllocated { .. } => "ClusterIPNotAllocated",
@@ -93,7 +93,7 @@ impl Finding {
         }
     }
 
-    /// The repair, in upstream's words, or `None` if only an administrator can decide.
+    /// The repair, in upstream's words, or `None` if only an administrator can decide how to resolve the finding.
     pub fn remedy(&self) -> Option<&'static str> {
         match self {
             Self::AddressNotAllocated { .. } | Self::PortNotAllocated { .. } => Some("repairing"),
@@ -115,7 +115,7 @@ impl Finding {
         self.repair_message()
     }
 
-    /// The Service that gets the Event, or `None` if it may no longer exist.
+    /// The Service that gets the Event, or `None` for a leaked address, whose Service may no longer exist.
     pub fn service(&self) -> Option<&ServiceKey> {
         match self {
             Self::AddressNotAllocated { service, .. }
@@ -130,8 +130,9 @@ impl Finding {
     }
 }
 
-/// The message of the Event. It is attached to the Service, and so does not name it. If the finding is being repaired,
-/// [`Finding::remedy`] follows it.
+/// The message of the Event. The Event is attached to the Service, so the message does not name that Service.
+///
+/// If the finding is being repaired, [`Finding::remedy`] is appended to the message.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

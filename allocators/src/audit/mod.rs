@@ -19,21 +19,21 @@ use crate::spec;
 
 pub use finding::Finding;
 
-/// The values in one Service's spec.
+/// The cluster IPs and node ports in one Service's spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// The Service.
     pub service: ServiceKey,
     /// Its cluster IPs.
     pub addresses: Vec<IpAddr>,
-    /// Those of its cluster IPs that are not valid addresses.
+    /// The entries of its cluster IP list that are not valid addresses.
     pub invalid: Vec<String>,
     /// Its distinct node ports, including the health check node port.
     pub ports: Vec<(u16, Protocols)>,
 }
 
 impl Claim {
-    /// The values of a stored Service. The claim is empty if it has no cluster IP and no node port.
+    /// The values of a stored Service. The claim is empty if the Service has no cluster IP and no node port.
     pub fn of(service: &Service) -> Self {
         Self::with_key(spec::key(service), service)
     }
@@ -66,13 +66,13 @@ pub use self::AddressRecord as Holding;
 pub struct AddressRecord {
     /// The address, which is the object's name.
     pub address: IpAddr,
-    /// The Service that holds it, or `None` if its parent is of another kind.
+    /// The Service that holds the address, or `None` if the object's parent is not a Service.
     pub parent: Option<ServiceKey>,
-    /// Whether an allocator created it, and not a user. Only such an address can leak.
+    /// Whether an allocator, rather than a user, created the object. Only an allocator's addresses are reported as leaked.
     pub managed: bool,
 }
 
-/// The ranges and the setting that the values of Services must comply with.
+/// The ranges and the port sharing setting that the values of Services must comply with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// The ranges of all ServiceCIDRs, whether or not they are ready.

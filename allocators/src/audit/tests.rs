@@ -1,4 +1,4 @@
-//! Tests each finding, and that a consistent cluster has none.
+//! Tests each finding, and that a consistent cluster has no findings.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -106,7 +106,7 @@ fn audit_reports_leaks_last_and_skips_unmanaged_addresses() {
     );
 }
 
-/// One Service may always use a number for two protocols.
+/// One Service may always use the same node port for two protocols.
 #[rstest]
 #[case(PortSharing::WithinService, "TCP", "UDP", true)]
 #[case(PortSharing::PerProtocol, "TCP", "UDP", false)]

@@ -1,7 +1,7 @@
 //! Fills in a Service's `ipFamilies` and `ipFamilyPolicy`, and checks them against the cluster's IP families.
 //!
-//! These are the rules of KEP-563 that depend on the cluster's configuration. A Service that they reject may be partly filled
-//! in, and must be discarded.
+//! These are the rules of KEP-563 that depend on the cluster's configuration. A Service that these rules reject may be partly filled in,
+//! and must be discarded.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use service_api::address::parse_lenient;
@@ -18,7 +18,7 @@ const POLICY_FIELD: &str = "spec.ipFamilyPolicy";
 
 /// The IP families that the cluster is configured for.
 ///
-/// Services that request no family get the primary one, which is that of the first `--service-cluster-ip-range`.
+/// Services that request no family get the primary family, which is the family of the first range in `--service-cluster-ip-range`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterFamilies {
     primary: Family,
@@ -26,22 +26,22 @@ pub struct ClusterFamilies {
 }
 
 impl ClusterFamilies {
-    /// One family.
+    /// A single-stack cluster.
     pub fn single(primary: Family) -> Self {
         Self { primary, dual: false }
     }
 
-    /// Both families.
+    /// A dual-stack cluster.
     pub fn dual(primary: Family) -> Self {
         Self { primary, dual: true }
     }
 
-    /// The family of Services that request none.
+    /// The family that a Service gets if it requests no family.
     pub fn primary(self) -> Family {
         self.primary
     }
 
-    /// Whether the cluster has both.
+    /// Whether the cluster has both IP families.
     pub fn is_dual(self) -> bool {
         self.dual
     }
@@ -55,7 +55,7 @@ impl ClusterFamilies {
 /// Fills in `ipFamilyPolicy` and `ipFamilies` of a Service that is about to be created, or to replace `old`. A downgrade to
 /// single-stack also removes its second cluster IP.
 ///
-/// The checks run in three groups, and only the errors of the first group that has any are returned, as in upstream.
+/// The checks run in three groups, and as in upstream, only the errors of the first group that fails are returned.
 pub(crate) fn fill_in(
     new: &mut ServiceSpec,
     old: Option<&ServiceSpec>,
@@ -86,7 +86,7 @@ pub(crate) fn fill_in(
 
 /// The errors of fields that are malformed or contradict each other, whatever families the cluster has.
 fn validate_fields(new: &mut ServiceSpec) -> FieldErrors {
-    // The validation takes a whole Service. Moving the spec there and back avoids a copy.
+    // The validation takes a whole Service. Moving the spec into a temporary Service and back avoids a copy.
     let service = Service { spec: Some(std::mem::take(new)), ..Service::default() };
     let errors = validate_cluster_ips(&service);
     *new = service.spec.unwrap_or_default();
@@ -109,13 +109,13 @@ pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> b
         && families(old) == families(new)
 }
 
-/// Whether a stored Service is `PreferDualStack` and has its families, which only an update may change.
+/// Whether a stored Service is `PreferDualStack` and already has its `ipFamilies` filled in. Only an update may then change the families.
 pub(crate) fn is_resolved_preference(stored: &ServiceSpec) -> bool {
     policy(stored) == PREFER_DUAL_STACK && !families(stored).is_empty()
 }
 
-/// The default policy. An update keeps the old one, so that a Service never changes between single-stack and dual-stack
-/// unless that is requested.
+/// The default `ipFamilyPolicy`. An update keeps the old policy, so that a Service never changes between single-stack and dual-stack unless
+/// the client requests the change.
 fn default_policy(new: &ServiceSpec, old: Option<&ServiceSpec>) -> String {
     let kept = old.and_then(|old| old.ip_family_policy.clone());
     kept.unwrap_or_else(|| {
@@ -123,7 +123,8 @@ fn default_policy(new: &ServiceSpec, old: Option<&ServiceSpec>) -> String {
     })
 }
 
-/// Handles a downgrade to single-stack. It requires the policy `SingleStack`; shortening only the lists is an error.
+/// Handles a downgrade to single-stack. A downgrade requires the policy `SingleStack`. Shortening `clusterIPs` or `ipFamilies` without
+/// setting that policy is an error.
 fn apply_downgrade(new: &mut ServiceSpec, old: &ServiceSpec) -> FieldErrors {
     let is_shortened = |now: &[String], before: &[String]| !now.is_empty() && now.len() < before.len();
     if new.ip_family_policy.as_deref() == Some(SINGLE_STACK) {
@@ -163,7 +164,7 @@ fn validate_single_stack(new: &ServiceSpec) -> FieldErrors {
     ips.into_iter().chain(both).collect()
 }
 
-/// Adds the families of the requested addresses.
+/// Adds the families of the requested addresses to `ipFamilies`.
 fn infer_families(new: &mut ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
     let ips = cluster_ips(new).to_vec();
     let mut errors = FieldErrors::new();
@@ -179,8 +180,8 @@ fn infer_families(new: &mut ServiceSpec, cluster: ClusterFamilies) -> FieldError
     errors
 }
 
-/// Keeps the primary family of a Service that is still waiting for its cluster IP, if the update omits `ipFamilies`. For any
-/// other Service, that family is inferred from the address.
+/// Keeps the primary family of a Service that is still waiting for its cluster IP, if the update omits `ipFamilies`. For any other Service,
+/// the primary family is inferred from the address.
 fn keep_pending_family(new: &mut ServiceSpec, old: &ServiceSpec) {
     if cluster_ips(old).is_empty() && cluster_ips(new).is_empty() && families(new).is_empty() {
         new.ip_families = families(old).first().map(|primary| vec![primary.clone()]);
@@ -206,8 +207,11 @@ fn validate_against_cluster(new: &ServiceSpec, cluster: ClusterFamilies) -> Fiel
     errors
 }
 
-/// Adds the cluster's primary family if the Service names none, and the second family if it is dual-stack. A headless Service
-/// without a selector gets both even in a single-stack cluster, because another client manages its endpoints.
+/// Adds the cluster's primary family if the Service lists no family. Adds the second family if both the Service's policy and the cluster
+/// are dual-stack.
+///
+/// A headless Service without a selector can get both families even in a single-stack cluster, because another client manages its
+/// endpoints.
 fn add_default_families(new: &mut ServiceSpec, cluster: ClusterFamilies) {
     let wants_two = policy(new) != SINGLE_STACK && (cluster.is_dual() || is_headless_without_selector(new));
     let list = new.ip_families.get_or_insert_default();

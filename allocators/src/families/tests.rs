@@ -1,4 +1,4 @@
-//! Tables of the IP families and policies that creates and updates result in.
+//! Tables of the IP families and policies that result from creating and updating Services.
 #![allow(clippy::needless_pass_by_value, reason = "JSON literals read best as plain arguments")]
 
 use rstest::rstest;
@@ -157,7 +157,7 @@ fn dual(policy: &str) -> Value {
     })
 }
 
-/// `base` with some fields replaced; `null` removes one.
+/// `base` with some fields replaced; `null` removes a field.
 fn with(mut base: Value, change: Value) -> Value {
     for (field, value) in change.as_object().unwrap() {
         base[field] = value.clone();

@@ -16,7 +16,8 @@ const BLOCKS: usize = GROUPS / GROUPS_PER_BLOCK;
 #[derive(Debug, Clone)]
 pub(crate) struct Bitmap {
     words: [u64; WORDS],
-    /// How many numbers of each word are taken. Baseline x86-64 has no instruction that counts bits, so storing this is faster.
+    /// How many numbers of each word are taken. Baseline x86-64 has no instruction that counts bits, so storing the counts is faster than
+    /// computing them.
     word_counts: [u8; WORDS],
     /// How many numbers of each group are taken.
     group_counts: [u16; GROUPS],
@@ -74,7 +75,7 @@ impl Bitmap {
             + (self.words[word] & (bit(n) - 1)).count_ones()
     }
 
-    /// The `k`-th free number, counted from 0. There must be more than `k`.
+    /// The `k`-th free number, counted from 0. The bitmap must have more than `k` free numbers.
     pub(crate) fn select_free(&self, k: u32) -> u16 {
         let (block, k) = find_part(&self.block_counts, 0, BLOCKS, BLOCK_BITS, k);
         let (group, k) =
@@ -84,8 +85,10 @@ impl Bitmap {
     }
 }
 
-/// Finds which of the `len` blocks, groups or words from `first` on contains their `k`-th free number. Each has `bits` numbers, and
-/// `taken` has their counts. Returns its index, and the rank of that free number within it.
+/// Searches `len` consecutive parts (blocks, groups or words), starting at index `first`, for the `k`-th free number among them.
+///
+/// Each part has `bits` numbers, and `taken` says how many of them are taken. Returns the index of the part that contains the free number,
+/// and how many free numbers precede it in that part.
 fn find_part<C: Copy + Into<u32>>(
     taken: &[C],
     first: usize,
@@ -109,14 +112,15 @@ fn bit(n: u16) -> u64 {
     1 << (n & 63)
 }
 
-/// The lowest bit of each byte. Multiplying by it adds each byte to all higher ones, which turns counts into prefix sums.
+/// The lowest bit of each byte. Multiplying a word by this constant adds each byte to all higher bytes, which turns counts into prefix
+/// sums.
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;
 /// The highest bit of each byte.
 const HIGH_BITS: u64 = LOW_BITS << 7;
 
-/// The position of the `k`-th set bit of `word`, counted from 0. There must be more than `k`.
+/// The position of the `k`-th set bit of `word`, counted from 0. `word` must have more than `k` set bits.
 ///
-/// This treats a `u64` as eight counters of one byte, so that it needs no loop. It first finds the byte, and then the bit in it.
+/// This treats a `u64` as eight one-byte counters, so that it needs no loop. It first finds the byte, and then the bit in that byte.
 fn select_bit(word: u64, k: u32) -> u16 {
     // Count the set bits of each byte.
     let pairs = word - ((word >> 1) & 0x5555_5555_5555_5555);

@@ -1,15 +1,15 @@
 //! One chunk of a dense set: up to 65,536 numbers, counted from the start of the chunk.
 //!
-//! A nearly empty chunk lists its taken numbers, and a nearly full one lists its free numbers. Any other chunk is a bitmap. So the
-//! lists stay short, and empty and full parts of a range need almost no memory.
+//! A nearly empty chunk lists its taken numbers, and a nearly full chunk lists its free numbers. Any other chunk is a bitmap. So the lists
+//! stay short, and empty and full parts of a range need almost no memory.
 
 use super::bitmap::Bitmap;
 use super::search::partition_point;
 
 /// A list with more entries than this becomes a bitmap.
 const LIST_MAX: usize = 128;
-/// A bitmap becomes a list if that would have fewer entries than this. The gap to [`LIST_MAX`] keeps a chunk from being converted
-/// over and over when one number is taken and freed.
+/// A bitmap becomes a list if the list would have fewer entries than this. The gap to [`LIST_MAX`] keeps a chunk from being converted over
+/// and over when one number is taken and freed.
 const LIST_MIN: u32 = 64;
 
 /// The numbers `0..size`, each taken or free.
@@ -157,9 +157,9 @@ fn count_below(list: &[u16], n: u16) -> u32 {
 
 /// The `k`-th number that is missing from the sorted `list`, counted from 0.
 fn nth_missing(list: &[u16], k: u32) -> u32 {
-    // Of the numbers below `list[i]`, `i` are in the list, and the others are missing.
+    // Of the numbers below `list[i]`, `i` are in the list, and the other `list[i] - i` are missing.
     let precedes_result = |i: usize| list.get(i).is_some_and(|&n| usize::from(n) - i <= k as usize);
-    // Each listed number before the result moves it up by one.
+    // Each listed number before the result increases the result by one.
     k + u32::try_from(partition_point(list.len(), precedes_result)).unwrap_or(0)
 }
 
@@ -187,7 +187,8 @@ fn remove_sorted(list: &mut Vec<u16>, n: u16) -> bool {
 mod tests {
     use super::*;
 
-    /// Fills a chunk in a scattered order and empties it again. Checks the result of every step, and all ranks at intervals.
+    /// Fills a chunk in a scattered order and empties it again. Checks the result of every step, and periodically checks the ranks of all
+    /// numbers.
     #[test]
     fn insert_and_remove_work_in_every_representation() {
         for size in [1_u32, 17, 300, 700, 5000, 65_536] {

@@ -1,4 +1,4 @@
-//! A universe of up to 2^24 numbers, divided into chunks.
+//! A set of taken numbers for a range of up to 2^24 numbers, which is divided into chunks.
 //!
 //! A tree of the chunks' free counts finds the chunk that has the `k`-th free number, and that chunk finds the number.
 
@@ -53,7 +53,7 @@ impl Dense {
         self.free.sum(chunk) + in_chunk
     }
 
-    /// The `k`-th free number, counted from 0. There must be more than `k`.
+    /// The `k`-th free number, counted from 0. The set must have more than `k` free numbers.
     pub(crate) fn select_free(&self, k: u64) -> u64 {
         let (chunk, free_before) = self.free.longest_prefix(|_, sum| sum <= k);
         let offset = self.chunks[chunk].select_free(u32::try_from(k - free_before).unwrap_or(0));

@@ -34,7 +34,7 @@ impl Fenwick {
         }
     }
 
-    /// Subtracts 1 from the count at `index`, which must not be 0.
+    /// Subtracts 1 from the count at `index`, and requires that count to be positive.
     pub(crate) fn decrement(&mut self, index: usize) {
         let mut i = index + 1;
         while i < self.tree.len() {
@@ -56,7 +56,7 @@ impl Fenwick {
 
     /// The largest `n` for which `accepts(n, sum of the first n counts)` holds, and that sum.
     ///
-    /// Once `accepts` is false for some `n`, it must be false for every larger one. It is not called for 0.
+    /// Once `accepts` is false for some `n`, it must be false for every larger `n`. It is never called with `n == 0`.
     pub(crate) fn longest_prefix(&self, accepts: impl Fn(usize, u64) -> bool) -> (usize, u64) {
         let (mut n, mut sum) = (0, 0);
         let mut step = self.tree.len().next_power_of_two() / 2;

@@ -1,15 +1,16 @@
-//! A set of taken numbers that can also find the `k`-th free one.
+//! A set of taken numbers that can also find the `k`-th free number.
 //!
-//! A number is the offset of an address or a port in its range. To choose uniformly among the free numbers, draw a random `k`
-//! below [`FreeSet::free`] and call [`FreeSet::select_free`]. That never probes for a free number. It keeps counts for groups of
-//! numbers, skips the groups before the `k`-th free one, and repeats that within the group that it reaches.
+//! A number is the offset of an address or a port in its range. To choose uniformly among the free numbers, draw a random `k` below
+//! [`FreeSet::free`] and call [`FreeSet::select_free`]. That method never tests numbers one by one. The set keeps counts for groups of
+//! numbers, so the method skips whole groups until it reaches the group with the `k`-th free number, and then searches that group in the
+//! same way.
 //!
 //! The size of the range, which is called the *universe*, decides how the numbers are stored:
 //!
 //! | Universe | Module | Storage | Cost of a lookup |
 //! | --- | --- | --- | --- |
-//! | Up to 2^24, such as an IPv4 /12 or the node ports | `dense` | Chunks of 65,536 numbers, each a short list or a bitmap | Bounded, however full it is |
-//! | Larger, such as an IPv6 /64 | `sparse` | The taken numbers, in sorted blocks | Logarithmic in the number of taken ones |
+//! | Up to 2^24, such as an IPv4 /12 or the node ports | `dense` | Chunks of 65,536 numbers, each a list or a bitmap | Always bounded |
+//! | Larger, such as an IPv6 /64 | `sparse` | The taken numbers, in sorted blocks | Logarithmic in the count of taken numbers |
 
 mod bitmap;
 mod chunk;
@@ -21,7 +22,8 @@ mod sparse;
 use dense::Dense;
 use sparse::Sparse;
 
-/// The largest universe that is stored in chunks. A cluster can fill one of this size, but only a tiny part of a larger one.
+/// The largest universe that is stored in chunks. A cluster can fill a universe of this size, but uses only a tiny part of a larger
+/// universe.
 const DENSE_MAX: u64 = 1 << 24;
 
 /// The numbers `0..universe`, each taken or free.
@@ -64,7 +66,7 @@ impl FreeSet {
         self.universe - self.taken
     }
 
-    /// Whether `n` is taken. A number outside the universe never is.
+    /// Whether `n` is taken. A number outside the universe is never taken.
     pub fn contains(&self, n: u64) -> bool {
         n < self.universe
             && match &self.representation {

@@ -1,11 +1,11 @@
-//! A binary search whose predicate receives an index. That of a slice receives only the element.
+//! A binary search whose predicate receives an index. The predicate of the standard library's `partition_point` receives only the element.
 
 use std::hint;
 
-/// The first index in `0..length` for which `predicate` is false, or `length` if there is none. The predicate must also be false
+/// The first index in `0..length` for which `predicate` is false, or `length` if there is no such index. The predicate must also be false
 /// for every later index.
 ///
-/// The outcome of each step is random when a random value is chosen, so this avoids a branch that would often be mispredicted.
+/// The outcome of each step is random when a random value is chosen, so the search avoids a branch, which would often be mispredicted.
 pub(crate) fn partition_point(length: usize, predicate: impl Fn(usize) -> bool) -> usize {
     let (mut base, mut size) = (0, length);
     while size > 1 {

@@ -1,7 +1,8 @@
 //! The taken numbers of a universe that is too large for bitmaps, such as an IPv6 /64.
 //!
-//! They are kept in order, in short blocks, so that an insertion moves only a few of them. If `t` taken numbers are below `n`, then
-//! `n - t` free ones are, so binary searches over the blocks and within one block find the `k`-th free number.
+//! The numbers are kept sorted, in short blocks, so that an insertion moves only a few of them. If `t` taken numbers are below `n`, then
+//! `n - t` free numbers are below `n`. A binary search over the blocks, and another within one block, can therefore find the `k`-th free
+//! number.
 
 use super::fenwick::Fenwick;
 use super::search::partition_point;
@@ -78,7 +79,7 @@ impl Sparse {
         if self.firsts.first().is_none_or(|&first| first > k) {
             return k;
         }
-        // Whether the taken number `n` comes before the result, given how many taken numbers are below it.
+        // Whether the taken number `n` comes before the result, given how many taken numbers are below `n`.
         let precedes_result = |n: u64, taken_below: u64| n - taken_below <= k;
         // Find the last block that starts before the result.
         let (block, in_earlier_blocks) = self.lengths.longest_prefix(|block, taken_below| {
@@ -87,7 +88,7 @@ impl Sparse {
         let numbers = &self.blocks[block];
         let in_block =
             partition_point(numbers.len(), |i| precedes_result(numbers[i], in_earlier_blocks + i as u64));
-        // Each taken number before the result moves it up by one.
+        // Each taken number before the result increases the result by one.
         k + in_earlier_blocks + in_block as u64
     }
 
@@ -102,7 +103,7 @@ impl Sparse {
             + self.lengths.heap_bytes()
     }
 
-    /// The block in which `n` belongs, or `None` if it is smaller than every taken number.
+    /// The block in which `n` belongs, or `None` if `n` is smaller than every taken number.
     fn block_of(&self, n: u64) -> Option<usize> {
         self.firsts.partition_point(|&first| first <= n).checked_sub(1)
     }
@@ -134,7 +135,7 @@ impl Sparse {
         self.recount();
     }
 
-    /// Rebuilds the tree, which is necessary whenever the number of blocks changes.
+    /// Rebuilds the tree of block lengths, which is necessary whenever the number of blocks changes.
     fn recount(&mut self) {
         self.lengths = Fenwick::new(self.blocks.iter().map(|block| block.len() as u64));
     }

@@ -1,4 +1,4 @@
-//! Compares both representations with a `BTreeSet`, and checks their memory use.
+//! Compares the dense and the sparse representation with a `BTreeSet`, and checks their memory use.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ enum Step {
     Fill(u64, u16),
     /// Frees consecutive numbers.
     Clear(u64, u16),
-    /// Takes the free number at this fraction (of 2^32) of all free ones.
+    /// Takes the free number whose rank is the fraction `argument / 2^32` of the count of free numbers.
     TakeNth(u32),
 }
 
@@ -43,7 +43,8 @@ fn universes() -> impl Strategy<Value = u64> {
     ]
 }
 
-/// The numbers to check, because a universe is too large to check them all: its ends, its middle, and a sample near taken numbers.
+/// The numbers to check: both ends of the universe, its middle, and a sample near the taken numbers. A universe can be too large to check
+/// every number.
 fn sample_points(model: &BTreeSet<u64>, universe: u64) -> BTreeSet<u64> {
     let near = model.iter().flat_map(|&n| [n.saturating_sub(1), n, n.saturating_add(1)]);
     near.step_by(7)

@@ -1,6 +1,6 @@
 //! The details that follow upstream's message when an address cannot be allocated.
 //!
-//! Each description starts with its own separator, so that the caller can append it to that message.
+//! Each description starts with its own separator, so that the caller can append it to upstream's message.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use crate::prefix::{self, Family};
 const MAX_LISTED: usize = 4;
 
 impl AddressLedger {
-    /// The details for "range is full": the usage of the ready ranges of `family`, and then that of all other ranges.
+    /// The details for "range is full": the usage of the ready ranges of `family`, and then the usage of all other ranges.
     pub(crate) fn describe_exhaustion(&self, family: Family) -> String {
         let (ready, mut others): (Vec<_>, Vec<_>) =
             self.space(family).ranges().iter().partition(|range| range.is_ready());
@@ -25,8 +25,8 @@ impl AddressLedger {
         format!(": {ready}{others}; create a ServiceCIDR to add addresses")
     }
 
-    /// The details for "does not match the current range": the range that covers `address` but is not ready, if there is one,
-    /// and otherwise the ready ranges.
+    /// The details for "does not match the current range": if a range covers `address` but is not ready, they name that range. Otherwise
+    /// they list the ready ranges.
     pub(crate) fn describe_mismatch(&self, address: IpAddr) -> String {
         let space = self.space(Family::of(address));
         let not_ready =
@@ -35,7 +35,7 @@ impl AddressLedger {
             let state = if range.state == RangeState::Deleting { "terminating" } else { "not ready" };
             return format!(": it is in {}, but ServiceCIDR {} is {state}", range.prefix, range.name);
         }
-        // With one range the message stays exactly upstream's.
+        // With at most one ready range, nothing is added to upstream's message.
         if space.ready_prefixes().count() < 2 {
             return String::new();
         }

@@ -1,7 +1,7 @@
-//! The ranges of all ServiceCIDRs, the allocated cluster IPs, and the choice of a free one.
+//! The ranges of all ServiceCIDRs, the allocated cluster IPs, and the choice of a free address.
 //!
-//! The set of addresses mirrors the names of the IPAddress objects, including those outside every range. It does not record
-//! which Service holds an address.
+//! The set of addresses mirrors the names of the IPAddress objects, including addresses outside every range. The set does not record which
+//! Service holds an address.
 
 mod messages;
 pub(crate) mod references;
@@ -27,12 +27,12 @@ pub enum RangeState {
     Ready,
     /// Its Ready condition is not true.
     NotReady,
-    /// It is waiting for its last address to be released, and no more are allocated from it.
+    /// It is being deleted, and waits for its last address to be released. No further addresses are allocated from it.
     Deleting,
 }
 
 impl RangeState {
-    /// The state of a ServiceCIDR object. As upstream, one without a Ready condition is ready, because the controller that
+    /// The state of a ServiceCIDR object. As in upstream, a ServiceCIDR without a Ready condition is ready, because the controller that
     /// writes the condition may not be running.
     pub fn of(cidr: &ServiceCIDR) -> Self {
         let conditions = cidr.status.as_ref().and_then(|s| s.conditions.as_ref());
@@ -79,10 +79,10 @@ impl AddressLedger {
         Self::default()
     }
 
-    /// Adds or replaces the ServiceCIDR `name`, which has one or two CIDRs. Addresses that are already allocated count towards
-    /// it immediately.
+    /// Adds or replaces the ServiceCIDR `name`, which has one or two CIDRs. Addresses that are already allocated count towards its usage
+    /// immediately.
     ///
-    /// A CIDR that is not a valid range is skipped and returned as the error. The others are still used.
+    /// A CIDR that is not a valid range is skipped and returned as the error. The other CIDRs are still used.
     pub fn set_range(&mut self, name: &str, cidrs: &[IpNet], state: RangeState) -> Result<(), PrefixError> {
         let checked = cidrs.iter().map(|net| ServicePrefix::new(*net));
         let prefixes: Vec<ServicePrefix> = checked.clone().filter_map(Result::ok).collect();
@@ -113,10 +113,10 @@ impl AddressLedger {
         !self.space(family).ranges().is_empty()
     }
 
-    /// Chooses a free address of `family`, without allocating it. The choice is uniform among the upper bands of all ready
-    /// ranges, or among their lower bands if the upper ones are full.
+    /// Chooses a free address of `family`, without allocating it. The choice is uniform among the upper bands of all ready ranges, or among
+    /// their lower bands if the upper bands are full.
     ///
-    /// An address that is in the lower band of any ready range counts as lower.
+    /// An address that is in the lower band of any ready range counts as a lower-band address.
     pub fn choose(&self, family: Family, rng: &mut impl Rng) -> Result<IpAddr, AddressError> {
         self.space(family).choose(rng).ok_or(AddressError::Full)
     }
@@ -131,7 +131,7 @@ impl AddressLedger {
         self.space(family).ready_prefixes().next().map(ServicePrefix::base).ok_or(AddressError::Full)
     }
 
-    /// Checks a requested address as a dry run does: it must be usable in a ready range, but may be allocated.
+    /// Checks a requested address as a dry run does: it must be usable in a ready range, but it may already be allocated.
     pub fn check_dry_run(&self, address: IpAddr) -> Result<(), AddressError> {
         let space = self.space(Family::of(address));
         let first = space.ready_prefixes().next().ok_or(AddressError::NotReady)?;
@@ -158,16 +158,17 @@ impl AddressLedger {
         self.v4.iter().chain(self.v6.iter())
     }
 
-    /// The range and the band to report for `address`, or `None` if it is a usable address of no range. The band is `None` if
-    /// that range has no lower band.
+    /// The range and the band to report for `address`, or `None` if no range has it as a usable address. The band is `None` if that range
+    /// has no lower band.
     ///
-    /// Among overlapping ranges, this prefers a ready one, then one whose lower band has the address, and then the smallest.
+    /// Among overlapping ranges, this prefers a ready range, then a range whose lower band contains the address, and then the smallest
+    /// range.
     pub(crate) fn range_of(&self, address: IpAddr) -> Option<(ServicePrefix, Option<Band>)> {
         self.space(Family::of(address)).range_of(address)
     }
 
-    /// The disjoint segments that make up `band` in all ready ranges: the first key of each, the key after its last, and its
-    /// allocated offsets.
+    /// The disjoint segments that make up `band` in all ready ranges. Each item has the segment's first key, its exclusive end, and the
+    /// offsets of its allocated addresses.
     pub(crate) fn segments(&self, family: Family, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
         self.space(family).segments().in_band(band)
     }

@@ -1,6 +1,7 @@
 //! Which IPAddress objects and Services refer to each address.
 //!
-//! The two kinds arrive through separate watches, in any order. An address therefore stays allocated until neither refers to it.
+//! The two kinds arrive through separate watches, in any order. An address therefore stays allocated until neither an IPAddress nor a
+//! Service refers to it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -12,14 +13,14 @@ use crate::service_key::ServiceKey;
 pub(crate) struct AddressReferences {
     /// An entry for each address that has a reference.
     entries: HashMap<IpAddr, Entry>,
-    /// All Services of each address that more than one Service has. Older API servers stored such duplicates.
+    /// For each address that several Services have, all of those Services. Older API servers stored such duplicates.
     duplicates: BTreeMap<IpAddr, Vec<ServiceKey>>,
 }
 
-/// The references to one address. There is an entry for every allocated address, so it has room for only one Service.
+/// The references to one address. There is an entry for every allocated address, so to save memory an entry stores only one Service.
 #[derive(Debug, Clone, Default)]
 struct Entry {
-    /// Whether an IPAddress of that name exists.
+    /// Whether an IPAddress object exists for the address.
     has_object: bool,
     /// The Service that has the address, or the first of several.
     service: Option<ServiceKey>,
@@ -66,7 +67,7 @@ impl AddressReferences {
         }
     }
 
-    /// Changes the entry of `address`, and removes it if no reference is left.
+    /// Changes the entry of `address`, and removes the entry if no reference is left.
     fn update(&mut self, address: IpAddr, change: impl FnOnce(&mut Entry)) {
         let entry = self.entries.entry(address).or_default();
         change(entry);

@@ -60,7 +60,7 @@ impl AddressSpace {
         &self.segments
     }
 
-    /// Replaces the ranges of the ServiceCIDR `name` with those of `prefixes` that are of this family.
+    /// Replaces the ranges of the ServiceCIDR `name` with the entries of `prefixes` that belong to this IP family.
     pub(super) fn set_ranges(&mut self, name: &str, prefixes: &[ServicePrefix], state: RangeState) {
         let count = self.ranges.len();
         self.ranges.retain(|range| range.name != name || prefixes.contains(&range.prefix));
@@ -91,7 +91,8 @@ impl AddressSpace {
         if self.is_usable(address) {
             return if self.contains(address) { Err(AddressError::Allocated) } else { Ok(()) };
         }
-        // The address may be the network or broadcast address of a range. The error names that range only if there are several.
+        // The address may be the network or broadcast address of a range. The error names that range only if the family has several
+        // distinct CIDRs.
         if self.has_several_cidrs()
             && let Some(prefix) = self.longest_ready_prefix(address)
             && let (Some(first), Some(last)) = (prefix.first(), prefix.last())
@@ -137,7 +138,7 @@ impl AddressSpace {
         Some((range.prefix, range.bands.reported_band(key)))
     }
 
-    /// All allocated addresses, with those inside the ranges first.
+    /// All allocated addresses, starting with the addresses inside the ranges.
     pub(super) fn iter(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.segments.allocated().filter_map(|key| address_at(self.family, key))
     }
@@ -165,7 +166,7 @@ impl AddressSpace {
         Some(self.segments.count_by_band(range.bands))
     }
 
-    /// The usage of each distinct CIDR. Several ServiceCIDRs may have the same one.
+    /// The usage of each distinct CIDR. Several ServiceCIDRs may have the same CIDR.
     pub(super) fn usage(&self) -> impl Iterator<Item = RangeUsage> + '_ {
         self.ranges.iter().enumerate().filter_map(|(index, range)| {
             if self.ranges[..index].iter().any(|earlier| earlier.prefix == range.prefix) {
@@ -184,9 +185,10 @@ impl AddressSpace {
     }
 }
 
-/// How the address with this key may be allocated, or `None` if it is a usable address of no range.
+/// How the address with this key may be allocated, or `None` if no range has it as a usable address.
 ///
-/// An address in the lower band of any ready range counts as lower, so that an overlapping range does not use it up.
+/// An address in the lower band of any ready range counts as a lower-band address, so that it is not chosen early through the upper band of
+/// an overlapping range.
 fn mode_at(ranges: &[ServiceRange], key: Key) -> Option<Mode> {
     let mut mode = None;
     for range in ranges {

@@ -122,7 +122,7 @@ fn choose_is_uniform(#[case] cidrs: &[&str]) {
 fn usage_counts_an_address_in_each_overlapping_range() {
     let mut ledger =
         ledger(&[("wide", &["10.0.0.0/24"]), ("narrow", &["10.0.0.128/26"]), ("far", &["10.9.0.0/28"])]);
-    // The narrow range's network and broadcast addresses are ordinary ones of the wide range.
+    // The narrow range's network and broadcast addresses are ordinary addresses of the wide range.
     for address in ["10.0.0.128", "10.0.0.130", "10.0.0.191", "10.0.0.5"] {
         assert_eq!(ledger.check(ip(address)), Ok(()));
         assert!(ledger.insert(ip(address)));
@@ -239,7 +239,7 @@ fn choose_and_check_skip_a_range_that_is_not_ready(#[case] state: RangeState) {
     assert_eq!(ledger.check(ip("10.0.0.4")), Err(AddressError::MismatchedNetwork));
     assert_eq!(ledger.usage().next().map(|u| (u.ready, u.allocated)), Some((false, 1)));
     assert!(ledger.remove(ip("10.0.0.3")), "its addresses can still be released");
-    // A second ServiceCIDR with the same CIDR makes it usable again, and the CIDR is still reported once.
+    // A second ServiceCIDR with the same CIDR makes the range usable again, and the CIDR is still reported once.
     ledger.set_range("s", &[net("10.0.0.0/28")], RangeState::Ready).unwrap();
     assert_eq!(ledger.check(ip("10.0.0.4")), Ok(()));
     assert_eq!(usage(&ledger), [("10.0.0.0/28".to_owned(), 0, 14)]);
@@ -378,7 +378,7 @@ fn heap_bytes_stays_small_in_a_large_range() {
     assert!(ledger.heap_bytes() < 256 << 10, "{} bytes when full", ledger.heap_bytes());
 }
 
-/// CIDRs of both families that are nested or adjacent. Two ServiceCIDRs may also have the same one.
+/// CIDRs of both families that are nested or adjacent. Two ServiceCIDRs may also have the same CIDR.
 const CIDRS: [&str; 9] = [
     "10.0.0.0/26",
     "10.0.0.0/27",
@@ -435,7 +435,7 @@ impl Model {
         self.ranges.iter().filter(|r| r.2 == RangeState::Ready).map(|r| r.1)
     }
 
-    /// The free addresses that may be chosen now: those of the upper bands, or else those of the lower bands.
+    /// The free addresses that may be chosen now: the free addresses of the upper bands or, if those bands are full, of the lower bands.
     fn candidates(&self, family: Family) -> BTreeSet<IpAddr> {
         let all: BTreeSet<IpAddr> = self
             .ready()

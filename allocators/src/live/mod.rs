@@ -1,7 +1,7 @@
 //! Keeps the allocations and the pools up to date with the objects of a cluster.
 //!
-//! An address is allocated while an IPAddress of that name exists or a Service has it. A port is allocated while a NodePort of
-//! that name exists or a Service has it. The caller watches the objects, and passes in each change and the time.
+//! An address is allocated while an IPAddress object exists for it or a Service has the address. A port is allocated while a NodePort
+//! object exists for it or a Service has the port. The caller watches the objects, and passes in each change and the time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -92,10 +92,11 @@ impl AllocationTracker {
         }
     }
 
-    /// Records that the IPAddress of this name was deleted. The address cools down if `owner` returns a Service.
+    /// Records that the IPAddress of this name was deleted. If that frees the address and `owner` returns a Service, the address starts its
+    /// cool-down, during which its pool keeps it for that Service.
     ///
-    /// Pass `|| None` if you also call [`Self::move_addresses`], which starts the cool-down itself. That is more accurate,
-    /// because kube-apiserver also deletes the IPAddresses of rejected creates.
+    /// Pass `|| None` if you also call [`Self::move_addresses`], which starts the cool-down itself. Starting it there is more accurate,
+    /// because kube-apiserver also deletes the IPAddresses of rejected creates, whose addresses should not cool down.
     pub fn remove_address(&mut self, name: &str, owner: impl FnOnce() -> Option<ServiceKey>, now: Seconds) {
         if let Ok(address) = name.parse() {
             self.address_references.set_object(address, false);
@@ -125,8 +126,8 @@ impl AllocationTracker {
         }
     }
 
-    /// Updates the ledger and the pools after the references to `address` have changed. If that releases the address, it cools
-    /// down for the Service that `last_owner` returns.
+    /// Updates the ledger and the pools after the references to `address` have changed. If the change releases the address, its cool-down
+    /// starts, on behalf of the Service that `last_owner` returns.
     fn sync_address(
         &mut self,
         address: IpAddr,
@@ -145,7 +146,7 @@ impl AllocationTracker {
     }
 
     /// Records that the ports of a Service changed from `old` to `new`. `None` stands for a Service that does not exist. Use
-    /// [`Self::move_addresses`] for its addresses.
+    /// [`Self::move_addresses`] for the Service's addresses.
     pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>, now: Seconds) {
         let Some(service) = new.or(old) else { return };
         let plan = Allocations::port_changes(service, old, new);
@@ -177,8 +178,8 @@ impl AllocationTracker {
         self.change_port_object(name, now, |references, ledger| references.remove_object(ledger, name));
     }
 
-    /// Removes the NodePort of this name, and leaves it to [`Self::set_service`] to start a cool-down. A port that no Service
-    /// ever had then does not cool down.
+    /// Removes the NodePort of this name, and leaves it to [`Self::set_service`] to start a cool-down. As a result, a port that no Service
+    /// ever had does not cool down.
     pub fn remove_port_without_cool_down(&mut self, name: &str) {
         let Some(port) = port_of(name) else { return };
         self.port_references.remove_object(&mut self.ledger.ports, name);
@@ -204,7 +205,7 @@ impl AllocationTracker {
     /// Adds or updates a ServiceCIDR.
     ///
     /// # Errors
-    /// If one of its CIDRs is not a valid range. The others are still used.
+    /// If one of its CIDRs is not a valid range. The other CIDRs are still used.
     pub fn set_cidr(&mut self, cidr: &ServiceCIDR) -> Result<(), PrefixError> {
         self.ledger.addresses.set_service_cidr(cidr)
     }
@@ -214,7 +215,7 @@ impl AllocationTracker {
         self.ledger.addresses.remove_range(name);
     }
 
-    /// Adds or updates a NodePortRange. Returns false if it has no valid ports, in which case it counts as deleted. No ports are
+    /// Adds or updates a NodePortRange. Returns false if its ports are invalid, in which case the range is treated as deleted. No ports are
     /// allocated from a range that is being deleted.
     pub fn set_port_range(&mut self, range: &crds::NodePortRange) -> bool {
         let name = range.metadata.name.as_deref().unwrap_or_default();
@@ -230,7 +231,7 @@ impl AllocationTracker {
         self.ledger.ports.remove_range(name);
     }
 
-    /// Adds or updates a ServicePool. Returns the faults of all pools, or nothing if only its status has changed.
+    /// Adds or updates a ServicePool. Returns the faults of all pools, or an empty slice if this pool's spec is unchanged.
     pub fn set_pool(&mut self, pool: &crds::ServicePool) -> &[PoolFault] {
         let name = pool.metadata.name.clone().unwrap_or_default();
         let spec_changed = self.pool_objects.get(&name).is_none_or(|cached| cached.spec != pool.spec);
@@ -261,7 +262,7 @@ impl AllocationTracker {
         self.pools.follow(value, &self.ledger);
     }
 
-    /// Starts the cool-down when an IPAddress or NodePort is deleted, unless the deletion of its Service already did.
+    /// Starts the cool-down when an IPAddress or NodePort is deleted, unless the deletion of its Service has already started the cool-down.
     fn ensure_cool_down(&mut self, value: Value, owner: Option<ServiceKey>, now: Seconds) {
         if let Some(owner) = owner
             && self.pools.last_owner(value).is_none()

@@ -1,4 +1,4 @@
-//! An index of Services by a key that several of them can have, such as an address.
+//! An index of Services by a key that several Services can share, such as an address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -1,6 +1,6 @@
 //! Addresses for Services of type LoadBalancer.
 //!
-//! [`LoadBalancers`] tracks the pools and the Services that hold their addresses, and [plans](LoadBalancers::plan) the addresses of
+//! [`LoadBalancers`] tracks the pools and the Services that hold the pools' addresses, and [plans](LoadBalancers::plan) the addresses of
 //! one Service. Ranges, reservations and cool-downs are kept by [`Pools`], as for ServicePools.
 //!
 //! ```
@@ -59,11 +59,11 @@ use request::{Request, Sharing};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exclusion {
     range: AddressRange,
-    /// The reason of the fault that an overlapping pool gets.
+    /// The `reason` of the fault that is reported for a pool that overlaps these addresses.
     reason: &'static str,
     /// The kind and name of the object that uses the addresses.
     owner: String,
-    /// A clause to append to the remedy, if a Service has another way to use these addresses.
+    /// Text to append to the advice in an error message. It is empty unless a Service has another way to use these addresses.
     alternative: &'static str,
 }
 
@@ -97,7 +97,7 @@ struct Claim {
     sharing: Sharing,
 }
 
-/// The pools, and the Services that hold their addresses.
+/// The pools, and the Services that hold addresses from them.
 #[derive(Debug, Default)]
 pub struct LoadBalancers {
     /// The pools in order of precedence, each with its ID in `state`.
@@ -106,22 +106,23 @@ pub struct LoadBalancers {
     exclusions: Vec<Exclusion>,
     /// Which addresses are allocated, reserved or cooling down.
     state: Pools,
-    /// The claim of each Service. The next three fields are indexes of it.
+    /// The claim of each Service. The next three fields are indexes of this map.
     claims: BTreeMap<ServiceKey, Claim>,
     holders: Index<IpAddr>,
     requesters: Index<IpAddr>,
     by_sharing_key: Index<String>,
-    /// Addresses that a host outside the cluster uses, each with the time until which it is chosen last.
+    /// Addresses that a host outside the cluster uses, each with an expiry time. Until that time, the address is chosen only as a last
+    /// resort.
     avoided: BTreeMap<IpAddr, Seconds>,
 }
 
 impl LoadBalancers {
-    /// Replaces the pools, which are in the order of [`Pool::all`]. Services keep their addresses, and cool-downs continue.
+    /// Replaces the pools. `pools` must be in the order of [`Pool::all`]. Services keep their addresses, and cool-downs continue.
     pub fn set_pools(&mut self, pools: Vec<Pool>, mut exclusions: Vec<Exclusion>, now: Seconds) {
         let ranges = || pools.iter().flat_map(|pool| &pool.ranges);
         exclusions.retain(|exclusion| ranges().any(|range| range.overlaps(exclusion.range)));
         let previous_state = std::mem::take(&mut self.state);
-        // The exclusions form a first pool, from which nothing is ever chosen.
+        // The exclusions form a pool that takes precedence over all others, and from which nothing is ever chosen.
         let excluded = exclusions.iter().map(|exclusion| (exclusion.range.first, exclusion.range.last));
         self.state.add_ranges(String::new(), excluded, 0, &[]);
         self.exclusions = exclusions;
@@ -158,7 +159,7 @@ impl LoadBalancers {
         }
     }
 
-    /// When the next reservation or cool-down ends, so that a waiting Service may get an address.
+    /// When the next reservation or cool-down ends, which is when a waiting Service may be able to get an address.
     pub fn next_expiry(&self, now: Seconds) -> Option<Seconds> {
         self.state.first_expiry().into_iter().chain(self.state.next_cool_down_end(now)).min()
     }
@@ -173,7 +174,7 @@ impl LoadBalancers {
         self.set_claim(&spec::key(service), claim, now)
     }
 
-    /// Makes an address the last choice until a time, because a host outside the cluster uses it.
+    /// Makes `address` the last choice until the time `until`, because a host outside the cluster uses the address.
     pub fn avoid(&mut self, address: IpAddr, until: Seconds) {
         self.avoided.insert(address, until);
     }
@@ -227,7 +228,8 @@ impl LoadBalancers {
         self.holders.get(&address)
     }
 
-    /// The other Services whose plan depends on this one: they hold or request one of its addresses, or have its sharing key.
+    /// The other Services whose plan depends on the Service `key`: they hold or request one of its addresses, or have the same sharing key
+    /// (the value of the `allow-shared-ip` annotation).
     pub fn neighbours(&self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
         let Some(claim) = self.claims.get(key) else { return BTreeSet::new() };
         let by_address = claim

@@ -27,7 +27,7 @@ pub enum PoolKind {
     IPAddressPool,
 }
 
-/// Selectors of which one must match. `None` matches everything.
+/// A list of selectors, at least one of which must match. `None` matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct AnyOf(Option<Vec<Selector>>);
 
@@ -47,14 +47,14 @@ impl AnyOf {
         self.0.as_ref().is_none_or(|selectors| selectors.iter().any(|selector| selector.matches(labels)))
     }
 
-    /// Whether an object is named or selected. Without names and selectors, every object is.
+    /// Whether an object is listed in `names` or matches a selector. If there are neither names nor selectors, every object matches.
     fn matches_or_names(&self, names: &[String], name: &str, labels: &Labels) -> bool {
         names.iter().any(|named| named == name)
             || ((names.is_empty() || self.0.is_some()) && self.matches(labels))
     }
 }
 
-/// Where the addresses of a pool are announced. The default is from any node, for any Service.
+/// Where the addresses of a pool are announced. By default, any node may announce them, for any Service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Advertisement {
     nodes: AnyOf,
@@ -84,29 +84,29 @@ impl Advertisement {
         }
     }
 
-    /// Whether it applies to a Service with these labels.
+    /// Whether the advertisement applies to a Service with these labels.
     pub fn selects_service(&self, labels: &Labels) -> bool {
         self.services.matches(labels)
     }
 
-    /// Whether a node with these labels may announce.
+    /// Whether a node with these labels may announce the addresses.
     pub fn selects_node(&self, labels: &Labels) -> bool {
         self.nodes.matches(labels)
     }
 
-    /// How much a node is preferred. Higher values are elected first.
+    /// How strongly a node with these labels is preferred as the announcer. Nodes with a higher weight are elected first.
     pub fn weight(&self, node: &Labels) -> i32 {
         let matching = self.preferences.iter().filter(|(_, selector)| selector.matches(node));
         matching.fold(0, |sum, (weight, _)| sum.saturating_add(*weight))
     }
 
-    /// The interfaces on which addresses are announced. If there are none, the announcer chooses.
+    /// The interfaces on which addresses are announced. If the list is empty, the announcer chooses the interfaces.
     pub fn interfaces(&self) -> &[String] {
         &self.interfaces
     }
 }
 
-/// A pool of either kind.
+/// A LoadBalancerPool, or an IPAddressPool of MetalLB.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Pool {
@@ -116,11 +116,12 @@ pub struct Pool {
     pub name: String,
     /// The valid entries of its `addresses`.
     pub ranges: Vec<AddressRange>,
-    /// An address is announced wherever any of these that selects its Service allows, and nowhere if none does.
+    /// The advertisements of the pool. An address may be announced wherever an advertisement that selects its Service allows. If no
+    /// advertisement selects the Service, the address is not announced.
     pub advertisements: Vec<Advertisement>,
     /// Describes each invalid entry or selector. The rest of the object still applies.
     pub(super) faults: Vec<String>,
-    /// Among pools of one kind, the lowest rank is first.
+    /// Among pools of one kind, the pool with the lowest rank takes precedence.
     rank: i64,
     namespace_names: Vec<String>,
     namespaces: AnyOf,
@@ -130,7 +131,7 @@ pub struct Pool {
     pub(super) avoids_subnet_edges: bool,
     pub(super) cool_down: Seconds,
     pub(super) reservations: Vec<Reservation>,
-    /// `status.coolingDown`, until the allocator has taken it over.
+    /// The object's `status.coolingDown`. The allocator empties this list when it restores the cool-downs from it.
     pub(super) saved_cooling: Vec<CoolingValue>,
 }
 
@@ -209,7 +210,8 @@ impl Pool {
             name,
             ranges: parse_ranges(&spec.addresses, false, &mut faults),
             advertisements,
-            // In MetalLB, a lower priority comes first, then pools without a priority, and last those that select every Service.
+            // In MetalLB, the pool with the lowest priority number comes first. Pools without a priority follow, and pools without
+            // `serviceAllocation`, which select every Service, come last.
             rank: match &spec.service_allocation {
                 Some(allocation) if allocation.priority > 0 => allocation.priority,
                 Some(_) => i64::MAX - 1,
@@ -227,7 +229,7 @@ impl Pool {
         }
     }
 
-    /// Whether one of its ranges has the address. Where pools overlap, the address belongs to the first.
+    /// Whether one of its ranges has the address. Where pools overlap, the address belongs to the first pool in order of precedence.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(address))
     }

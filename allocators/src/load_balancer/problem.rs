@@ -1,8 +1,8 @@
-//! Why a Service lacks a load balancer address, or should not have the one that it has.
+//! Why a Service lacks a load balancer address, or should not have the address that it has.
 
 use super::pool::Pool;
 
-/// Why a Service lacks an address, or should not have the one that it has.
+/// Why a Service lacks an address, or should not have the address that it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
@@ -10,9 +10,9 @@ pub enum Reason {
     InvalidRequest,
     /// No pool that the Service may use has addresses of its IP family.
     NoPool,
-    /// The pools that it may use have no free address.
+    /// The pools that the Service may use have no free address.
     PoolFull,
-    /// The address is in no pool, or not in the requested one.
+    /// The address is in no pool, or not in the requested pool.
     OutsideOfPools,
     /// The pool of the address does not select the Service.
     NotSelected,
@@ -20,14 +20,14 @@ pub enum Reason {
     AddressExcluded,
     /// The address is reserved or cooling down for another Service.
     AddressReserved,
-    /// Another Service has the address, and their sharing keys differ.
+    /// Another Service has the address, and the two Services do not have the same sharing key (the `allow-shared-ip` annotation).
     AddressInUse,
     /// Another Service with the same sharing key has the address, but their ports or traffic policies conflict.
     SharingConflict,
 }
 
 impl Reason {
-    /// The reason of a condition or an Event.
+    /// The value for the `reason` field of a condition or an Event.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::InvalidRequest => "InvalidRequest",
@@ -43,7 +43,7 @@ impl Reason {
     }
 }
 
-/// A reason, and a message that changes only when the cause does.
+/// A reason, and a message that changes only when the cause changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
@@ -58,7 +58,7 @@ impl Problem {
         Self { reason, message }
     }
 
-    /// Appends the first invalid entry or selector of these pools to the message, because it may be the real cause.
+    /// Appends the first invalid entry or selector of these pools to the message, because that mistake may be the real cause.
     pub(super) fn with_fault_of<'a>(mut self, pools: impl IntoIterator<Item = &'a Pool>) -> Self {
         if let Some((pool, fault)) = pools.into_iter().find_map(|pool| Some((pool, pool.faults.first()?))) {
             self.message = format!("{}. Correct {pool}: {fault}", self.message);

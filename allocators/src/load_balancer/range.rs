@@ -1,4 +1,4 @@
-//! Inclusive ranges of addresses, as pools write them.
+//! Inclusive ranges of addresses, in the notations that a pool's `addresses` field accepts.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -33,7 +33,8 @@ pub(super) enum RangeError {
 }
 
 impl AddressRange {
-    /// Parses an entry of a pool. If `is_strict`, a CIDR with host bits is an error, because it usually means a smaller range.
+    /// Parses an entry of a pool. If `is_strict`, a CIDR with host bits is an error, because its author usually meant a smaller range than
+    /// the whole subnet.
     pub(super) fn parse(text: &str, is_strict: bool) -> Result<Self, RangeError> {
         let address = |text: &str| text.trim().parse::<IpAddr>().map_err(|_| RangeError::Syntax);
         let range = match (text.split_once('-'), text.trim().parse::<IpNet>()) {
@@ -72,7 +73,7 @@ impl fmt::Display for AddressRange {
     }
 }
 
-/// Whether an IPv4 address ends in `.0` or `.255`, or an IPv6 address is the first of a /64. Most subnets cannot use those.
+/// Whether an IPv4 address ends in `.0` or `.255`, or an IPv6 address is the first of a /64. Most subnets cannot use such addresses.
 pub(super) fn is_subnet_edge(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => matches!(address.octets()[3], 0 | 255),

@@ -1,4 +1,7 @@
-//! Reads the load balancer fields and annotations of a Service: its addresses, the ones that it requests, its pool and its sharing key.
+//! Reads the load balancer fields and annotations of a Service: its addresses, the addresses that it requests, its pool and its sharing
+//! key.
+//!
+//! The *sharing key* is the value of the `allow-shared-ip` annotation. Only Services with the same key can share an address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,17 +16,19 @@ use crate::spec::held_addresses;
 
 /// The Service condition that says whether the Service has its addresses from a pool, or why not.
 pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
-/// The Service condition that says which node announces the addresses, or why none does.
+/// The Service condition that says which node announces the addresses, or why no node announces them.
 pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
-/// The annotation in which the announcers list the addresses that they have announced, and therefore do not check again.
+/// The annotation in which the announcers list the addresses that they have announced. They do not check those addresses for conflicts
+/// again.
 pub const ANNOUNCED_RECORD: &str = "service-control-plane.io/announced-ips";
-/// The annotations that record the pools from which the addresses were assigned: ours, then MetalLB's.
+/// The annotations that record the pools from which the addresses were assigned: this project's annotation, and then MetalLB's two
+/// annotations.
 pub const POOL_RECORDS: [&str; 3] = [
     "service-control-plane.io/ip-allocated-from-pool",
     "metallb.io/ip-allocated-from-pool",
     "metallb.universe.tf/ip-allocated-from-pool",
 ];
-// Each of these lists has our annotation, and then the two spellings of MetalLB's.
+// Each of these lists has our annotation, and then the two spellings of MetalLB's annotation.
 const ADDRESSES: [&str; 3] = [
     "service-control-plane.io/load-balancer-ips",
     "metallb.io/loadBalancerIPs",
@@ -53,7 +58,8 @@ pub fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     status.and_then(|status| status.ingress.as_deref()).unwrap_or_default()
 }
 
-/// The addresses in a Service's status that reach the nodes unchanged, which excludes `ipMode: Proxy`.
+/// The addresses in a Service's status that are still the destination of packets when those arrive at the nodes. This excludes entries with
+/// `ipMode: Proxy`.
 pub fn virtual_addresses(service: &Service) -> Vec<IpAddr> {
     let entries = ingress(service).iter().filter(|entry| entry.ip_mode.as_deref() != Some("Proxy"));
     entries.filter_map(|entry| entry.ip.as_ref()?.parse().ok()).collect()
@@ -74,8 +80,8 @@ pub fn recorded_pools(service: &Service) -> impl Iterator<Item = &str> {
     annotation(service, POOL_RECORDS).into_iter().flat_map(|names| names.split(','))
 }
 
-/// The IP families in a Service's spec. One that was stored before dual stack has that of its cluster IP, and a manifest may
-/// have none.
+/// The IP families in a Service's spec. A Service that was stored before Kubernetes supported dual stack has the family of its cluster IP.
+/// A manifest that was never stored may have no family.
 pub(super) fn listed_families(service: &Service) -> Vec<Family> {
     let spec = spec_of(service);
     if spec.ip_families.is_none() && spec.ip_family_policy.is_none() {
@@ -110,7 +116,7 @@ pub(super) enum RequestError {
 #[derive(Debug)]
 pub(super) struct Request<'a> {
     pub(super) families: Vec<Family>,
-    /// Whether it needs an address of each family. Otherwise one address is enough.
+    /// Whether the Service needs an address of each family. Otherwise one address is enough.
     pub(super) needs_all_families: bool,
     pub(super) addresses: Vec<IpAddr>,
     pub(super) pool: Option<&'a str>,
@@ -139,7 +145,7 @@ impl<'a> Request<'a> {
             addresses.push(address);
             requested_families.push(family);
         }
-        // Only a manifest has no IP family.
+        // Only a manifest that was never stored can lack an IP family.
         let families = [listed, requested_families].into_iter().find(|families| !families.is_empty());
         Ok(Self {
             families: families.unwrap_or_else(|| vec![Family::V4]),
@@ -149,7 +155,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Whether the Service requests this pool, or none.
+    /// Whether the Service requests this pool, or requests no pool at all.
     pub(super) fn accepts_pool(&self, pool: &Pool) -> bool {
         self.pool.is_none_or(|name| name == pool.name)
     }
@@ -178,7 +184,7 @@ impl Sharing {
         }
     }
 
-    /// Why two Services that have the same sharing key cannot share after all.
+    /// Why two Services that have the same sharing key still cannot share an address.
     pub(super) fn conflict(&self, other: &Self) -> Option<String> {
         if let Some((port, protocol)) = self.ports.intersection(&other.ports).next() {
             return Some(format!("both use port {port}/{protocol}"));

@@ -296,7 +296,8 @@ fn metallb_pools_keep_their_own_order_and_advertisements() {
 }
 
 proptest! {
-    /// Under churn of Services and pools, no address has two holders, none changes, and none stays free while a Service waits.
+    /// While Services and pools keep changing, no address has two holders, no Service's address changes, and no address stays free while a
+    /// Service waits.
     #[test]
     fn churn_keeps_addresses_unique_and_stable(steps in prop::collection::vec((0..3_u8, 1..9_u8), 1..60)) {
         let pools = |last: u8| own_pools(&json!({"a": {"addresses": [format!("10.0.0.1-10.0.0.{last}")]}, "b": {"addresses": ["10.0.0.3"]}}));

@@ -25,9 +25,9 @@ pub struct Fault {
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Usage {
-    /// Its IPv4 addresses, if it lists any.
+    /// The numbers of used and free IPv4 addresses, if the pool lists IPv4 addresses.
     pub v4: Option<Fill>,
-    /// Its IPv6 addresses, if it lists any.
+    /// The numbers of used and free IPv6 addresses, if the pool lists IPv6 addresses.
     pub v6: Option<Fill>,
     /// The part of the free IPv4 addresses that a new Service cannot get.
     pub withheld_v4: Withheld,
@@ -42,7 +42,7 @@ pub struct Usage {
 }
 
 impl LoadBalancers {
-    /// The usage and the faults of a pool, if it exists.
+    /// The usage and the faults of a pool, or `None` if the pool does not exist.
     pub fn usage(&self, kind: PoolKind, name: &str, now: Seconds) -> Option<Usage> {
         let index = self.pools().position(|pool| pool.kind == kind && pool.name == name)?;
         let (id, pool) = &self.pools[index];
@@ -100,7 +100,7 @@ impl LoadBalancers {
         Some(Fill::of(used, size.saturating_sub(used)))
     }
 
-    /// The number of a pool's addresses that each namespace holds. A shared address counts for its first holder.
+    /// The number of a pool's addresses that each namespace holds. A shared address counts only for the namespace of its first holder.
     fn count_by_namespace(&self, id: PoolId) -> BTreeMap<String, i64> {
         let mut counts = BTreeMap::new();
         for (first, last) in self.state.ranges(id, Kind::V4).chain(self.state.ranges(id, Kind::V6)) {

@@ -40,8 +40,8 @@ impl<S: Source> AddressPlanner<'_, S> {
         self.add_addresses(spec, 0)
     }
 
-    /// Plans an update. A cluster IP cannot change, so an update can only add or release one. Validation rejects the
-    /// other changes afterwards.
+    /// Plans an update. A cluster IP cannot change, so an update can only add or release an address. Validation rejects the other changes
+    /// afterwards.
     pub(super) fn update(
         &mut self,
         old: &ServiceSpec,
@@ -57,14 +57,14 @@ impl<S: Source> AddressPlanner<'_, S> {
             return Ok(AddressChanges::releasing(spec::held_addresses(old)));
         }
         let stored = stored_cluster_ips(old).len();
-        // A controller has yet to give a pending Service some of its addresses.
+        // A pending Service was stored without some of its addresses, which a controller has yet to allocate.
         let is_pending = stored < families(old).len();
         if is_pending {
             return self.add_addresses(new, stored);
         }
         match (families(old).len(), families(new).len()) {
-            // A headless Service may have two families in a single-stack cluster, which has no address for the second.
-            // Validation rejects this update, because a Service cannot become headless.
+            // A headless Service may have two families in a single-stack cluster, which has no address for the second family. Validation
+            // rejects this update, because a Service cannot become headless.
             (1, 2) if is_headless(new) && !self.allocations.families.is_dual() => {
                 Ok(AddressChanges::default())
             }
@@ -74,7 +74,7 @@ impl<S: Source> AddressPlanner<'_, S> {
         }
     }
 
-    /// Gives the Service an address for each family after the first `kept`, unless it is headless or an ExternalName.
+    /// Gives the Service an address for each family except the first `kept` families, unless the Service is headless or an ExternalName.
     pub(super) fn add_addresses(
         &mut self,
         spec: &mut ServiceSpec,
@@ -83,12 +83,12 @@ impl<S: Source> AddressPlanner<'_, S> {
         if spec::holds_addresses(spec) { self.fill_in(spec, kept) } else { Ok(AddressChanges::default()) }
     }
 
-    /// Checks the requested entries of `clusterIPs` after the first `kept`, and chooses the missing ones.
+    /// Checks the requested entries of `clusterIPs` and chooses the missing entries. The first `kept` entries are left as they are.
     fn fill_in(&mut self, spec: &mut ServiceSpec, kept: usize) -> Result<AddressChanges, PlanError> {
         let families: Vec<Family> = families(spec).iter().filter_map(|name| Family::parse(name)).collect();
         let mut ips = cluster_ips(spec).to_vec();
         ips.resize(ips.len().max(families.len()), String::new());
-        // The requests are checked first, because a mistake in one is more useful to report than a full range.
+        // The requests are checked first, because a mistake in a request is more useful to report than a full range.
         for requested in ips.iter().skip(kept).filter(|ip| !ip.is_empty()) {
             self.check_request(requested).map_err(|error| self.rejection(requested, &ips, &error))?;
         }

@@ -26,19 +26,19 @@ use crate::{families, spec};
 pub struct TakenBefore {
     /// Cluster IPs.
     pub addresses: Vec<IpAddr>,
-    /// Node ports. The ports of the Service that lack one take them in this order, whichever port each was allocated for.
+    /// Node ports. The Service's ports that lack a node port take these in order, regardless of which port each node port was allocated
+    /// for.
     pub ports: Vec<u16>,
     /// Health check node ports.
     pub health_checks: Vec<u16>,
 }
 
 impl Allocations {
-    /// Checks the values that a create or an update of `old` requests, and fills in the IP families. The rules and the errors
-    /// are those of [`Self::plan_create_from`] and [`Self::plan_update_from`], but nothing is chosen, so a full range is not
-    /// an error.
+    /// Checks the values that a create or an update of `old` requests, and fills in the IP families. The rules and the errors are the same
+    /// as for [`Self::plan_create_from`] and [`Self::plan_update_from`], but nothing is chosen, so a full range is not an error.
     ///
     /// # Errors
-    /// [`PlanError::Invalid`] if the Service cannot have a requested value or family. It is then left unchanged.
+    /// [`PlanError::Invalid`] if the Service cannot have a requested value or family. The Service is then left unchanged.
     pub fn check_requests(
         &self,
         old: Option<&Service>,
@@ -51,7 +51,7 @@ impl Allocations {
     /// Fills in only the IP families of a Service. `old` is the Service that it replaces.
     ///
     /// # Errors
-    /// If the requested families contradict each other, or the cluster lacks one.
+    /// If the requested families contradict each other, or the cluster lacks a requested family.
     pub fn settle_families(&self, old: Option<&Service>, new: &mut Service) -> Result<(), PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
         let old = old.and_then(|old| old.spec.as_ref());
@@ -98,7 +98,7 @@ impl Allocations {
     }
 }
 
-/// Gives a node port to each port that has none. As on a create, ports with the same number share one where they can.
+/// Gives a node port to each port that lacks one. As on a create, ports with the same port number share a node port where they can.
 fn add_missing_node_ports(
     spec: &mut ServiceSpec,
     claims: &mut PortClaims<impl Source>,
@@ -131,8 +131,8 @@ fn add_missing_node_ports(
 
 /// A [`Source`] that prefers the values that are already allocated to the Service.
 ///
-/// It skips one that could not be chosen now, such as an address of a ServiceCIDR that has since been deleted. The API
-/// server would reject that value on every retry.
+/// It skips a value that could not be chosen now, such as an address of a ServiceCIDR that has since been deleted. The API server would
+/// reject that value on every retry.
 struct Reusing<'a, S> {
     reusable: &'a TakenBefore,
     fallback: &'a mut S,

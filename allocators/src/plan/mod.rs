@@ -4,13 +4,14 @@
 //! only the Service that is passed in. The allocations change when the caller has stored the Service and calls
 //! [`Allocations::commit`].
 //!
-//! A Service is planned in three steps. Each checks the values that the Service requests, and takes the others from a [`Source`].
+//! A Service is planned in three steps. Each step checks the values that the Service requests, and takes the remaining values from a
+//! [`Source`].
 //!
 //! 1. [`crate::families`] fills in `ipFamilies` and `ipFamilyPolicy`.
 //! 2. `addresses` plans one cluster IP for each family.
 //! 3. `ports` plans the node ports, and then the health check node port.
 //!
-//! `missing` divides the same work between an API server that does not allocate and a controller that does.
+//! `missing` divides the same work between an API server that does not allocate and a controller that allocates.
 
 mod addresses;
 mod missing;
@@ -43,8 +44,8 @@ pub use source::{Source, WholeRanges};
 /// The options of a plan.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlanOptions {
-    /// Nothing will be stored. Automatic values are upstream's placeholders, which are the network address of the range and
-    /// ports from 32769 on. The plan allocates and releases nothing.
+    /// Nothing will be stored. Values that would be chosen automatically are replaced with upstream's placeholders: the network address of
+    /// the range, and ports from 32769 on. The plan allocates and releases nothing.
     pub dry_run: bool,
 }
 
@@ -102,7 +103,7 @@ impl Plan {
         }
     }
 
-    /// Whether it allocates and releases nothing.
+    /// Whether the plan allocates and releases nothing.
     pub fn is_empty(&self) -> bool {
         self.take_addresses.is_empty()
             && self.release_addresses.is_empty()
@@ -148,7 +149,7 @@ impl Allocations {
     /// Plans a Service that is about to be created, and fills in `clusterIP`, `clusterIPs`, `ipFamilies`, `ipFamilyPolicy`, node
     /// ports and `healthCheckNodePort`.
     ///
-    /// The Service must have been defaulted, but need not be valid. If it is rejected, it is left unchanged.
+    /// The Service must have been defaulted, but need not be valid. If the Service is rejected, it is left unchanged.
     pub fn plan_create(
         &self,
         service: &mut Service,
@@ -170,7 +171,7 @@ impl Allocations {
 
     /// Plans an update of `old` to `new`, and fills in `new` as [`Self::plan_create`] does.
     ///
-    /// First call `service_api::service::prepare_update`, which copies the values that `new` omits from `old`.
+    /// First call `service_api::service::prepare_update`, which copies from `old` the values that `new` omits.
     ///
     /// ```
     /// use k8s_openapi::api::core::v1::Service;
@@ -333,9 +334,10 @@ impl Allocations {
         self.follow_ports(None, Some(service));
     }
 
-    /// Applies a stored change of a Service's ports from `old` to `new`, for callers that watch objects. `None` stands for a
-    /// Service that does not exist. Addresses follow the IPAddress objects instead, through [`AddressLedger::insert`] and
-    /// [`AddressLedger::remove`].
+    /// Applies a stored change of a Service's ports from `old` to `new`, for callers that watch objects.
+    ///
+    /// `None` stands for a Service that does not exist. This method ignores addresses. Apply the changes of IPAddress objects instead, with
+    /// [`AddressLedger::insert`] and [`AddressLedger::remove`].
     pub fn follow_ports(&mut self, old: Option<&Service>, new: Option<&Service>) {
         let Some(service) = new.or(old) else { return };
         self.commit(&Self::port_changes(service, old, new));

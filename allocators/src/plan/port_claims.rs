@@ -1,6 +1,7 @@
-//! Checks or chooses single node ports, and remembers those that one plan has claimed so far.
+//! Checks or chooses single node ports, and remembers the node ports that one plan has claimed so far.
 //!
-//! The ledger does not contain a plan's ports until the plan is committed, so it cannot keep two ports of one Service apart.
+//! The ledger does not contain a plan's ports until the plan is committed, so the ledger alone cannot prevent two ports of one Service from
+//! getting the same node port.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +26,8 @@ pub(super) struct PortClaims<'a, S> {
     owner: Option<&'a ServiceKey>,
     /// Each claimed node port, with the protocols that use it.
     claimed: BTreeMap<i32, Protocols>,
-    /// The node ports in the spec and those chosen so far, in ascending order. A choice skips them, so that it cannot take
-    /// a node port that a later port requests.
+    /// The node ports in the spec and those chosen so far, in ascending order. A choice skips them, so that it cannot take a node port that
+    /// a later entry of `spec.ports` requests.
     in_use: Vec<u16>,
     /// The claimed node ports that the Service already has.
     kept: BTreeSet<i32>,
@@ -64,7 +65,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         self.ledger.sharing() == PortSharing::PerProtocol
     }
 
-    /// Records the node ports that the Service had before an update. If the range is full, one that the update releases is
+    /// Records the node ports that the Service had before an update. If the range is full, a node port that the update would release is
     /// chosen again.
     pub(super) fn set_previous(&mut self, numbers: impl Iterator<Item = i32>) {
         self.previous =
@@ -77,7 +78,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         *claimed = claimed.and(protocols);
     }
 
-    /// Claims a node port that the Service already has, so that its ports and its health check cannot take each other's.
+    /// Claims a node port that the Service already has, so that its ports and its health check cannot take each other's node ports.
     pub(super) fn keep(&mut self, number: i32, protocols: Protocols) {
         self.kept.insert(number);
         self.claim(number, protocols);
@@ -123,8 +124,8 @@ impl<'a, S: Source> PortClaims<'a, S> {
         }
     }
 
-    /// Chooses and claims a node port for `target`, or for the health check if that is `None`. Returns `None` if a
-    /// controller chooses it later.
+    /// Chooses and claims a node port for `target`, or for the health check if `target` is `None`. Returns `None` if a controller chooses
+    /// it later.
     pub(super) fn choose(
         &mut self,
         target: Option<&ServicePort>,
@@ -154,8 +155,8 @@ impl<'a, S: Source> PortClaims<'a, S> {
 
     /// A node port that this update would release, that no other Service shares, and that the ranges and the source still allow.
     ///
-    /// It may move between `spec.ports` and the health check. kube-apiserver rejects such an update, but it also rejects every
-    /// other update that needs a node port from a full range.
+    /// The node port may move between `spec.ports` and the health check. kube-apiserver rejects such an update, but nothing is lost by
+    /// that: it also rejects every other update that needs a node port from a full range.
     fn released_port(&self) -> Option<u16> {
         let is_unshared =
             |port: u16| self.ledger.holders(port).iter().all(|holder| Some(&holder.owner) == self.owner);

@@ -1,13 +1,13 @@
-//! Decides which node ports a create or an update of a Service needs. `port_claims` checks or chooses each one.
+//! Decides which node ports a create or an update of a Service needs. `port_claims` checks or chooses each node port.
 //!
 //! A Service of type `NodePort` or `LoadBalancer` gets a node port for each of its ports. A `LoadBalancer` with
-//! `allocateLoadBalancerNodePorts: false` gets only those that it requests.
+//! `allocateLoadBalancerNodePorts: false` gets only the node ports that it requests.
 //!
 //! # The health check node port
 //!
-//! With `externalTrafficPolicy: Local`, a node forwards external traffic only to its own pods, so a load balancer must avoid
-//! the nodes that have none. It finds them with an HTTP request to `healthCheckNodePort`, on which each node's proxy reports
-//! whether the node has a ready endpoint.
+//! With `externalTrafficPolicy: Local`, a node forwards external traffic only to its own pods, so a load balancer must avoid the nodes that
+//! have no pod of the Service. The load balancer finds those nodes with an HTTP request to `healthCheckNodePort`, on which each node's
+//! proxy reports whether the node has a ready endpoint.
 //!
 //! * A Service has this port exactly if it is a `LoadBalancer` with the policy `Local`, even if it has no other node ports.
 //! * It is a TCP port from the same ranges as the other node ports, and no TCP port of the Service can use it too. It can be
@@ -38,7 +38,7 @@ pub(super) fn create(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source
     Ok(())
 }
 
-/// Fills in the node ports of an updated Service. The caller finds the released ones by comparing `old` and `new`.
+/// Fills in the node ports of an updated Service. The caller finds the released node ports by comparing `old` and `new`.
 pub(super) fn update(
     old: &ServiceSpec,
     new: &mut ServiceSpec,
@@ -74,8 +74,8 @@ pub(super) fn add_health_check(
     Ok(())
 }
 
-/// Gives each port of a new Service its node port. Ports with the same number, such as 53/TCP and 53/UDP, share one unless
-/// they request different ones.
+/// Gives each port of a new Service its node port. Ports with the same number, such as 53/TCP and 53/UDP, share a node port unless they
+/// request different node ports.
 fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source>) -> Result<(), PlanError> {
     let is_automatic = spec::allocates_node_ports(spec);
     let mut groups = group_by_number(ports(spec));
@@ -88,7 +88,7 @@ fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source
         if let Some(number) = requested
             && requested != group.node_port
         {
-            // The port requests a node port other than its group's.
+            // The port requests a node port other than the node port of its group.
             claims.request(&node_port_field(index), number, protocol_of(port))?;
             continue;
         }
@@ -107,9 +107,9 @@ fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source
 /// The ports of a new Service that have the same number, and differ in their protocol.
 #[derive(Default)]
 struct Group {
-    /// The node port that they share: the first that one of them requests, or else the chosen one.
+    /// The node port that the ports share: the first node port that any of them requests, or else the automatically chosen node port.
     node_port: Option<i32>,
-    /// The protocols of the ports that request this node port, or request none.
+    /// The protocols of the ports that request this node port, or request no node port.
     protocols: Protocols,
     /// Whether the node port has been checked or chosen.
     is_claimed: bool,
@@ -129,8 +129,8 @@ fn group_by_number(ports: &[ServicePort]) -> BTreeMap<i32, Group> {
 
 /// Gives each port of an updated Service its node port.
 ///
-/// As in upstream, the rules differ from those of a create. Any port may request a node port that the Service already has,
-/// whichever port had it before, and each port without a node port gets its own.
+/// As in upstream, the rules differ from the rules for a create. Any port may request a node port that the Service already has, whichever
+/// port had it before, and each port without a node port gets a separate node port.
 fn update_node_ports(
     old: &ServiceSpec,
     new: &mut ServiceSpec,
@@ -144,7 +144,7 @@ fn update_node_ports(
     let old_ports = if needs_node_port(old) { ports(old) } else { &[] };
     let already_held: HashSet<_> =
         old_ports.iter().filter_map(|port| Some(allocation_key(port, node_port(port)?))).collect();
-    // The node ports of the earlier entries of `spec.ports`, without and with their protocols.
+    // The node ports of the earlier entries of `spec.ports`: first the numbers alone, and then each number with its protocol.
     let mut earlier_numbers = HashSet::new();
     let mut earlier_with_protocol = HashSet::new();
     for (index, port) in new.ports.iter_mut().flatten().enumerate() {
@@ -172,12 +172,12 @@ fn node_port_field(index: usize) -> String {
     format!("spec.ports[{index}].nodePort")
 }
 
-/// The node port of a port. As in the API, 0 means that it has none.
+/// The node port of a port. As in the API, 0 means that the port has no node port.
 pub(super) fn node_port(port: &ServicePort) -> Option<i32> {
     port.node_port.filter(|number| *number != 0)
 }
 
-/// The health check node port. As in the API, 0 means that there is none.
+/// The health check node port. As in the API, 0 means that the field is unset.
 pub(super) fn health_check_port(spec: &ServiceSpec) -> Option<i32> {
     spec.health_check_node_port.filter(|number| *number != 0)
 }

@@ -12,26 +12,30 @@ use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
 
-/// Chooses values for one Service, and may reject those that it requests.
+/// Chooses values for one Service, and may reject the values that the Service requests.
 pub trait Source {
     /// Chooses a free address.
     ///
     /// # Errors
-    /// If none is left for this Service.
+    /// If no free value is left for this Service.
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError>;
 
-    /// Chooses a free port. It skips those in `except`, which must be in ascending order. A source that tells the ports of a
-    /// Service apart chooses as if for the health check.
+    /// Chooses a free port. It skips the ports in `except`, which must be in ascending order.
+    ///
+    /// If the source's choice depends on which port of the Service needs the node port, this method chooses as it would for the health
+    /// check.
     ///
     /// # Errors
-    /// If none is left for this Service.
+    /// If no free value is left for this Service.
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError>;
 
-    /// [`Self::choose_port`] for one port of the Service, or for its health check if `port` is `None`. The result may be a
-    /// node port that the update would release, or one of `except` that the Service uses only for other protocols.
+    /// Like [`Self::choose_port`], but for one port of the Service, or for its health check if `port` is `None`.
+    ///
+    /// The result may be a node port that the update would release, or a node port in `except` that the Service uses only for other
+    /// protocols.
     ///
     /// # Errors
-    /// If none is left for this Service.
+    /// If no free value is left for this Service.
     fn choose_port_for(
         &mut self,
         port: Option<&ServicePort>,
@@ -47,8 +51,8 @@ pub trait Source {
         None
     }
 
-    /// Whether the planner checks that requested values are free and in range. Return false if the ledger is only a cache,
-    /// and an API server checks them afterwards.
+    /// Whether the planner checks that requested values are free and in range. Return false if the ledger is only a cache, and an API
+    /// server checks the values afterwards.
     fn checks_requests(&self) -> bool {
         true
     }
@@ -56,7 +60,7 @@ pub trait Source {
     /// Checks that this Service may have a free address that it requests.
     ///
     /// # Errors
-    /// If a rule forbids it.
+    /// If a rule forbids the Service to have the value.
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
         let _ = address;
         Ok(())
@@ -65,7 +69,7 @@ pub trait Source {
     /// Checks that this Service may have a port that it requests.
     ///
     /// # Errors
-    /// If a rule forbids it.
+    /// If a rule forbids the Service to have the value.
     fn admit_port(&self, port: u16) -> Result<(), PortError> {
         let _ = port;
         Ok(())

@@ -1,4 +1,4 @@
-//! Counts the values of a pool that a new member can get, and those that reservations and cool-downs withhold.
+//! Counts the values of a pool that a new Service in the pool can get, and the values that reservations and cool-downs withhold.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,16 +13,16 @@ use crate::plan::Allocations;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Withheld {
-    /// How many are reserved.
+    /// How many values are reserved.
     pub reserved: u64,
-    /// How many others are cooling down.
+    /// How many values are cooling down without being reserved.
     pub cooling: u64,
-    /// When the first of them becomes available.
+    /// When the first withheld value becomes available.
     pub first_available: Option<Seconds>,
 }
 
 impl Withheld {
-    /// How many there are.
+    /// The total number of withheld values.
     pub const fn count(&self) -> u64 {
         self.reserved + self.cooling
     }
@@ -38,7 +38,7 @@ impl fmt::Display for Withheld {
     }
 }
 
-/// The values of one kind in a pool. Each array has the count of the lower band, then that of the upper band.
+/// The values of one kind in a pool. Each array has the count of the lower band, and then the count of the upper band.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Availability {
@@ -46,7 +46,7 @@ pub struct Availability {
     pub size: [u64; 2],
     /// The allocated values.
     pub used: [u64; 2],
-    /// The values that any new member can get.
+    /// The values that any new Service that the pool selects can get.
     pub free: [u64; 2],
     /// The values that are neither allocated nor free.
     pub withheld: Withheld,

@@ -1,7 +1,7 @@
 //! The released values of one pool, in the order of their release.
 //!
-//! During its cool-down, a value is available only to the Service that released it. It is remembered after that, so that the pool
-//! can reuse first the value that has been unused for the longest time.
+//! During its cool-down, a value is available only to the Service that released it. The value is still remembered after its cool-down, so
+//! that the pool can start its reuse with the value that has been unused for longest.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -12,7 +12,8 @@ use service_api::service::{ports, protocol, spec_of};
 use super::{Key, Kind, Seconds};
 use crate::service_key::ServiceKey;
 
-/// The most values that a pool remembers. Beyond that, the oldest is treated as if it had never been used.
+/// The maximum number of released values that a pool remembers. Beyond that, the value that was released first is treated as if it had
+/// never been used.
 const MAX_REMEMBERED: usize = 65_536;
 
 /// The release of a value.
@@ -22,8 +23,8 @@ pub(crate) struct Freed {
     pub(super) owner: Option<ServiceKey>,
     pub(crate) at: Seconds,
     pub(super) port_use: PortUse,
-    /// The position of a node port among those of its Service. It matches node ports with ports if a restored status has no
-    /// `coolingPorts`.
+    /// The position of a node port among the node ports of its Service. The position decides which port gets the node port back if a
+    /// restored status has no `coolingPorts`.
     pub(super) position: usize,
 }
 
@@ -61,7 +62,7 @@ impl Freed {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cooling {
     cool_down: Seconds,
-    /// The released values. The next two fields are indexes of it, each in the order of release.
+    /// The released values. The next two fields are indexes of this map, each in the order of release.
     entries: BTreeMap<(Kind, Key), Freed>,
     by_time: BTreeSet<(Seconds, Kind, Key)>,
     by_owner: HashMap<ServiceKey, BTreeSet<(Seconds, Kind, Key)>>,
@@ -72,7 +73,7 @@ impl Cooling {
         Self { cool_down, ..Self::default() }
     }
 
-    /// Adds a value. If there are now too many, evicts the oldest and returns it.
+    /// Adds a value. If there are now too many, evicts and returns the value that was released first.
     pub(super) fn insert(&mut self, kind: Kind, key: Key, freed: Freed) -> Option<(Kind, Key)> {
         self.remove(kind, key);
         self.by_time.insert((freed.at, kind, key));
@@ -114,8 +115,10 @@ impl Cooling {
         freed.at.saturating_add(self.cool_down)
     }
 
-    /// The release times of the values that are cooling down at `now`. A release that lies further in the future than the cool-down
-    /// was recorded before the clock was set back, and would otherwise withhold its value for the whole step.
+    /// The range of release times for which a value is still cooling down at `now`.
+    ///
+    /// The range extends only one cool-down period into the future. A later release time must have been recorded before the clock was set
+    /// back. Counting it as cooling down would withhold its value until the clock has caught up.
     fn cooling_releases(&self, now: Seconds) -> Range<Seconds> {
         let next_second = now.saturating_add(1);
         next_second.saturating_sub(self.cool_down)..next_second.saturating_add(self.cool_down)

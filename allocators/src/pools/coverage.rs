@@ -19,8 +19,8 @@ pub(super) fn unusable_reservation_message(value: Value, owner: &ServiceKey) -> 
 }
 
 impl Pools {
-    /// A warning for each value that is reserved for the Service but cannot be allocated.
-    /// [`super::Policy::unused_reservations`] also reports the other causes.
+    /// A warning for each value that is reserved for the Service but cannot be allocated. [`super::Policy::unused_reservations`] also
+    /// reports the other reasons for which a reservation can be unused.
     pub fn unusable_reservations(&self, service: &ServiceKey, allocations: &Allocations) -> Vec<String> {
         self.reserved_values(service)
             .filter(|value| !is_usable(*value, allocations))

@@ -29,7 +29,7 @@ pub struct PoolFault {
 pub(super) struct PoolRange {
     pub(super) kind: Kind,
     pub(super) first: Key,
-    /// The key after the last value.
+    /// The exclusive end of the range.
     pub(super) end: Key,
     /// The first key of the upper band.
     pub(super) upper_start: Key,
@@ -45,17 +45,18 @@ enum Extent {
 }
 
 impl PoolRange {
-    /// All addresses of a CIDR, including its first and last: only the ServiceCIDR around it has a network and a broadcast address.
-    /// The size of the lower band defaults to that of a ServiceCIDR of this size.
+    /// All addresses of a CIDR, including its first and last address. Only the enclosing ServiceCIDR has a network and a broadcast address.
+    ///
+    /// By default, the lower band is as large as the lower band of a ServiceCIDR of the same size.
     fn from_cidr(cidr: IpNet, lower_band: Option<i64>) -> Self {
         let network = number(cidr.network());
-        // The key of an address is its number minus one. So the first key is `network - 1`, and the key after the last is the
-        // number of the broadcast address. The zero address is in no range.
+        // The key of an address is its number minus one. So the first key is `network - 1`, and the exclusive end is the number of the
+        // broadcast address. The zero address is in no range.
         let (first, end) = (network.saturating_sub(1), number(cidr.broadcast()));
         let upper_start = match (lower_band, address_band(end.saturating_sub(first))) {
             (Some(size), _) => first.saturating_add(Key::try_from(size).unwrap_or_default()),
             (None, 0) => first,
-            // Kubernetes counts its band from the address after the network address.
+            // Kubernetes counts its lower band from the address after the network address.
             (None, default_size) => network + Key::from(default_size),
         };
         Self {
@@ -88,7 +89,7 @@ impl PoolRange {
         }
     }
 
-    /// Whether one range of the cluster contains all of it. A ServiceCIDR counts even if it is not ready.
+    /// Whether one range of the cluster contains this whole pool range. A ServiceCIDR counts even if it is not ready.
     pub(super) fn is_covered_by(&self, allocations: &Allocations) -> bool {
         match self.extent {
             Extent::Cidr(cidr) => {
@@ -102,7 +103,7 @@ impl PoolRange {
         }
     }
 
-    /// The kind of range that should cover it, for messages.
+    /// The kind of cluster range that should cover this pool range, for messages.
     pub(super) fn covering_kind(&self) -> &'static str {
         match self.extent {
             Extent::Cidr(_) => "ServiceCIDR",
@@ -135,7 +136,7 @@ impl Definition {
         let namespace_selector =
             parse_selector("namespaceSelector", spec.namespace_selector.as_ref(), &mut errors);
         let service_selector = parse_selector("serviceSelector", spec.service_selector.as_ref(), &mut errors);
-        // A pool that can have no members must not take values away from other Services.
+        // A pool with an invalid selector selects no Service, so it must not take values away from other Services.
         let can_have_members = namespace_selector.is_some() && service_selector.is_some();
         let definition = Self {
             name: object.metadata.name.clone().unwrap_or_default(),
@@ -153,7 +154,7 @@ impl Definition {
         (definition, faults)
     }
 
-    /// A pool that selects no Service, because its caller decides who may use it.
+    /// A pool that selects no Service, because the caller decides which Services may use the pool.
     pub(super) fn without_members(name: String, cool_down: Seconds) -> Self {
         Self { name, cool_down, service_selector: None, ..Self::parse(&ServicePool::default()).0 }
     }
@@ -196,7 +197,7 @@ fn parse_ranges(spec: &ServicePoolSpec, errors: &mut Vec<String>) -> Vec<PoolRan
     ranges
 }
 
-/// An absent selector matches everything. Returns `None` for an invalid one.
+/// An absent selector matches everything. Returns `None` for an invalid selector.
 fn parse_selector(
     field: &str,
     selector: Option<&LabelSelector>,

@@ -1,6 +1,6 @@
 //! Describes an allocation: the field, the value, where it comes from, and why.
 //!
-//! The allocation controller, the lab and the webhook all log this text, and `explain` uses its [`Origin`].
+//! The allocation controller, the lab server and the webhook all log this description, and the `explain` command uses its [`Origin`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,9 +20,9 @@ pub enum Reason {
     Requested,
     /// A pool reserves the value for the Service.
     Reserved,
-    /// A Service of the same name released the value, and the cool-down of its pool kept it.
+    /// A Service of the same name released the value, and the pool's cool-down kept the value for that Service.
     Returned,
-    /// An update keeps the value. [`Policy::describe`] does not see the stored Service, so its caller sets this.
+    /// An update keeps the value. [`Policy::describe`] does not see the stored Service, so its caller must set this reason.
     Kept,
     /// The value was free in the Service's pool.
     Pool,
@@ -30,7 +30,7 @@ pub enum Reason {
     Fallback {
         /// The name of the pool.
         pool: String,
-        /// Whether the pool has values of this kind in a usable range. If so, it is full.
+        /// Whether the pool has values of this kind in a usable range. If it has, the fallback happened because the pool is full.
         is_usable: bool,
     },
     /// The Service has no pool for this kind of value.
@@ -58,8 +58,10 @@ impl Reason {
 pub struct Allocated {
     /// The value and its field.
     pub subject: FieldValue,
-    /// The pool, if it is the Service's own or reserves the value for it, and otherwise the range. That is the one whose bands
-    /// applied to the choice. It is `None` for a value that is excluded or outside the ranges.
+    /// The pool or range whose bands applied to the choice.
+    ///
+    /// This is the pool that contains the value if that is the Service's own pool or reserves the value for the Service. Otherwise it is
+    /// the range. The field is `None` for a value that is excluded or outside the ranges.
     pub origin: Option<Origin>,
     /// Why the Service got the value.
     pub reason: Reason,
@@ -92,8 +94,8 @@ impl fmt::Display for Allocated {
 }
 
 impl Policy<'_> {
-    /// Describes how `service`, which a plan has filled in, got `values`. `requested` are the values that the client specified,
-    /// and `namespace` has the labels of the Service's namespace.
+    /// Describes how `service` got `values`. A plan must already have filled in `service`. `requested` are the values that the client
+    /// specified, and `namespace` has the labels of the Service's namespace.
     ///
     /// Call this before the plan is committed, because allocating a value ends its cool-down. The cost does not depend on the
     /// number of Services.
@@ -123,7 +125,7 @@ impl Policy<'_> {
         fields_of(service).into_iter().filter(|field| values.contains(&field.value)).map(describe).collect()
     }
 
-    /// Why the chooser gave a value to a Service, in the order in which it tries the alternatives.
+    /// Why the chooser gave a value to a Service. The reasons are tested in the order in which the chooser tries its alternatives.
     fn reason(&self, service: &ServiceKey, own_pool: Option<PoolId>, value: Value) -> Reason {
         if self.pools.reserving_pool(service, value, self.now).is_some() {
             return Reason::Reserved;
@@ -150,7 +152,7 @@ impl Policy<'_> {
         Some(in_ranges)
     }
 
-    /// Whether a choice for this reason tries an upper band first. A `lowerBand` can be so large that there is none.
+    /// Whether a choice for this reason tries an upper band first. A `lowerBand` can be so large that no upper band is left.
     fn prefers_an_upper_band(&self, reason: &Reason, own_pool: Option<PoolId>, kind: Kind) -> bool {
         match (reason, own_pool) {
             (Reason::Pool, Some(id)) => matches!(self.band_sizes(id, kind), [_, upper] if upper > 0),

@@ -40,7 +40,7 @@ pub struct FieldValue {
     pub field: Field,
     /// The cluster IP or node port.
     pub value: Value,
-    /// The names of the ports that use a `nodePort`. It is empty if the Service has only one port.
+    /// The names of the ports that use a `nodePort`. The list is empty if the Service has only one port.
     pub ports: Vec<String>,
 }
 
@@ -78,7 +78,8 @@ pub fn fields_of(service: &Service) -> Vec<FieldValue> {
     fields
 }
 
-/// The IPAddress or NodePort of a value as the log field `objects` names it, which is how `logs --object` finds the line.
+/// The name of a value's IPAddress or NodePort, in the form that the log field `objects` uses. The command `logs --object` finds log lines
+/// by this name.
 pub fn object_name(value: Value) -> String {
     match value {
         Value::Address(address) => format!("ipaddresses/{address}"),

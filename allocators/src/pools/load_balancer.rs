@@ -1,6 +1,6 @@
 //! The operations through which [`crate::load_balancer`] keeps its ranges, reservations and cool-downs in [`Pools`].
 //!
-//! Its pools are outside every ServiceCIDR and have no bands, and their lowest free address is chosen first.
+//! Load balancer pools are outside every ServiceCIDR and have no bands. Their lowest free address is chosen first.
 
 use std::net::IpAddr;
 
@@ -43,7 +43,8 @@ impl Pools {
         parts.filter_map(move |(first, end, _)| address(kind, first).zip(address(kind, end - 1)))
     }
 
-    /// The addresses that any Service may have at `now`: unused ones in ascending order, then those whose cool-down has ended.
+    /// The addresses that any Service may have at `now`: first the unused addresses in ascending order, and then the addresses whose
+    /// cool-down has ended.
     pub(crate) fn available(&self, id: PoolId, kind: Kind, now: Seconds) -> impl Iterator<Item = IpAddr> {
         let parts = self.parts.get(&kind).into_iter().flat_map(move |parts| parts.extents(id));
         let unused = parts.flat_map(|(first, _, set)| {
@@ -73,7 +74,7 @@ impl Pools {
         self.cooling(id).released_by(service, kind).filter_map(move |key| address(kind, key))
     }
 
-    /// Whether another Service released the address too recently.
+    /// Whether the address is still cooling down after a Service other than `service` released it.
     pub(crate) fn is_cooling(&self, address: IpAddr, service: &ServiceKey, now: Seconds) -> bool {
         let (kind, key) = Value::Address(address).locate();
         self.pool_at(kind, key)

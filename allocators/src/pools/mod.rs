@@ -1,8 +1,8 @@
 //! ServicePools, which assign parts of the ranges to the Services that they select.
 //!
-//! A pool withholds the values that are allocated, reserved for a Service, cooling down after their release, or held for a
-//! request in flight. A [`Chooser`] chooses among the rest, but never allocates. Without any pool, it chooses as the ranges do.
-//! The time is always an argument.
+//! A pool withholds the values that are allocated, reserved for a Service, cooling down after their release, or held for a request in
+//! flight. A [`Chooser`] chooses among the remaining values, but never allocates. Without any pool, it chooses from the whole ranges. No
+//! function reads the clock: the caller always passes the time.
 //!
 //! | To | Use | Modules |
 //! | --- | --- | --- |
@@ -80,20 +80,21 @@ pub struct Pools {
     parts: BTreeMap<Kind, Parts>,
     /// The released values of each pool.
     cooling: Vec<Cooling>,
-    /// The reservations for each Service, including those that are invalid or have expired.
+    /// The reservations for each Service, including reservations that are invalid or have expired.
     declared: HashMap<ServiceKey, Vec<Declared>>,
-    /// The valid reservations. The next two fields are indexes of it.
+    /// The valid reservations. The next two fields are indexes of this map.
     reserved: BTreeMap<(Kind, Key), Reserved>,
     reserved_by_service: HashMap<ServiceKey, Vec<(Kind, Key)>>,
     reserved_by_expiry: BTreeSet<(Seconds, Kind, Key)>,
-    /// The values that were chosen but are not stored yet, each with the end of its hold. The next field is an index of it.
+    /// The values that were chosen but are not stored yet, each with the time until which it is held back from other choices. The next
+    /// field is an index of this map.
     holds: BTreeMap<(Kind, Key), Seconds>,
     holds_by_expiry: BTreeSet<(Seconds, Kind, Key)>,
 }
 
 impl Pools {
-    /// The pools of these objects, with no value allocated yet. The faults of a pool are listed by [`Self::faults`], and its
-    /// valid parts are still used.
+    /// The pools of these objects, with no value allocated yet. The faults of a pool are listed by [`Self::faults`], and the valid parts of
+    /// that pool are still used.
     pub fn new<'a>(objects: impl IntoIterator<Item = &'a ServicePool>) -> Self {
         let mut pools = Self::default();
         let mut definitions: Vec<(Definition, &ServicePool)> = Vec::new();
@@ -114,7 +115,7 @@ impl Pools {
         let id = PoolId(self.definitions.len());
         for range in &definition.ranges {
             if let Some(other) = self.parts.entry(range.kind).or_default().add(id, range) {
-                // Another range of the same pool can cover this one.
+                // Another range of the same pool can cover this range.
                 let other = &self.definitions.get(other.0).unwrap_or(&definition).name;
                 self.faults.push(PoolFault {
                     pool: definition.name.clone(),
@@ -145,15 +146,17 @@ impl Pools {
         self.ids().map(|id| (id, self.name(id)))
     }
 
-    /// The first pool that selects `service`. [`Self::membership`] returns its pool for each kind of value.
+    /// The first pool that selects `service`. [`Self::membership`] returns the Service's pool for each kind of value.
     pub fn find(&self, service: &Service, namespace: &BTreeMap<String, String>) -> Option<PoolId> {
         let no_labels = BTreeMap::new();
         let labels = service.metadata.labels.as_ref().unwrap_or(&no_labels);
         self.ids().find(|id| self.definition(*id).selects(labels, namespace))
     }
 
-    /// Whether pools restrict the choice of a value of this kind for a member of `pool`. They do if that pool has such values, or
-    /// if any pool can withhold some, because it is exclusive or has a cool-down or reservations.
+    /// Whether pools restrict the choice of a value of this kind for a Service that `pool` selects.
+    ///
+    /// The choice is restricted if `pool` has values of this kind. It is also restricted if any pool can withhold such values, because that
+    /// pool is exclusive, has a cool-down or has reservations.
     pub fn restricts(&self, pool: Option<PoolId>, kind: Kind) -> bool {
         let can_withhold = |pool: &Definition| (pool.exclusive || pool.cool_down > 0) && pool.has(kind);
         pool.is_some_and(|id| self.definition(id).has(kind))
@@ -166,7 +169,7 @@ impl Pools {
         self.restricts(pool, kind)
     }
 
-    /// Whether membership depends on the labels of namespaces.
+    /// Whether any pool selects Services by the labels of their namespace.
     pub fn selects_namespaces(&self) -> bool {
         self.definitions.iter().any(|pool| pool.selects_namespaces)
     }

@@ -1,4 +1,4 @@
-//! The range or pool that a value comes from, and its band there.
+//! The range or pool that a value comes from, and the value's band in that range or pool.
 
 use std::fmt;
 
@@ -45,10 +45,10 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The origin of a value without regard to pools, or `None` if it is excluded or outside the ranges.
+    /// The origin of a value without regard to pools, or `None` if the value is excluded or outside the ranges.
     ///
-    /// Where ranges overlap, a value in the lower band of any of them counts as lower, so that range is named. Otherwise the
-    /// smallest range is named.
+    /// Where ranges overlap, a value in the lower band of any range counts as a lower-band value, and its origin is the range with that
+    /// lower band. Otherwise the origin is the smallest range.
     pub fn in_ranges(allocations: &Allocations, value: Value) -> Option<Self> {
         let (scope, band) = match value {
             Value::Address(address) => {
@@ -63,7 +63,7 @@ impl Origin {
         Some(Self { scope, band })
     }
 
-    /// The pool that contains a value, and the value's band there.
+    /// The pool that contains a value, and the value's band in that pool.
     pub fn in_pool(pools: &Pools, value: Value) -> Option<Self> {
         let (kind, key) = value.locate();
         let parts = pools.parts.get(&kind)?;

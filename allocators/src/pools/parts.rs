@@ -14,7 +14,7 @@ use crate::pick::Interval;
 struct Part {
     pool: PoolId,
     first: Key,
-    /// The key after the last value.
+    /// The exclusive end of the part.
     end: Key,
     /// The first key of the upper band.
     upper_start: Key,
@@ -27,7 +27,7 @@ impl Part {
         if key < self.upper_start { Band::Lower } else { Band::Upper }
     }
 
-    /// The first key of a band, and the key after its last.
+    /// The first key of a band, and the band's exclusive end.
     fn bounds(&self, band: Band) -> (Key, Key) {
         match band {
             Band::Lower => (self.first, self.upper_start),
@@ -35,14 +35,16 @@ impl Part {
         }
     }
 
-    /// The bounds of a share of a band. The whole band is divided, even if some of it is outside the ranges, so that replicas
-    /// agree on the shares before they have seen the same ranges.
+    /// The bounds of one replica's share of a band.
+    ///
+    /// The whole band is divided, even if some of it is outside the ranges. Replicas therefore agree on the shares even while their caches
+    /// have different ranges.
     fn share_bounds(&self, band: Band, share: Share) -> (Key, Key) {
         let (start, end) = self.bounds(band);
         share.bounds_within(start, end)
     }
 
-    /// The available values of a share of a band that are inside a segment.
+    /// The available values that are both in one replica's share of a band and in the given segment.
     fn available(
         &self,
         band: Band,
@@ -54,7 +56,7 @@ impl Part {
     }
 }
 
-/// The values `start..end` of a set whose first value is `base`, or `None` if there are none.
+/// The values `start..end` of a set whose first value is `base`, or `None` if that interval is empty.
 fn interval(set: &FreeSet, base: Key, start: Key, end: Key) -> Option<Interval<'_>> {
     (start < end).then(|| Interval::new(set, base, start, end))
 }
@@ -64,7 +66,8 @@ fn interval(set: &FreeSet, base: Key, start: Key, end: Key) -> Option<Interval<'
 pub(super) struct Parts(Vec<Part>);
 
 impl Parts {
-    /// Gives `pool` the values of a range that no earlier part has. If there are none, returns a pool that has some of them.
+    /// Gives `pool` the values of a range that no earlier part has. If earlier parts have all of the values, returns the pool that has the
+    /// first value.
     pub(super) fn add(&mut self, pool: PoolId, range: &PoolRange) -> Option<PoolId> {
         let gaps = self.gaps(range.first, range.end);
         if gaps.is_empty() {
@@ -127,7 +130,7 @@ impl Parts {
         self.of_pool(pool).any(|part| part.upper_start > part.first)
     }
 
-    /// For each part of a pool: its first key, the key after its last, and its unavailable values.
+    /// For each part of a pool: its first key, its exclusive end, and its unavailable values.
     pub(super) fn extents(&self, pool: PoolId) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
         self.of_pool(pool).map(|part| (part.first, part.end, &part.unavailable))
     }
@@ -152,7 +155,7 @@ impl Parts {
         }
     }
 
-    /// The values in one band of a pool that are inside `segments`, for a member to choose from.
+    /// The values in one band of a pool that are inside `segments`, for a Service that the pool selects to choose from.
     pub(super) fn pool_intervals(
         &self,
         pool: PoolId,
@@ -167,7 +170,7 @@ impl Parts {
         intervals
     }
 
-    /// The values of `segments` that are in no pool, or in one for which `is_shared_pool` is true.
+    /// The values of `segments` that are in no pool, or in a pool for which `is_shared_pool` is true.
     pub(super) fn shared_intervals<'a>(
         &'a self,
         segments: &[Segment<'a>],

@@ -14,7 +14,8 @@ use crate::spec;
 
 type Labels = BTreeMap<String, String>;
 
-/// Whether the cluster may need this Service to start: `default/kubernetes`, and any in `kube-system`. No pool rejects one.
+/// Whether the cluster may be unable to start without this Service, which is true of `default/kubernetes` and of every Service in
+/// `kube-system`. No pool rejects such a Service.
 pub fn is_system_service(service: &ServiceKey) -> bool {
     service.namespace() == "kube-system" || is_api_server(service)
 }
@@ -23,7 +24,7 @@ fn is_api_server(service: &ServiceKey) -> bool {
     (service.namespace(), service.name()) == ("default", "kubernetes")
 }
 
-/// The cluster IPs and node ports that a Service names. `clusterIP` alone counts as `clusterIPs` with one address.
+/// The cluster IPs and node ports that a Service names. If only `clusterIP` is set, it counts as `clusterIPs` with one address.
 pub fn values_of(service: &Service) -> Vec<Value> {
     let spec = spec_of(service);
     spec::held_addresses(spec)
@@ -38,7 +39,7 @@ pub fn values_of(service: &Service) -> Vec<Value> {
 pub struct Membership([Option<PoolId>; 3]);
 
 impl Membership {
-    /// The membership of a Service that the pools `selecting` select. They must be in order of precedence.
+    /// The membership of a Service. `selecting` lists the pools that select the Service, in order of precedence.
     pub(super) fn of(pools: &Pools, selecting: impl IntoIterator<Item = PoolId>) -> Self {
         let mut membership = Self::default();
         for id in selecting {
@@ -65,7 +66,7 @@ impl Pools {
         self.membership(service.metadata.labels.as_ref().unwrap_or(&Labels::new()), namespace)
     }
 
-    /// Checks that a Service may request this value. A system Service may request any.
+    /// Checks that a Service may request this value. A system Service may request any value.
     pub(super) fn admit(
         &self,
         service: &ServiceKey,
@@ -113,7 +114,7 @@ impl Pools {
     }
 }
 
-/// A value that breaks a rule of a ServicePool or NodePortRange, or that is a permitted fallback.
+/// A value that breaks a rule of a ServicePool or NodePortRange, or that is outside the Service's pool as a permitted fallback.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The cluster IP or node port.
@@ -145,7 +146,7 @@ impl Violation {
         }
     }
 
-    /// What the owner of a stored Service can do about it.
+    /// What the owner of a stored Service can do about the violation.
     pub fn remedy(&self) -> &'static str {
         match (&self.rule, self.value) {
             (Rule::Excluded, _) => "change the node port or the NodePortRange",
@@ -202,7 +203,7 @@ impl Policy<'_> {
         )
     }
 
-    /// [`Self::violations`] among some values of a Service.
+    /// Like [`Self::violations`], but checks only the given values of a Service.
     pub fn check(
         &self,
         service: &ServiceKey,

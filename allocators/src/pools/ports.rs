@@ -7,24 +7,24 @@ use service_api::service::{ports, protocol, spec_of};
 
 use super::cooling::PortUse;
 
-/// How well a node port that the Service had earlier suits the port being planned. The best fit is first.
+/// How well a node port that the Service had earlier suits the port being planned. The variants are ordered from the best fit to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fit {
-    /// A port of the same name had it.
+    /// A port of the same name had the node port.
     Name,
-    /// A port with the same number and protocol had it.
+    /// A port with the same number and protocol had the node port.
     PortAndProtocol,
-    /// A port with the same number had it.
+    /// A port with the same number had the node port.
     Port,
-    /// A port at the same position had it, or its earlier use is unknown.
+    /// A port at the same position had the node port, or the node port's earlier use is unknown.
     Position,
-    /// Its earlier use has nothing in common with this port.
+    /// The node port's earlier use has nothing in common with this port.
     Unrelated,
-    /// It belongs to another port of the Service.
+    /// The node port belongs to another port of the Service.
     OtherPort,
 }
 
-/// The ports of the Service being planned. A `target` is the one that needs a node port, or `None` for the health check.
+/// The ports of the Service being planned. In the methods, `target` is the port that needs a node port, or `None` for the health check.
 #[derive(Debug, Default)]
 pub(super) struct ServicePorts {
     planned: Vec<ServicePort>,
@@ -39,7 +39,7 @@ struct StoredPorts {
     health_check: Option<u16>,
 }
 
-/// The node port in a field of a Service. Zero means that there is none.
+/// The node port in a field of a Service. Zero means that the field is unset.
 pub(super) fn assigned(field: Option<i32>) -> Option<u16> {
     u16::try_from(field?).ok().filter(|number| *number != 0)
 }
@@ -62,8 +62,8 @@ impl ServicePorts {
         self.stored.iter().flat_map(|stored| stored.node_ports.iter().flatten().copied())
     }
 
-    /// Whether the node port would move between `spec.ports` and the health check. kube-apiserver rejects such an update,
-    /// because it allocates for the new purpose before it releases for the old one.
+    /// Whether the node port would move between `spec.ports` and the health check. kube-apiserver rejects such an update, because it
+    /// allocates the node port for the new purpose before it releases the node port from the old purpose.
     pub(super) fn changes_purpose(&self, target: Option<&ServicePort>, node_port: u16) -> bool {
         match target {
             Some(_) => self.stored.as_ref().is_some_and(|stored| stored.health_check == Some(node_port)),
@@ -85,7 +85,7 @@ impl ServicePorts {
         self.others(target).filter(|port| assigned(port.node_port).is_none()).count()
     }
 
-    /// How many further node ports the Service needs if all protocols of a number share one.
+    /// How many further node ports the Service needs if ports that differ only in their protocol share a node port.
     pub(super) fn unassigned_numbers(&self, target: Option<&ServicePort>) -> usize {
         let mut numbers: BTreeSet<i32> = self.planned.iter().map(|port| port.port).collect();
         for served in self.planned.iter().filter(|port| assigned(port.node_port).is_some()).chain(target) {
@@ -94,7 +94,7 @@ impl ServicePorts {
         numbers.len()
     }
 
-    /// The node ports that serve the number of `target` for other protocols, and could serve `target` too.
+    /// The node ports of the ports that differ from `target` only in their protocol, if `target` could use those node ports too.
     pub(super) fn shareable(&self, target: &ServicePort) -> impl Iterator<Item = u16> {
         let conflicts = move |node_port: Option<i32>| {
             self.others(Some(target))
@@ -105,8 +105,8 @@ impl ServicePorts {
             .filter_map(|port| assigned(port.node_port))
     }
 
-    /// The fit of a node port whose port this update removes. It is meant for the new port at the same position.
-    /// Returns `None` if the stored Service does not have the node port.
+    /// The fit of a node port whose port this update removes. Such a node port is meant for the new port at the same position. Returns
+    /// `None` if the stored Service does not have the node port.
     pub(super) fn fit_of_stored(&self, target: Option<&ServicePort>, node_port: u16) -> Option<Fit> {
         let position =
             self.stored.as_ref()?.node_ports.iter().position(|stored| *stored == Some(node_port))?;
@@ -146,7 +146,8 @@ impl ServicePorts {
         self.planned.iter().filter(move |port| !self.is_target(port, target))
     }
 
-    /// Whether `port` gets the node port that is chosen for `target`. A create chooses once for all protocols of a number.
+    /// Whether `port` gets the node port that is chosen for `target`. A create chooses one node port for all ports that differ only in
+    /// their protocol.
     fn is_target(&self, port: &ServicePort, target: Option<&ServicePort>) -> bool {
         target.is_some_and(|target| {
             port.port == target.port && (self.stored.is_none() || protocol(port) == protocol(target))

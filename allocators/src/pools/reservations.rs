@@ -1,4 +1,4 @@
-//! Reads the reservations of a pool, and warns about those that a Service does not use or may use for the wrong port.
+//! Reads the reservations of a pool, and warns about reservations that a Service does not use or may use for the wrong port.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ pub(super) struct Declared {
     value: Result<Value, String>,
 }
 
-/// A reservation whose value its Service does not have.
+/// A reservation for a Service that does not have the reserved value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnusedReservation {
@@ -54,7 +54,7 @@ pub struct UnusedReservation {
 pub enum UnusedCause {
     /// The reservation is malformed, outside its pool, or a duplicate.
     Invalid,
-    /// Its `until` has passed.
+    /// The reservation's `until` has passed.
     Expired,
     /// The value is excluded, or outside the usable ranges.
     OutOfRange,
@@ -62,7 +62,7 @@ pub enum UnusedCause {
     OtherValue,
 }
 
-/// The value that a reservation names, or `None` unless it has exactly one valid address or node port.
+/// The value that a reservation names, or `None` unless the reservation has exactly one valid address or node port.
 fn value_of(reservation: &Reservation) -> Option<Value> {
     match (&reservation.address, reservation.node_port) {
         (Some(text), None) => spec::address(text).map(Value::Address),
@@ -94,7 +94,7 @@ impl Pools {
         (reserved.owner == *service).then_some(reserved.pool)
     }
 
-    /// Adds the reservations of a pool, and a fault for each invalid one.
+    /// Adds the reservations of a pool, and a fault for each invalid reservation.
     pub(super) fn reserve(&mut self, id: PoolId, reservations: &[Reservation]) {
         for reservation in reservations {
             let owner = ServiceKey::new(&*reservation.namespace, &*reservation.name);
@@ -117,7 +117,7 @@ impl Pools {
         }
     }
 
-    /// Removes a reservation that has expired. It stays among the declared ones.
+    /// Removes a reservation that has expired. It stays in `declared`, so that it can still be reported.
     pub(super) fn remove_reservation(&mut self, kind: Kind, key: Key) {
         if let Some(reserved) = self.reserved.remove(&(kind, key))
             && let Some(values) = self.reserved_by_service.get_mut(&reserved.owner)
@@ -150,9 +150,11 @@ impl Pools {
 }
 
 impl Policy<'_> {
-    /// The reservations whose values a Service lacks after allocation. Valid ones that it has no use for are omitted.
+    /// The reservations whose values a Service lacks after allocation. A valid reservation is omitted if the Service needs no further value
+    /// of that kind.
     ///
-    /// For an update of `old`, nothing is reported unless the spec changes, and a valid reservation only if values change.
+    /// For an update of `old`, nothing is reported unless the spec changes. A usable reservation is reported only if the update also
+    /// changes the Service's values.
     pub fn unused_reservations(&self, service: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
         let owner = spec::key(service);
         let Some(declared) = self.pools.declared.get(&owner) else { return Vec::new() };
@@ -171,8 +173,8 @@ impl Policy<'_> {
 
     /// A warning for each reserved node port that one of several ports took only because of its position in `spec.ports`.
     ///
-    /// A reservation names no port, so a Service whose ports were reordered or extended can get the node port on another port
-    /// than before. A firewall rule for that node port then exposes the wrong one.
+    /// A reservation names no port, so a Service whose ports were reordered or extended can get the node port on another port than before.
+    /// A firewall rule for that node port then exposes the wrong port.
     ///
     /// `service` has been filled in by a plan that is not committed yet. `requested` are the values that the client specified.
     pub fn ambiguous_reservations(
@@ -226,7 +228,8 @@ impl Policy<'_> {
         )
     }
 
-    /// Why the Service, which has `values`, lacks the value of a reservation. Returns `None` if it has no use for it.
+    /// Why the Service, which has `values`, lacks the value of a reservation. Returns `None` if the Service needs no further value of that
+    /// kind.
     fn explain_unused(
         &self,
         declared: &Declared,

@@ -8,7 +8,7 @@ use crate::plan::Allocations;
 use crate::port::PortLedger;
 use crate::prefix::Family;
 
-/// Consecutive values in one band of the ranges: the first key, the key after the last, and the set of those that are allocated.
+/// Consecutive values in one band of the ranges: the first key, the exclusive end, and the set of the values that are allocated.
 pub(super) type Segment<'a> = (Key, Key, &'a FreeSet);
 
 /// The ranges from which values are chosen automatically.

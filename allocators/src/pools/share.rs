@@ -32,7 +32,7 @@ impl Share {
         if index < count { Ok(Self { index, count }) } else { Err(ShareError { index, count }) }
     }
 
-    /// The keys of this share among `start..end`: its first, and the one after its last.
+    /// The keys of this share among `start..end`, as the share's first key and its exclusive end.
     pub(super) fn bounds_within(self, start: Key, end: Key) -> (Key, Key) {
         let length = end.saturating_sub(start);
         let (size, remainder) = (length / Key::from(self.count), length % Key::from(self.count));

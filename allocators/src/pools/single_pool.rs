@@ -17,7 +17,7 @@ use crate::service_key::ServiceKey;
 pub struct SinglePoolChooser<'a, R> {
     /// All pools.
     pub pools: &'a Pools,
-    /// The pool that selects the Service, if one does.
+    /// The pool that selects the Service, if any.
     pub pool: Option<PoolId>,
     /// The Service to choose for.
     pub service: ServiceKey,

@@ -32,7 +32,7 @@ impl Pools {
         self.mark_released(value, owner, now);
     }
 
-    /// Records a release, and starts the cool-down if the value's pool has one.
+    /// Records a release, and starts the cool-down if the value's pool has a cool-down period.
     pub(crate) fn cool(&mut self, value: Value, freed: Freed) {
         let (kind, key) = value.locate();
         if let Some(id) = self.pool_at(kind, key)
@@ -67,7 +67,7 @@ impl Pools {
         }
     }
 
-    /// Keeps a chosen value from being chosen again before `until`. Allocating it ends the hold.
+    /// Keeps a chosen value from being chosen again before `until`. Allocating the value ends the hold.
     ///
     /// Such a *hold* has no owner. It is unrelated to the [holder](crate::port::Holder) of an allocated port.
     pub fn hold(&mut self, value: Value, until: Seconds) {
@@ -87,9 +87,9 @@ impl Pools {
         self.holds.contains_key(&value.locate())
     }
 
-    /// Replaces all holds (see [`Self::hold`]) with those of `values` that are not allocated. The new holds do not expire.
+    /// Replaces all holds (see [`Self::hold`]) with a hold on each unallocated entry of `values`. The new holds do not expire.
     ///
-    /// The values are those of requests in flight, not of pending Services.
+    /// Despite this method's name, the values belong to requests in flight, not to pending Services.
     pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, allocations: &Allocations) {
         self.holds_by_expiry.clear();
         for (kind, key) in std::mem::take(&mut self.holds).into_keys() {
@@ -118,8 +118,10 @@ impl Pools {
         }
     }
 
-    /// Takes over the allocated values from `allocations`, and the cool-downs and holds from `before`, which are the pools before
-    /// one of their objects changed. A value keeps its cool-down if the pool of the same name still contains it.
+    /// Copies the allocated values from `allocations`, and the cool-downs and holds from `before`.
+    ///
+    /// `before` is the state of the pools before a ServicePool changed. A value keeps its cool-down if the pool of the same name still
+    /// contains it.
     pub fn adopt(&mut self, before: &Self, allocations: &Allocations) {
         for (&(kind, key), &until) in &before.holds {
             self.hold_key(kind, key, until);
@@ -146,8 +148,8 @@ impl Pools {
         self.update_availability(kind, key, is_allocated);
     }
 
-    /// Recomputes whether a random choice may return the value. A released value stays unavailable after its cool-down, because
-    /// such values are chosen in the order of their release, and only when the pool has no other.
+    /// Recomputes whether a random choice may return the value. A released value stays unavailable after its cool-down, because such values
+    /// are chosen in the order of their release, and only when the pool has no other available value.
     pub(super) fn update_availability(&mut self, kind: Kind, key: Key, is_allocated: bool) {
         let Some(id) = self.pool_at(kind, key) else { return };
         let is_unavailable = is_allocated

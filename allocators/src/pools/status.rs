@@ -1,4 +1,4 @@
-//! Saves cooling values to a pool's status, and restores them after a restart.
+//! Saves the values that are cooling down to a pool's status, and restores them after a restart.
 
 use service_api::crds::ServicePool;
 use service_api::crds::cooling::CoolingPort;
@@ -30,7 +30,7 @@ impl Pools {
             }
             let owner = owner_of(saved);
             let freed = match current {
-                // The status does not say which port used a node port, so keep that if it is known.
+                // The status does not say which port used a node port, so keep that information if this process already has it.
                 Some(current) if current.owner == owner => Freed { at: saved.since, ..current.clone() },
                 _ => Freed { position, ..Freed::new(owner, saved.since) },
             };

@@ -24,7 +24,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// The level of `used` values of `used + free`; an empty range is full.
+    /// The level of a pool with `used` allocated and `free` unallocated values. A pool without any values counts as full.
     pub fn of(used: u64, free: u64) -> Self {
         let (used, total) = (u128::from(used), u128::from(used) + u128::from(free));
         match used * 100 {
@@ -35,8 +35,10 @@ impl Level {
         }
     }
 
-    /// The level that follows `self`. It rises immediately, but falls only when the usage is 5 percentage points below the
-    /// threshold, so that a Service that is repeatedly created and deleted does not cause an Event each time.
+    /// The new level for this usage, if `self` is the current level.
+    ///
+    /// The level rises immediately, but falls only when the usage is 5 percentage points below the threshold, so that a Service that is
+    /// repeatedly created and deleted does not cause an Event each time.
     #[must_use]
     pub fn next(self, used: u64, free: u64) -> Self {
         let measured = Self::of(used, free);
@@ -53,7 +55,7 @@ impl Level {
         }
     }
 
-    /// The reason of its condition and Event.
+    /// The `reason` of the condition and the Event that report this level.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Normal => "EnoughLeft",
@@ -70,7 +72,7 @@ impl Level {
 pub struct PoolUsage {
     /// The pool's name.
     pub pool: String,
-    /// For each kind, the allocated and unallocated values of the lower band, and then those of the upper band.
+    /// For each kind, the allocated and unallocated values of the lower band, and then the same counts for the upper band.
     pub kinds: BTreeMap<Kind, [(u64, u64); 2]>,
 }
 

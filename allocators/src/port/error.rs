@@ -1,4 +1,4 @@
-//! Why a node port is rejected. The messages are those of kube-apiserver.
+//! Why a node port is rejected. The messages match kube-apiserver's messages.
 
 use super::{PortRanges, Protocols, ServiceKey};
 use crate::refusal::PoolRefusal;
@@ -6,13 +6,13 @@ use crate::refusal::PoolRefusal;
 /// Why a node port cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortError {
-    /// It is outside of the range.
+    /// The port is outside of the range.
     #[error("provided port is not in the valid range. The range of valid ports is {0}")]
     NotInRange(PortRanges),
-    /// It is allocated for exactly the requested protocol.
+    /// The port is allocated for exactly the requested protocol.
     #[error("provided port is already allocated")]
     Allocated,
-    /// It is allocated, but not only for the requested protocol. The message names its holder.
+    /// The port is allocated, for a set of protocols that differs from the request. The message names the port's holder.
     #[error("provided port is already allocated: Service {owner} holds it for {protocols}")]
     Held {
         /// The Service that holds it.
@@ -23,7 +23,7 @@ pub enum PortError {
     /// No port is left.
     #[error("range is full")]
     Full,
-    /// A ServicePool withholds it.
+    /// A ServicePool withholds the port.
     #[error(transparent)]
     Pool(#[from] PoolRefusal),
 }

@@ -34,7 +34,7 @@ impl Protocols {
     pub const TCP: Self = Self(1);
 
     const NAMES: [(&'static str, u8); 3] = [("TCP", 1), ("UDP", 2), ("SCTP", 4)];
-    /// The bit that all other names share.
+    /// The bit that stands for every protocol name that is not in `NAMES`.
     const UNKNOWN: u8 = 8;
 
     /// The protocol of this name, or TCP if there is no name. An unknown name conflicts only with unknown names.
@@ -66,10 +66,10 @@ impl fmt::Display for Protocols {
 /// Whether Services may share a port number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PortSharing {
-    /// A number belongs to one Service for all protocols, as upstream.
+    /// A port number belongs to one Service for all protocols, as in upstream.
     #[default]
     WithinService,
-    /// Several Services may hold a number, each for protocols of its own.
+    /// Several Services may hold the same port number, as long as they use different protocols.
     PerProtocol,
 }
 
@@ -108,8 +108,9 @@ impl PortLedger {
 
     /// The ranges in effect on a cluster whose API server has the range `server`.
     ///
-    /// kube-apiserver accepts no port outside its range, so NodePortRanges can only subdivide it. A server that supports
-    /// more ranges publishes its own as the NodePortRange [`DEFAULT_RANGE`]; then the objects alone count.
+    /// kube-apiserver accepts no port outside its range, so NodePortRanges can only subdivide it. An API server that supports additional
+    /// ranges publishes its own range as the NodePortRange [`DEFAULT_RANGE`]. If that object exists, only the NodePortRange objects count,
+    /// and `server` is no longer a limit.
     pub fn effective<'a>(
         server: NodePortRange,
         objects: impl IntoIterator<Item = &'a crds::NodePortRange>,
@@ -142,23 +143,23 @@ impl PortLedger {
         self.space.set_limit(limit);
     }
 
-    /// The API server's range, if other ranges cannot extend it.
+    /// The API server's range, if ports outside that range are unusable whatever the NodePortRanges say.
     pub fn limit(&self) -> Option<NodePortRange> {
         self.space.limit()
     }
 
-    /// The `Excluded` range that contains `port`; the first by name if there are several.
+    /// The `Excluded` range that contains `port`. If several such ranges contain the port, the first by name is returned.
     pub fn excluded_by(&self, port: u16) -> Option<(&str, NodePortRange)> {
         let excluding =
             self.named_ranges().filter(|(_, range, role)| *role == Role::Excluded && range.contains(port));
         excluding.map(|(name, range, _)| (name, range)).min_by_key(|(name, _)| *name)
     }
 
-    /// Adds or replaces the range `name`. `band` is the size of its lower band, and defaults to upstream's for a range of that
-    /// size. Ports that are already allocated count towards it immediately.
+    /// Adds or replaces the range `name`. `band` is the size of its lower band, and defaults to the size that upstream would use. Ports
+    /// that are already allocated count towards the range's usage immediately.
     ///
-    /// Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and that over `Dynamic`. A port in the lower band of
-    /// any of them counts as lower.
+    /// Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and `StaticOnly` over `Dynamic`. A port in the lower band of
+    /// any range counts as a lower-band port.
     pub fn set_range(&mut self, name: &str, range: NodePortRange, role: Role, band: Option<u32>) {
         self.space.set_range(name, range, role, band);
     }
@@ -168,7 +169,7 @@ impl PortLedger {
         self.space.remove_range(name);
     }
 
-    /// The first range from which ports may be allocated, or upstream's default range if there is none.
+    /// The first range from which ports may be allocated, or upstream's default range if there is no such range.
     pub fn range(&self) -> NodePortRange {
         self.space.usable_ranges().first().copied().unwrap_or_default()
     }
@@ -230,8 +231,8 @@ impl PortLedger {
         !self.holders(port).is_empty()
     }
 
-    /// Checks that `number` is a port that may be allocated. It comes straight from an object, so it need not be a valid port
-    /// number.
+    /// Checks that `number` is a port that may be allocated. The number comes unvalidated from an object, so it may not even be a valid
+    /// port number.
     pub fn check_range(&self, number: i32) -> Result<(), PortError> {
         let port = u16::try_from(number).ok();
         match port.and_then(|port| self.space.mode(port)) {
@@ -261,8 +262,8 @@ impl PortLedger {
         }
     }
 
-    /// Chooses a free port, without allocating it. The choice is uniform among the upper bands, or among the lower ones if the
-    /// upper ones are full. It skips the ports in `except`, which must be in ascending order.
+    /// Chooses a free port, without allocating it. The choice is uniform among the upper bands, or among the lower bands if the upper bands
+    /// are full. It skips the ports in `except`, which must be in ascending order.
     pub fn choose(&self, except: &[u16], rng: &mut impl Rng) -> Result<u16, PortError> {
         self.space.choose(except, rng).ok_or(PortError::Full)
     }
@@ -275,13 +276,13 @@ impl PortLedger {
     /// The range, its role and the band to report for `port`, or `None` if no Service may have that port. The band is `None` if
     /// the range is `StaticOnly` or has no lower band.
     ///
-    /// Among overlapping ranges, this is the smallest of those whose role and band apply to the port.
+    /// Among overlapping ranges, this returns the smallest range whose role and band apply to the port.
     pub(crate) fn range_of(&self, port: u16) -> Option<(NodePortRange, Role, Option<Band>)> {
         self.space.range_of(port)
     }
 
-    /// The disjoint segments that make up `band` in all `Dynamic` ranges: the first port of each, the port after its last, and
-    /// its allocated offsets.
+    /// The disjoint segments that make up `band` in all `Dynamic` ranges. Each item has the segment's first port, its exclusive end, and
+    /// the offsets of its allocated ports.
     pub(crate) fn segments(&self, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
         self.space.segments().in_band(band)
     }

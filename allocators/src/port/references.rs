@@ -10,7 +10,8 @@ use service_api::crds::nodeport::{PortParent, port_of};
 
 use super::{PortLedger, Protocols, ServiceKey};
 
-/// The name of a NodePort is its port number and one of these. It has a protocol if Services may share the number.
+/// The name of a NodePort is its port number followed by one of these suffixes. The suffix names a protocol if Services may share the
+/// number.
 const NAME_SUFFIXES: [&str; 4] = ["", "-sctp", "-tcp", "-udp"];
 
 /// The references of NodePort objects and Services to node ports.
@@ -31,7 +32,7 @@ struct PortRecord {
 }
 
 impl PortReferences {
-    /// Records a new or updated NodePort. It is ignored if its name is not that of a port.
+    /// Records a new or updated NodePort. It is ignored if its name does not denote a port.
     pub(crate) fn set_object(&mut self, ledger: &mut PortLedger, object: &NodePort) {
         let name = object.metadata.name.as_deref().unwrap_or_default();
         self.remove_object(ledger, name);
@@ -65,7 +66,8 @@ impl PortReferences {
         self.sync_ledger(ledger, port, service);
     }
 
-    /// Makes `owner` hold `port` for the protocols of all its references, or releases the port if it has none.
+    /// Makes `owner` hold `port` for every protocol that the owner's spec and NodePort objects list. Releases the port if neither refers to
+    /// it.
     fn sync_ledger(&self, ledger: &mut PortLedger, port: u16, owner: &ServiceKey) {
         let in_spec = self.services.get(&(port, owner.clone())).copied();
         let in_objects = NAME_SUFFIXES
@@ -80,8 +82,8 @@ impl PortReferences {
     }
 }
 
-/// The key under which the parent of a NodePort holds its port. For a parent of another kind, both parts of the key contain a
-/// slash, so it cannot be the key of a Service.
+/// The key under which the parent of a NodePort holds its port. For a parent of another kind, both parts of the key contain a slash, so the
+/// key cannot equal the key of a Service.
 fn owner_key(parent: &PortParent) -> ServiceKey {
     let PortParent { group, resource, namespace, name, .. } = parent;
     if parent.is_service() {

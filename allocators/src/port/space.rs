@@ -25,13 +25,13 @@ struct NamedRange {
 pub(super) struct PortSpace {
     /// In the order in which they were added.
     ranges: Vec<NamedRange>,
-    /// If set, no port outside it may be allocated, even if a range contains that port.
+    /// If set, no port outside this limit may be allocated, even if a range contains that port.
     limit: Option<NodePortRange>,
     segments: Segments,
 }
 
 impl PortSpace {
-    /// Adds or replaces the range `name`. The size of its lower band defaults to upstream's.
+    /// Adds or replaces the range `name`. The size of its lower band defaults to the size that upstream would use.
     pub(super) fn set_range(
         &mut self,
         name: &str,
@@ -147,7 +147,7 @@ impl PortSpace {
 
 /// How `port` may be allocated, or `None` if no Service may have it.
 ///
-/// Where ranges overlap, the most restrictive one applies: `Excluded`, then `StaticOnly`, then a lower band, then an upper band.
+/// Where ranges overlap, the most restrictive range applies: `Excluded`, then `StaticOnly`, then a lower band, then an upper band.
 fn mode_at(ranges: &[NamedRange], limit: Option<NodePortRange>, port: Key) -> Option<Mode> {
     let number = u16::try_from(port).ok()?;
     if limit.is_some_and(|limit| !limit.contains(number)) {

@@ -111,7 +111,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// The holders of the addresses that would be in no range without this ServiceCIDR. One that is being deleted cannot replace it.
+    /// The holders of the addresses that would be in no range without this ServiceCIDR. Another ServiceCIDR that is being deleted does not
+    /// count as covering an address.
     fn cidr_blockers(&self, cidr: &Cidr<'_>) -> TruncatedList<Holder> {
         let in_another_range = |address: IpAddr| {
             self.cidrs.iter().any(|other| {
@@ -139,7 +140,7 @@ impl<'a> Inventory<'a> {
             } else {
                 self.port_range_blockers(name, ports)
             },
-            // Excluding the ephemeral ports is a way to avoid that overlap.
+            // An `Excluded` range that overlaps the ephemeral ports is not a problem: it is the way to keep node ports out of them.
             clashes: if role == Role::Excluded {
                 Vec::new()
             } else {
@@ -236,7 +237,7 @@ fn name_and_cidrs(object: &ServiceCIDR) -> (&str, &[String]) {
     (name, object.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default())
 }
 
-/// The holder of each allocated address: the parent of its IPAddress or, if it has none, the first Service that has the address.
+/// The holder of each allocated address: the parent of its IPAddress or, if there is no IPAddress, the first Service that has the address.
 fn address_holders(objects: &Objects) -> BTreeMap<IpAddr, Holder> {
     let mut holders = BTreeMap::new();
     for object in objects.addresses.iter().flatten() {

@@ -1,7 +1,8 @@
 //! A report on the ranges of a cluster, for an administrator who wants to change them.
 //!
-//! It has the usage of each range, the Services that block its removal or lie outside all ranges, overlaps with other networks,
-//! and the effect of a different range. It works on plain objects, from a server or from a file.
+//! The report shows the usage of each range, the Services that block a range's removal, the Services whose values are outside all ranges,
+//! overlaps with other networks, and the effect of switching to a different range. It is built from plain objects, from a server or from a
+//! file.
 
 mod inventory;
 mod output;
@@ -42,7 +43,7 @@ pub struct Objects {
     pub services: Vec<Service>,
     /// All ServiceCIDRs.
     pub cidrs: Vec<ServiceCIDR>,
-    /// All IPAddresses, or `None` if they are not known, as on a server without that kind. The Services' addresses are then used
+    /// All IPAddresses, or `None` if they are not known, as on a server without the IPAddress API. The Services' addresses are then used
     /// instead.
     pub addresses: Option<Vec<IPAddress>>,
     /// All nodes.
@@ -60,9 +61,9 @@ pub struct ReportOptions {
     pub node_ports: NodePortRange,
     /// The range from which nodes take the source ports of their own connections.
     pub ephemeral: NodePortRange,
-    /// Service CIDRs whose effect is reported.
+    /// Proposed Service CIDRs. The report previews the effect of switching to each of them.
     pub if_cidrs: Vec<IpNet>,
-    /// A node port range whose effect is reported.
+    /// A proposed node port range. The report previews the effect of switching to it.
     pub if_node_ports: Option<NodePortRange>,
     /// How many items of a long list are shown.
     pub shown: usize,
@@ -89,7 +90,8 @@ pub fn report(objects: &Objects, options: &ReportOptions) -> Report {
     inventory.report(preview::previews(&inventory))
 }
 
-/// The values of Services that violate a pool, a reservation or an excluded range at `now`, and the fallbacks.
+/// The values of Services that violate a pool, a reservation or an excluded range at `now`. Values that a Service has as a permitted
+/// fallback from its pool are listed too.
 pub fn violations(
     objects: &Objects,
     options: &ReportOptions,
@@ -114,7 +116,7 @@ pub fn violations(
         .collect()
 }
 
-/// The availability of the values of each ServicePool at `now`, by its name. Cool-downs are read from the pool's status.
+/// The availability of the values of each ServicePool at `now`, keyed by the pool's name. Cool-downs are read from the pool's status.
 pub fn availability(
     objects: &Objects,
     options: &ReportOptions,

@@ -1,4 +1,4 @@
-//! The types of a report. `ranges` prints them as JSON, so their field names are a released interface.
+//! The types of a report. The `ranges` command prints them as JSON, so their field names are a released interface.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +27,7 @@ impl BandUsage {
 /// The first items of a list, and its full length.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct TruncatedList<T> {
-    /// The number of items, including those that are left out.
+    /// The number of items, including the items that are left out.
     pub count: usize,
     /// The first items.
     pub first: Vec<T>,
@@ -82,9 +82,9 @@ pub struct CidrReport {
     pub lower: BandUsage,
     /// The band that automatic allocation uses first.
     pub upper: BandUsage,
-    /// The holders of the values that would be in no range without it.
+    /// The holders of the values that would be in no range if this range were removed.
     pub blockers: TruncatedList<Holder>,
-    /// A message for each pod network or node address that it overlaps.
+    /// A message for each pod network or node address that the CIDR overlaps.
     pub clashes: Vec<String>,
 }
 
@@ -96,15 +96,15 @@ pub struct PortRangeReport {
     pub name: String,
     /// The ports.
     pub ports: String,
-    /// Whether they are allocated automatically, only on request, or never.
+    /// Whether the ports are allocated automatically, only on request, or never.
     pub role: Role,
     /// The band that automatic allocation uses last.
     pub lower: BandUsage,
     /// The band that automatic allocation uses first.
     pub upper: BandUsage,
-    /// The holders of the values that would be in no range without it.
+    /// The holders of the values that would be in no range if this range were removed.
     pub blockers: TruncatedList<Holder>,
-    /// A message if it overlaps the nodes' ephemeral ports.
+    /// A message if the range overlaps the nodes' ephemeral ports.
     pub clashes: Vec<String>,
 }
 
@@ -114,7 +114,7 @@ pub struct PortRangeReport {
 pub struct PoolReport {
     /// Its name.
     pub name: String,
-    /// The lower and the upper band of each kind of value that it has.
+    /// The lower and the upper band of each kind of value that the pool has.
     pub kinds: BTreeMap<String, [BandUsage; 2]>,
     /// A message for each problem of its configuration.
     pub faults: Vec<String>,
@@ -139,22 +139,23 @@ impl OutOfRangeValue {
     }
 }
 
-/// The effect of replacing the current ranges with a proposed one.
+/// The effect of replacing the current ranges with a proposed range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RangePreview {
     /// The proposed range.
     pub range: String,
-    /// Why it is not a valid range, if it is not.
+    /// Why the proposed range is invalid, or `None` if it is valid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
     /// The usage that its lower band would have.
     pub lower: BandUsage,
     /// The usage that its upper band would have.
     pub upper: BandUsage,
-    /// The values of the same kind that it does not contain. Their Services would have to be recreated.
+    /// The allocated values that the proposed range does not contain, counting only its own IP family or only node ports. Their Services
+    /// would have to be recreated.
     pub moves: TruncatedList<OutOfRangeValue>,
-    /// The networks or ports that it overlaps, and the pools and reservations that it does not contain.
+    /// The networks or ports that the proposed range overlaps, and the pools and reservations that it does not contain.
     pub clashes: Vec<String>,
 }
 

@@ -1,6 +1,6 @@
 //! Previews the effect of another `--service-cluster-ip-range` or `--service-node-port-range` on Services and pools.
 //!
-//! A preview puts today's values into [`Allocations`] that have only the proposed range.
+//! A preview puts the currently allocated values into [`Allocations`] that have only the proposed range.
 
 use ipnet::IpNet;
 use service_api::service::spec_of;

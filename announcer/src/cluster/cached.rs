@@ -89,8 +89,10 @@ impl Scope {
     }
 }
 
-/// Returns the addresses that an announcer has held. The annotation is ignored if the Service has no `Announced` condition, because it may
-/// then come from a copied manifest.
+/// Returns the addresses of a Service that have already been announced.
+///
+/// The `announced-ips` annotation is ignored if the Service has no `Announced` condition, because the annotation may then come from a
+/// copied manifest.
 fn announced_addresses(service: &Service) -> Vec<IpAddr> {
     let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
     match service.metadata.annotations.as_ref().and_then(|all| all.get(ANNOUNCED_RECORD)) {

@@ -27,7 +27,7 @@ use crate::proxy::until_endpoints_are_served;
 
 const CONCURRENCY: usize = 4;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an exiting process tries to correct the conditions of the addresses that it abandons.
+/// How long an exiting process tries to correct the conditions of the Services whose addresses it stops announcing without a successor.
 const LAST_WRITES: Duration = Duration::from_secs(10);
 const LAST_WRITES_POLL: Duration = Duration::from_millis(20);
 
@@ -55,7 +55,8 @@ impl Cluster {
         Self(state)
     }
 
-    /// Sends changes to the election, and applies its reports. Call this once the caches are synced.
+    /// Sends the changes of the caches to the election thread, and applies that thread's reports. Call this once the caches are synced.
+    ///
     /// `starting` is dropped when this process has joined the election. The function returns after the election has stopped.
     pub(crate) async fn exchange(
         self,
@@ -64,7 +65,7 @@ impl Cluster {
         health: WatchHealth,
         starting: Pending,
     ) {
-        // A send error can be ignored: if the thread has exited, `reports` closes.
+        // A send error can be ignored: if the election thread has exited, `reports` closes.
         let send = |input| _ = inputs.send(input);
         let send_changes = |is_first: bool| {
             let state = &mut *self.0.lock();

@@ -1,4 +1,6 @@
-//! The caches. A watch event marks the addresses that it affects, and only their candidates are recomputed.
+//! The announcer's caches, and the *candidates* of each address, which are the nodes that may announce it.
+//!
+//! A watch event marks the addresses that it affects as outdated, and only the candidates of those addresses are recomputed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +31,7 @@ use crate::wire::frame::PORT;
 
 type Watched<K> = WatchEvent<Lenient<K>>;
 
-/// An address that takes part in the election.
+/// The state of an address for which the announcers elect a node.
 struct Tracked {
     eligible: Result<Eligible, Obstacle>,
     election_result: ElectionResult,
@@ -46,7 +48,7 @@ pub(super) struct Written {
     pub(super) time: Instant,
 }
 
-/// A condition with the status `True` that this process has sent for a Service. The response and the watch event may both be outstanding.
+/// A condition with the status `True` that this process has sent for a Service. The response and the watch event may both be yet to arrive.
 pub(super) struct Sent {
     /// The resource version that the patch replaces.
     pub(super) replaces: Option<String>,
@@ -79,7 +81,7 @@ pub(super) struct State {
     membership: Membership,
     pub(super) written: BTreeMap<ObjectName, Written>,
     pub(super) sent: BTreeMap<ObjectName, Sent>,
-    /// The previous holders to which this node forwards, with their names.
+    /// For each address, the nodes that announced it before and to which this node forwards established connections, with their names.
     forwarding: BTreeMap<(IpAddr, NodeId), String>,
     have_nodes_changed: bool,
     outdated: BTreeSet<IpAddr>,
@@ -147,7 +149,7 @@ impl State {
             self.slices_by_service.extend(new.clone().map(|service| (service, name)));
             let services = old.iter().chain(&new).filter_map(|service| self.services.get_key_value(service));
             for (name, service) in services.filter(|(_, service)| service.is_local) {
-                // The condition can change although the candidates of a shared address do not.
+                // If Services share an address, this Service's condition can change even though the address's candidates stay the same.
                 if service.addresses.iter().any(|address| self.users(*address).count() > 1) {
                     self.enqueue(name, Event::AddressChanged);
                 }
@@ -226,7 +228,7 @@ impl State {
             let eligible = new.as_ref().map(|new| new.eligible.clone());
             if old.as_ref().map(|old| &old.eligible) != eligible.as_ref() {
                 self.changes.push((address, eligible.map(Result::unwrap_or_default)));
-                // The cause of the vacancy may be gone.
+                // The candidates have changed, so the reason why no node announces the address may no longer apply.
                 if let Some(new) =
                     new.as_mut().filter(|new| matches!(new.election_result, ElectionResult::Vacant { .. }))
                 {
@@ -270,7 +272,8 @@ impl State {
             .or_else(of_recorded_pool)
             .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
         let is_listed = services.iter().any(|(_, service)| service.announced_addresses.contains(&address));
-        // An address that appears while this process runs is new, even if a restored or outdated status lists it.
+        // An address that first appears after this process has joined the election counts as never announced, even if a restored or
+        // outdated status lists it as announced.
         let was_announced = old.map_or(is_listed && !self.membership.has_joined, |old| old.was_announced);
         let eligible = self.eligible(address, &services, advertisements.as_deref());
         Some(Tracked {
@@ -281,8 +284,8 @@ impl State {
         })
     }
 
-    /// Returns the nodes that may announce an address. If its advertisements are unknown, any node may, but only in the address's own
-    /// subnet.
+    /// Returns the nodes that may announce an address. If the address's advertisements are unknown, any node may announce it, but only on
+    /// an interface in the address's own subnet.
     fn eligible(
         &self,
         address: IpAddr,
@@ -349,7 +352,8 @@ impl State {
         self.metrics.peers.set(membership.peers.try_into().unwrap_or(i64::MAX));
         self.metrics.blocked_peers.set(membership.blocked_peers.try_into().unwrap_or(i64::MAX));
         self.membership = membership;
-        // A node that was cut off may have overwritten conditions, and has now stopped.
+        // A node that was cut off from its peers may have kept overwriting this process's conditions, and may now have stopped. So the
+        // count that limits repeated writes starts again.
         self.written.values_mut().for_each(|written| written.count = 0);
         self.enqueue_all(Event::NodeChanged);
     }
@@ -422,7 +426,7 @@ impl State {
                 ElectionResult::HeldBy(node, _) => Some(*node),
                 _ => None,
             };
-            // A holder that is not a candidate is about to be replaced.
+            // A node that holds the address but is no longer a candidate is about to be replaced.
             let mut candidates = eligible.iter().flat_map(|eligible| &eligible.candidates);
             let holder =
                 holder.filter(|holder| service.is_local && candidates.any(|one| one.node == *holder));

@@ -9,7 +9,8 @@ use crate::pools::Value;
 use crate::service_key::ServiceKey;
 
 impl Planner<'_> {
-    /// Checks the rules that apply to every address of a Service, including one that it already has. Returns the address's pool.
+    /// Checks the rules that apply to every address of a Service, including an address that the Service already has. Returns the address's
+    /// pool.
     pub(super) fn check(&self, address: IpAddr) -> Result<&Pool, Problem> {
         self.check_exclusions(address)?;
         for holder in self.allocator.holders(address).filter(|holder| **holder != self.key) {
@@ -23,7 +24,7 @@ impl Planner<'_> {
         Ok(pool)
     }
 
-    /// Checks an address that the Service does not have yet, to which further rules apply.
+    /// Checks an address that the Service does not have yet. More rules apply to such an address than to an address that the Service keeps.
     pub(super) fn check_new(&self, address: IpAddr) -> Result<(), Problem> {
         let pool = self.check(address)?;
         if !self.request.accepts_pool(pool) {
@@ -82,7 +83,7 @@ impl Planner<'_> {
             if *owner == self.key {
                 return Ok(());
             }
-            // Once the owner holds the address, other Services may share it.
+            // Once the Service for which the address is reserved holds it, other Services may share it.
             if self.allocator.holders(address).all(|holder| holder != owner) {
                 let message = format!("{address} is reserved for Service {owner} in {pool}");
                 return Err(Problem::new(Reason::AddressReserved, message));

@@ -1,4 +1,4 @@
-//! Chooses an address for a Service that requests none, or explains why there is none.
+//! Chooses an address for a Service that requests no specific address, or explains why no address is available.
 
 use std::net::IpAddr;
 
@@ -8,14 +8,16 @@ use crate::load_balancer::{AddressRange, Exclusion, Pool, PoolKind, Problem, Rea
 use crate::pools::{Kind, PoolId};
 use crate::prefix::Family;
 
-/// The most pools that a message lists.
+/// The maximum number of pools that a message lists.
 const MAX_LISTED_POOLS: usize = 5;
-/// The longest valid name of an object. A longer one from an annotation is cut off in messages.
+/// The longest valid name of an object. A longer pool name from an annotation is cut off in messages.
 const MAX_NAME_LENGTH: usize = 253;
 
 impl Planner<'_> {
-    /// Chooses the first of these that is permitted: the Service's reserved address, its previous one, one that it can share, the
-    /// lowest free one, and one that another host was seen to use.
+    /// Chooses an address of `family`. If an address is reserved for the Service, only that address is considered.
+    ///
+    /// Otherwise the first permitted address in this order is chosen: an address that the Service had before, an address that it can share
+    /// with another Service, the lowest free address, and an address that a host outside the cluster was seen to use.
     pub(super) fn choose(&self, family: Family) -> Result<IpAddr, Problem> {
         if let Some(reserved) = self.reserved_address(family) {
             return self.check_new(reserved).map(|()| reserved);
@@ -37,7 +39,7 @@ impl Planner<'_> {
             .ok_or_else(|| self.pool_full(&pools, family))
     }
 
-    /// The address that is reserved for the Service, unless it requests a pool that does not have that address.
+    /// The address that is reserved for the Service, unless the Service requests a pool that does not contain that address.
     fn reserved_address(&self, family: Family) -> Option<IpAddr> {
         let is_in_requested_pool = |address: &IpAddr| {
             let pool = self.allocator.pool_of(*address);
@@ -53,7 +55,7 @@ impl Planner<'_> {
         services.flat_map(|service| self.allocator.addresses(service)).copied()
     }
 
-    /// The available addresses of the pools in order, with those that are a last resort after all others.
+    /// The available addresses of the pools in order, except that the last-resort addresses of all pools come at the end.
     fn free_addresses(&self, pools: &[(PoolId, &Pool)], kind: Kind) -> impl Iterator<Item = IpAddr> {
         [false, true].into_iter().flat_map(move |is_last_resort| {
             pools.iter().flat_map(move |(id, pool)| {
@@ -63,14 +65,15 @@ impl Planner<'_> {
         })
     }
 
-    /// Whether a Service requests the address, or it may be the network or broadcast address of a subnet. MetalLB's pools have
-    /// `avoidBuggyIPs` for the latter instead.
+    /// Whether the address is chosen last, because a Service requests it or because it may be the network or broadcast address of a subnet.
+    ///
+    /// The second reason does not apply to MetalLB's pools, which have the setting `avoidBuggyIPs` instead.
     fn is_last_resort(&self, pool: &Pool, address: IpAddr) -> bool {
         self.allocator.requesters.contains(&address)
             || (pool.kind == PoolKind::LoadBalancerPool && is_subnet_edge(address))
     }
 
-    /// The pools from which the Service may get an address of this family. If there is none, the error names the first condition
+    /// The pools from which the Service may get an address of this family. If there is no such pool, the error names the first condition
     /// that no remaining pool meets.
     fn usable_pools(&self, family: Family) -> Result<Vec<(PoolId, &Pool)>, Problem> {
         let mut pools: Vec<_> = self.allocator.pools.iter().map(|(id, pool)| (*id, pool)).collect();
@@ -115,7 +118,8 @@ impl Planner<'_> {
         Problem::new(Reason::PoolFull, message).with_fault_of(pools)
     }
 
-    /// Names an exclusion or another pool that overlaps the full pools, because that makes them smaller than they look.
+    /// Names an exclusion or another pool that overlaps the full pools, because an overlap leaves those pools fewer addresses than they
+    /// list.
     fn remedy_for_full(&self, pools: &[&Pool], family: Family) -> String {
         let overlaps = |other: AddressRange| {
             pools.iter().flat_map(|pool| pool.ranges_of(family)).any(|range| range.overlaps(other))

@@ -1,6 +1,6 @@
-//! Plans the addresses of one Service. It keeps an address that it has, unless it requests another address or pool itself.
+//! Plans the addresses of one Service. A Service keeps its current address unless the Service itself requests another address or pool.
 //!
-//! `check` has the rules for one address, and `choose` finds an address for a Service that requests none.
+//! `check` has the rules for one address, and `choose` finds an address for a Service that requests no specific address.
 
 mod check;
 mod choose;
@@ -21,11 +21,11 @@ use crate::spec;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Assignment {
-    /// The addresses, or none if the Service has to wait.
+    /// The addresses. The list is empty if the Service has to wait for an address.
     pub addresses: Vec<IpAddr>,
     /// Why an address is missing or breaks a rule. A Service can have both addresses and a problem.
     pub problem: Option<Problem>,
-    /// Whether the Service would take a further address that became free.
+    /// Whether the Service still lacks an address that it wants, and would take it if it became available.
     pub is_waiting: bool,
 }
 
@@ -72,7 +72,8 @@ impl Planner<'_> {
         addresses.retain(|address| families.contains(&Family::of(*address)));
         let is_new = addresses.is_empty();
 
-        // The first problem of a family that the Service needs, and of one that `PreferDualStack` lets it do without.
+        // The first problem with an IP family that the Service requires, and the first problem with a family that `PreferDualStack` makes
+        // optional.
         let (mut required_problem, mut optional_problem) = (None, None);
         for &family in families {
             match self.new_address(family, &addresses) {
@@ -105,21 +106,22 @@ impl Planner<'_> {
             (_, Some(requested)) if addresses.contains(&requested) => Ok(None),
             (_, Some(requested)) => self.check_new(requested).map(|()| Some(requested)),
             (Some(held), None) if !self.requests_another_pool(held) => Ok(None),
-            // With `PreferDualStack`, a Service that requests one address gets only that one.
+            // With `PreferDualStack`, a Service that requests one address gets no address of the other family.
             (None, None) if !needs_all_families && !requested.is_empty() => Ok(None),
             (_, None) => self.choose(family).map(Some),
         }
     }
 
-    /// Whether the Service needs an address of this family, or already has or requests one.
+    /// Whether the Service needs an address of this family, or already has or requests such an address.
     fn requires(&self, family: Family, addresses: &[IpAddr]) -> bool {
         self.request.needs_all_families
             || first_of_family(addresses, family).is_some()
             || first_of_family(&self.request.addresses, family).is_some()
     }
 
-    /// Whether the Service names a pool other than the one that its address came from. It keeps an address that was removed from
-    /// the pool that it names.
+    /// Whether the Service names a pool other than the pool that the address `held` came from.
+    ///
+    /// If the address came from the named pool and was later removed from that pool, the result is false, so the Service keeps the address.
     fn requests_another_pool(&self, held: IpAddr) -> bool {
         self.request.pool.is_some_and(|name| {
             !self.allocator.pools().any(|pool| pool.name == name && pool.contains(held))
@@ -137,7 +139,7 @@ fn first_of_family(addresses: &[IpAddr], family: Family) -> Option<IpAddr> {
     addresses.iter().copied().find(|address| Family::of(*address) == family)
 }
 
-/// Puts `new` in the place of the addresses of its family, or at the end if there are none.
+/// Puts `new` in the place of the addresses of its family, or at the end if the list has no address of that family.
 fn replace_address_of_family(addresses: &mut Vec<IpAddr>, new: IpAddr) {
     let is_same_family = |address: &IpAddr| Family::of(*address) == Family::of(new);
     let position = addresses.iter().position(is_same_family).unwrap_or(addresses.len());

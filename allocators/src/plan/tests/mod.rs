@@ -1,4 +1,4 @@
-//! Tests of whole plans and of cluster IPs, and the cluster that all tests of the planner use.
+//! Tests of whole plans and of cluster IPs, and the fake cluster that all tests of the planner use.
 #![allow(unused_must_use, reason = "the cluster below has committed every plan that it returns")]
 #![allow(clippy::needless_pass_by_value, reason = "JSON literals read best as plain arguments")]
 
@@ -18,7 +18,7 @@ use crate::ip::RangeState;
 use crate::port::PortSharing;
 use crate::prefix::{Family, ServicePrefix};
 
-/// Allocations and their Services, which it plans and commits as an API server would.
+/// A fake cluster with allocations and Services. It plans and commits each change of a Service as an API server would.
 struct Cluster {
     ledger: Allocations,
     services: BTreeMap<String, Service>,

@@ -1,5 +1,5 @@
-//! Random sequences of operations on Services. No value is allocated twice, none leaks, and allocations that are rebuilt
-//! from the Services are the same.
+//! Random sequences of operations on Services. No value is allocated twice, no value leaks, and rebuilding the allocations from the
+//! Services gives the same allocations.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +78,7 @@ impl Manifest {
     }
 }
 
-/// An update as a client sends it: addresses are kept, which is what the carry-over does.
+/// The spec of an update to `manifest`. It keeps the addresses and the health check node port of `old`, as an API server does.
 fn carried_over(old: &ServiceSpec, manifest: &Manifest) -> Value {
     let mut spec = manifest.spec();
     let keeps = |spec: &Value| spec["type"] != "ExternalName";
@@ -95,7 +95,7 @@ fn carried_over(old: &ServiceSpec, manifest: &Manifest) -> Value {
     spec
 }
 
-/// The values of all Services. It fails if two have the same value.
+/// The values of all Services. The test fails if two Services have the same value.
 fn held(cluster: &Cluster) -> Result<(BTreeSet<IpAddr>, BTreeSet<u16>), TestCaseError> {
     let (mut addresses, mut ports) = (BTreeSet::new(), BTreeSet::new());
     for (name, service) in &cluster.services {

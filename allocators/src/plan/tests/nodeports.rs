@@ -25,7 +25,7 @@ fn create_shares_a_node_port_between_protocols() {
     assert_eq!(ports[0], ports[1]);
     assert_eq!(plan.take_ports.len(), 1);
     assert_eq!(plan.take_ports[0].protocols.to_string(), "TCP and UDP");
-    // Also when only one of them requests it, first or last.
+    // The two ports also share a node port if only one of them requests it, whether that is the first port or the last.
     for (name, first, second) in [("x", 30053, 0), ("y", 0, 30054)] {
         let ports = json!([
             {"name": "t", "port": 53, "nodePort": first},

@@ -1,4 +1,5 @@
-//! Chooses among the values that no Service has a claim to. Each `skip` lists values to leave out, in ascending order.
+//! Chooses among the values that are not allocated, reserved or cooling down. Each `skip` parameter lists values to leave out, in ascending
+//! order.
 
 use rand::Rng;
 
@@ -12,7 +13,7 @@ use crate::pools::{Key, PoolId, Value, keys_of_kind};
 const BANDS: [Band; 2] = [Band::Upper, Band::Lower];
 
 impl<R: Rng> Chooser<'_, R> {
-    /// A random free value of the pool. The pool's own bands apply, not those of the ranges around it.
+    /// A random free value of the pool. The pool's own bands apply, not the bands of the ranges that contain the pool.
     pub(super) fn free_pool_value(
         &mut self,
         wanted: Wanted<'_>,
@@ -28,7 +29,7 @@ impl<R: Rng> Chooser<'_, R> {
         })
     }
 
-    /// A random free value that is in no pool, or in one for which `is_shared_pool` is true. The bands of the ranges apply.
+    /// A random free value that is in no pool, or in a pool for which `is_shared_pool` is true. The bands of the ranges apply.
     pub(super) fn free_shared_value(
         &mut self,
         wanted: Wanted<'_>,
@@ -37,7 +38,8 @@ impl<R: Rng> Chooser<'_, R> {
     ) -> Option<Value> {
         let (kind, no_parts) = (wanted.kind(), Parts::default());
         let parts = self.pools.parts.get(&kind).unwrap_or(&no_parts);
-        // Only the parts of pools record held values as unavailable, so those outside the pools must be skipped here.
+        // A value that is held for a request in flight is marked as unavailable only if it is in a pool. Held values outside the pools must
+        // therefore be skipped here.
         let mut skip: Vec<Key> = skip.iter().copied().chain(keys_of_kind(&self.pools.holds, kind)).collect();
         skip.sort_unstable();
         BANDS.into_iter().find_map(|band| {
@@ -47,7 +49,7 @@ impl<R: Rng> Chooser<'_, R> {
         })
     }
 
-    /// The value of the pool whose cool-down ended first, or else one whose reservation has expired.
+    /// The value of the pool whose cool-down ended first, or else a value whose reservation has expired.
     pub(super) fn expired_value(&self, wanted: Wanted<'_>, pool: PoolId, skip: &[Key]) -> Option<Value> {
         let kind = wanted.kind();
         let parts = self.pools.parts.get(&kind)?;

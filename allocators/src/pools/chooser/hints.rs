@@ -7,18 +7,20 @@ use crate::value::{Key, Value};
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Hints {
-    /// Values that were chosen for this request before. They are chosen again where they still apply, even though they are held.
+    /// Values that were chosen for this request before. They are chosen again where they still apply, even though they are held for a
+    /// request in flight.
     pub preferred: Vec<Value>,
-    /// Values outside the pools that are held for this Service's rejected update. They have leaked if the rejection did not reach
-    /// the API server, so they are chosen after the free values, but before the avoided ones.
+    /// Values outside the pools that are held for this Service's rejected update. If the rejection did not reach the API server, these
+    /// values have leaked. They are therefore chosen after the free values, but before the values in `avoided`.
     pub rolled_back: Vec<Value>,
     /// Values that look free but that a slow request may hold. They are chosen last, after the lower band.
     pub avoided: Vec<Value>,
-    /// Values that look free but that the API server has probably leaked. They are chosen only instead of rejecting the Service.
+    /// Values that look free but that the API server has probably leaked. They are chosen only if the Service would otherwise be rejected.
     pub leaked: Vec<Value>,
-    /// Allocated values whose Service is not stored. They are freed if its request fails.
+    /// Allocated values whose Service is not stored. They are freed if that Service's request fails.
     pub unconfirmed: Vec<Value>,
-    /// The Service will not be stored, and the API server may leak its values. They come from outside all pools if possible.
+    /// Whether the Service will not be stored. The API server may then leak the Service's values, so they are chosen from outside all pools
+    /// if possible.
     pub disposable: bool,
 }
 
@@ -33,8 +35,10 @@ impl Hints {
         })
     }
 
-    /// The values that a choice skips, for two attempts. The first skips the avoided and the leaked values, and the second only the
-    /// leaked ones. Both skip the node ports that the plan already has, and both are in ascending order.
+    /// The values that a choice skips, as one list for each of two attempts.
+    ///
+    /// The first list has the avoided and the leaked values, and the second list omits the avoided values. Both lists also have the node
+    /// ports that the plan already has, and both are in ascending order.
     pub(super) fn skip_lists(&self, wanted: Wanted<'_>) -> [Vec<Key>; 2] {
         [&self.avoided[..], &[]].map(|avoided| {
             let hinted = avoided.iter().chain(&self.leaked).filter(|value| value.kind() == wanted.kind());

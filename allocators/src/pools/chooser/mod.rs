@@ -1,14 +1,15 @@
-//! Chooses the values of one Service. It takes the first of these that is available:
+//! Chooses the values of one Service. The chooser tries these alternatives in order, and takes the first available value:
 //!
 //! | Choice | Module |
 //! | --- | --- |
 //! | A value that is reserved for the Service | `reserved` |
-//! | A value of its pool that it had before, or that was chosen for the same request before | `reuse` |
+//! | A value of the Service's pool that the Service had before, or that was already chosen for this request | `reuse` |
 //! | A free value of its pool: the upper band, the lower band, and then a value whose cool-down has ended | `free` |
 //! | A free value of the shared ranges, if the Service has no pool or its pool allows fallback | `free` |
 //! | A value that the API server has probably leaked | `reuse` |
 //!
-//! If there is none, `shortage` explains why.
+//! The *shared ranges* consist of the values that are in no pool, or in another pool that is not exclusive. If no value is available,
+//! `shortage` explains why.
 
 mod free;
 mod hints;
@@ -93,7 +94,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         }
     }
 
-    /// Chooses for an update of `old`, if there is one.
+    /// Makes the chooser treat the Service as an update of `old`. `None` stands for a create.
     #[must_use]
     pub fn replacing(self, old: Option<&Service>) -> Self {
         Self { ports: self.ports.replacing(old), ..self }
@@ -122,7 +123,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self.membership
     }
 
-    /// Why a choice fell back or failed, if one did.
+    /// Why a choice fell back or failed, or `None` if no choice has fallen back or failed.
     pub fn shortage(&self) -> Option<&Shortage> {
         self.shortage.as_ref()
     }
@@ -155,7 +156,8 @@ impl<'a, R: Rng> Chooser<'a, R> {
         Ok(chosen)
     }
 
-    /// Chooses for a Service that will not be stored. The value may leak, so it comes from a pool only if no other is free.
+    /// Chooses for a Service that will not be stored. The value may leak, so it comes from a pool only if no value outside the pools is
+    /// free.
     fn choose_disposable(&mut self, wanted: Wanted<'_>, skip: &[Key]) -> Option<Value> {
         self.free_shared_value(wanted, skip, |_| false)
             .or_else(|| self.free_shared_value(wanted, skip, |_| true))
@@ -218,7 +220,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self.pools.check(&self.service, Some(self.membership), value, self.now).is_ok()
     }
 
-    /// Whether no share, pool, hold or hint applies, so that the ranges can choose on their own.
+    /// Whether no share, pool, hold or hint applies, so that the ranges can be used directly, without any rules of pools.
     fn is_unrestricted(&self) -> bool {
         let Hints { preferred, avoided, leaked, .. } = self.hints;
         self.share == Share::WHOLE
@@ -256,7 +258,8 @@ impl<R: Rng> Source for Chooser<'_, R> {
         }
         match self.choose(Wanted::Port { ledger, target, except })? {
             Some(Value::Port(port)) => {
-                // Only reservations depend on the earlier choices, and recording one scans all ports.
+                // Recording a choice scans all ports of the Service. It is skipped for a Service without reservations, because only the
+                // choice of a reserved value depends on earlier choices.
                 if self.pools.reserved_by_service.contains_key(&self.service) {
                     self.ports.assign(target, port);
                 }

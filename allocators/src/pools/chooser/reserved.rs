@@ -1,7 +1,7 @@
 //! Chooses a value that a pool reserves for the Service.
 //!
-//! A reservation names a Service but not one of its ports. A reserved node port therefore goes to the port that had it before, if
-//! that is known, and otherwise to the first port that needs one.
+//! A reservation names a Service but not one of its ports. A reserved node port therefore goes to the port that had it before, if that is
+//! known, and otherwise to the first port that needs a node port.
 
 use rand::Rng;
 
@@ -15,7 +15,7 @@ struct Candidate {
     value: Value,
     pool: PoolId,
     fit: Fit,
-    /// Whether the stored Service has the value, and loses it unless another of its ports takes it.
+    /// Whether the stored Service has the value, and would lose the value unless another port of the Service takes it.
     is_stored: bool,
     /// Whether nothing else holds the value.
     is_available: bool,
@@ -68,8 +68,10 @@ impl<R: Rng> Chooser<'_, R> {
         Some(Candidate { value, pool, fit, is_stored: stored_fit.is_some(), is_available })
     }
 
-    /// The reserved node port of another port with the same number. A create gives one node port to all protocols of a number, so
-    /// an update does too, unless the Service would then lose another reserved node port.
+    /// The reserved node port of another port of the Service that has the same port number.
+    ///
+    /// A create gives the same node port to all ports that differ only in their protocol. An update shares the node port in the same way,
+    /// unless the Service would then lose another reserved node port.
     fn shared_between_protocols(&self, wanted: Wanted<'_>, available: &[Candidate]) -> Option<Value> {
         let Wanted::Port { ledger, target, .. } = wanted else { return None };
         let stored = available.iter().filter(|candidate| candidate.is_stored).count();
@@ -82,8 +84,8 @@ impl<R: Rng> Chooser<'_, R> {
         })
     }
 
-    /// The best of the available candidates. One that belongs to another port is left for that port, provided that enough ports
-    /// remain to take all of them.
+    /// The best of the available candidates. A candidate that belongs to another port is left for that port, provided that enough ports
+    /// remain to take all candidates.
     fn best_fit(&self, wanted: Wanted<'_>, available: &[Candidate]) -> Option<Value> {
         let is_left_for_another_port = |candidate: &Candidate| {
             let remaining_ports = if candidate.is_stored {
@@ -93,7 +95,7 @@ impl<R: Rng> Chooser<'_, R> {
             };
             candidate.fit == Fit::OtherPort && available.len() <= remaining_ports
         };
-        // Prefer a value that belongs to no other port, then one that the stored Service has, and then the best fit.
+        // Prefer a value that belongs to no other port, then a value that the stored Service has, and then the best fit.
         available
             .iter()
             .filter(|candidate| !is_left_for_another_port(candidate))

@@ -11,13 +11,13 @@ use crate::pools::ports::Fit;
 use crate::pools::{PoolId, Value};
 
 impl<R: Rng> Chooser<'_, R> {
-    /// The best value of the pool that a Service of this name released, if it fits at least as well as `worst_fit`. Of values that
-    /// fit equally well, the one that was released last is chosen.
+    /// The best value of the pool that a Service of this name released, if it fits at least as well as `worst_fit`. Of values that fit
+    /// equally well, the most recently released value is chosen.
     pub(super) fn previous_value(&self, wanted: Wanted<'_>, pool: PoolId, worst_fit: Fit) -> Option<Value> {
         let (kind, cooling) = (wanted.kind(), self.pools.cooling(pool));
         let candidates = cooling.released_by(&self.service, kind).filter_map(|key| {
             let (value, freed) = (Value::at(kind, key)?, cooling.get(kind, key)?);
-            // During the cool-down no other Service can get the value, so a hold can only be this Service's own.
+            // During the cool-down no other Service can get the value, so any hold on the value must be for a request of this same Service.
             let is_held_for_another = !cooling.is_cooling(freed, self.now) && self.pools.is_held(value);
             let is_usable = !is_held_for_another
                 && !self.hints.leaked.contains(&value)
@@ -31,7 +31,8 @@ impl<R: Rng> Chooser<'_, R> {
         candidates.min().filter(|(fit, ..)| *fit <= worst_fit).map(|(.., value)| value)
     }
 
-    /// An unreserved node port of the pool whose port this update removes. With it, a Service can replace a port in a full pool.
+    /// An unreserved node port of the pool whose port this update removes. Reusing that node port lets a Service replace a port in a full
+    /// pool.
     pub(super) fn vacated_node_port(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
         let is_vacated = |node_port: &u16| {
             let value = Value::Port(*node_port);
@@ -54,7 +55,8 @@ impl<R: Rng> Chooser<'_, R> {
         values.iter().copied().find(|value| self.is_suitable(wanted, *value, &accepts_pool))
     }
 
-    /// The last resort: a value that the API server may have freed by now, or may not have leaked after all.
+    /// The last resort: a value that the API server has probably leaked. The server may have freed the value by now, or may not have leaked
+    /// it after all.
     pub(super) fn leaked_value(
         &mut self,
         wanted: Wanted<'_>,

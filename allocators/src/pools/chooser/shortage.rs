@@ -13,10 +13,10 @@ use crate::pools::{Key, PoolId, Value, keys_of_kind};
 pub struct Shortage {
     /// The cause, with counts, for the user.
     pub message: String,
-    /// Whether values are held for requests in flight, so that a retry may succeed shortly. This is unrelated to
-    /// a pending Service.
+    /// Whether values are held for requests in flight, so that a retry may succeed shortly. This is unrelated to a *pending* Service, which
+    /// is a stored Service that still lacks some of its values.
     pub pending: bool,
-    /// The names of the pools that had no available value, with the latest first.
+    /// The names of the pools that had no available value, starting with the pool that was tried last.
     pub pools: Vec<String>,
 }
 
@@ -29,7 +29,8 @@ struct WithheldCounts {
 }
 
 impl<R: Rng> Chooser<'_, R> {
-    /// Records a shortage. If the Service has had one for another value, the two are merged and the later message is kept.
+    /// Records a shortage. If the Service has already had a shortage for another value, the two shortages are merged and the later message
+    /// is kept.
     pub(super) fn record_shortage(&mut self, mut shortage: Shortage) {
         if let Some(mut earlier) = self.shortage.take() {
             shortage.pending |= earlier.pending;
@@ -45,7 +46,7 @@ impl<R: Rng> Chooser<'_, R> {
         self.record_shortage(shortage);
     }
 
-    /// Accounts for every value of a pool that has none for this Service.
+    /// Explains why a pool has no value for this Service, by counting the pool's values by what makes them unavailable.
     pub(super) fn pool_shortage(&self, wanted: Wanted<'_>, pool: PoolId) -> Shortage {
         let kind = wanted.kind();
         let (name, noun) = (self.pools.name(pool), kind.noun());
@@ -99,8 +100,8 @@ impl<R: Rng> Chooser<'_, R> {
         }
     }
 
-    /// Explains ranges that have unallocated values, but none for this Service. Returns `None` if all values are allocated, which
-    /// the planner describes itself.
+    /// Explains why this Service gets no value although the ranges have unallocated values. Returns `None` if all values are allocated,
+    /// because the planner has its own message for that case.
     pub(super) fn range_shortage(&self, wanted: Wanted<'_>) -> Option<Shortage> {
         let kind = wanted.kind();
         let (mut used, mut unallocated) = (0, 0_u64);

@@ -1,4 +1,4 @@
-//! The tests of pools, and a small cluster that they share.
+//! The tests of pools, and a small fake cluster that the tests share.
 
 mod describe;
 mod policy;

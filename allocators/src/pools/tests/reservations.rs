@@ -1,4 +1,4 @@
-//! Reservations across updates of a Service, and the reports of those that it does not use.
+//! Reservations across updates of a Service, and the reports of reservations that the Service does not use.
 
 use proptest::prelude::*;
 use rstest::rstest;
@@ -72,7 +72,8 @@ fn recreate_keeps_a_reservation_when_protocols_are_reordered() {
     assert_eq!(node_ports(&new), [30011, 30010, 30010]);
 }
 
-/// Few names and numbers, so that two Services differ by any mix of kept, renamed, replaced, moved, added and removed ports.
+/// A random Service. It uses only a few port names and numbers, so that two Services differ by any mix of kept, renamed, replaced, moved,
+/// added and removed ports.
 fn any_service() -> impl Strategy<Value = Service> {
     let names = Just(vec!["a", "b", "c", "d", "e"]).prop_shuffle();
     let numbers = Just(vec!["53/TCP", "53/UDP", "80/TCP", "90/TCP", "443/TCP", "443/UDP"]).prop_shuffle();
