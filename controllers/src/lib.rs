@@ -1,8 +1,8 @@
 //! The Service controllers in one crate.
 //!
-//! [`runtime`] starts the controllers, [`shadow`] runs them read-only, and [`overlap`] detects upstream's.
-//! The other modules are re-exported from `service-client` and from the runtime,
-//! endpoints, allocation and diagnostics crates.
+//! [`runtime`] starts the controllers, [`shadow`] runs them read-only, and [`overlap`] detects whether kube-controller-manager still runs
+//! the same controllers. The other modules are re-exported from `service-client` and from the runtime, endpoints, allocation and
+//! diagnostics crates.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 

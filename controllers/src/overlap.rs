@@ -1,7 +1,8 @@
 //! Warns when kube-controller-manager still runs an endpoint controller that this process also runs.
 //!
-//! Its command line is visible where it runs as a pod, as with kubeadm, and is read once. After that, the evidence is a new write
-//! in the `managedFields` of a sample of objects. Both checks are best effort; the watches report failing requests.
+//! If kube-controller-manager runs as a pod, as with kubeadm, its command line is visible and is read once. After that, this module looks
+//! for a new write by kube-controller-manager in the `managedFields` of a sample of objects. Both checks are best effort and do not log
+//! failed requests, because the watches already report such failures.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -20,21 +21,21 @@ use tokio::time::{sleep, timeout};
 use crate::controller::Controller;
 
 const UPSTREAM: &str = "kube-controller-manager";
-/// The controllers that replace upstream's, with the aliases that its `--controllers` also accepts.
+/// The controllers that replace an upstream controller, each with the alias that upstream's `--controllers` flag also accepts.
 const REPLACED: [(Controller, &str); 3] = [
     (Controller::Slices, "endpointslice"),
     (Controller::Endpoints, "endpoint"),
     (Controller::Mirrors, "endpointslicemirroring"),
 ];
 const PERIOD: Duration = Duration::from_secs(30);
-/// Objects read per kind and period, whatever the size of the cluster.
-const SAMPLE: u32 = 100;
+/// How many objects of each kind are read in each period, whatever the size of the cluster.
+const SAMPLE_SIZE: u32 = 100;
 
 /// Checks periodically, and returns after the first warning.
 pub async fn warn_once(client: Client, enabled: impl Fn(Controller) -> bool, in_cluster: bool) {
-    let ours: Vec<Controller> =
+    let enabled_here: Vec<Controller> =
         REPLACED.into_iter().map(|(controller, _)| controller).filter(|c| enabled(*c)).collect();
-    if ours.is_empty() {
+    if enabled_here.is_empty() {
         return;
     }
     let started = Timestamp::now();
@@ -42,16 +43,17 @@ pub async fn warn_once(client: Client, enabled: impl Fn(Controller) -> bool, in_
         sleep(PERIOD).await;
     }
     let mut evidence = loop {
-        if let Ok(Ok(evidence)) = timeout(PERIOD, find_command_line(&client, &ours)).await {
+        if let Ok(Ok(evidence)) = timeout(PERIOD, find_command_line(&client, &enabled_here)).await {
             break evidence;
         }
         sleep(PERIOD).await;
     };
     while evidence.is_none() {
         sleep(PERIOD).await;
-        evidence = timeout(PERIOD, find_write(&client, &ours, started)).await.ok().flatten();
+        evidence = timeout(PERIOD, find_write(&client, &enabled_here, started)).await.ok().flatten();
     }
-    let disabled: Vec<String> = ours.iter().map(|controller| format!("-{}", controller.name())).collect();
+    let disabled: Vec<String> =
+        enabled_here.iter().map(|controller| format!("-{}", controller.name())).collect();
     tracing::warn!(
         evidence,
         "{UPSTREAM} still runs its endpoint controllers, so writes will conflict; add {} to its --controllers flag on \
@@ -60,25 +62,25 @@ pub async fn warn_once(client: Client, enabled: impl Fn(Controller) -> bool, in_
     );
 }
 
-async fn find_command_line(client: &Client, ours: &[Controller]) -> kube::Result<Option<String>> {
-    // The server's cache is recent enough. etcd would have to return every pod of the namespace.
+async fn find_command_line(client: &Client, enabled_here: &[Controller]) -> kube::Result<Option<String>> {
+    // The server's cache is recent enough. Without the cache, etcd would have to return every pod of the namespace.
     let parameters = ListParams::default().labels(&format!("component={UPSTREAM}")).match_any();
     let pods = Api::<Pod>::namespaced(client.clone(), "kube-system").list(&parameters).await?;
     Ok(pods.iter().find_map(|pod| {
         let entries = controllers_flag(pod)?;
-        let shared = ours.iter().find(|controller| enables(&entries, **controller))?;
+        let shared = enabled_here.iter().find(|controller| enables(&entries, **controller))?;
         Some(format!("pod kube-system/{} enables {}", pod.name_any(), shared.name()))
     }))
 }
 
-async fn find_write(client: &Client, ours: &[Controller], since: Timestamp) -> Option<String> {
+async fn find_write(client: &Client, enabled_here: &[Controller], since: Timestamp) -> Option<String> {
     let slices = sample::<EndpointSlice>(client).await;
     let slices = slices.iter().filter_map(|slice| Some(("EndpointSlice", slice, slice_controller(slice)?)));
     let endpoints = sample::<Endpoints>(client).await;
     let endpoints = endpoints.iter().map(|object| ("Endpoints", object, Controller::Endpoints));
     let (kind, object, _) = slices
         .chain(endpoints)
-        .find(|(_, object, controller)| ours.contains(controller) && upstream_wrote(object, since))?;
+        .find(|(_, object, controller)| enabled_here.contains(controller) && upstream_wrote(object, since))?;
     Some(format!("it wrote {kind} {}/{}", object.namespace.as_ref()?, object.name.as_ref()?))
 }
 
@@ -86,7 +88,7 @@ async fn sample<K>(client: &Client) -> Vec<ObjectMeta>
 where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug,
 {
-    let page = Api::<K>::all(client.clone()).list_metadata(&ListParams::default().limit(SAMPLE)).await;
+    let page = Api::<K>::all(client.clone()).list_metadata(&ListParams::default().limit(SAMPLE_SIZE)).await;
     page.into_iter().flatten().map(|object| object.metadata).collect()
 }
 
@@ -117,7 +119,7 @@ fn controllers_flag(pod: &Pod) -> Option<Vec<&str>> {
     Some(if entries.is_empty() { vec!["*"] } else { entries })
 }
 
-/// Upstream's rule: the first entry that names the controller decides, and otherwise `*` does.
+/// Upstream's rule: the first entry that names the controller decides, and if no entry names it, the controller is enabled only by `*`.
 fn enables(entries: &[&str], controller: Controller) -> bool {
     let is_named = |name: &str| name == controller.name() || REPLACED.contains(&(controller, name));
     let named = entries.iter().find(|entry| is_named(entry.trim_start_matches('-')));

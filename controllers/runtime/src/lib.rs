@@ -1,7 +1,7 @@
-//! What the Service controllers share: start-up, scheduling, leader election, caches, Events and reports.
+//! The code that the Service controllers share: start-up, scheduling, leader election, caches, Events and reports.
 //!
-//! The index is here because the endpoint controllers, the ServiceCIDR controller and the diagnostics all read it. This
-//! crate contains no controller.
+//! The index of cached objects is in this crate because the endpoint controllers, the ServiceCIDR controller and the diagnostics all read
+//! it. This crate contains no controller.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 

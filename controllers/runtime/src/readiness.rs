@@ -10,10 +10,10 @@ use service_client::watch::health::WatchHealth;
 /// A watch may fail for this long before the process is unready. A routine reconnect takes less.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 
-/// The name of the check that this replica can use its Lease.
+/// The name of the readiness check that passes when this replica can use its Lease.
 pub(crate) const LEASE_CHECK: &str = "lease";
 
-/// The checks. Clones share them.
+/// The readiness checks of the process. Clones share the same checks.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness {
     /// How many checks of each name are pending.
@@ -21,7 +21,7 @@ pub struct Readiness {
     watches: Arc<Mutex<WatchHealth>>,
 }
 
-/// A check that fails until this is dropped.
+/// A guard for a readiness check. The check fails until the guard is dropped.
 #[derive(Debug)]
 #[must_use = "dropping it immediately makes the process ready"]
 pub struct Pending {
@@ -30,7 +30,7 @@ pub struct Pending {
 }
 
 impl Readiness {
-    /// Adds a failing check. If several have one name, it passes when all are dropped.
+    /// Adds a failing check. If several checks have the same name, that name passes only when all of their guards are dropped.
     pub fn wait_for(&self, name: impl Into<String>) -> Pending {
         let name = name.into();
         *self.checks.lock().entry(name.clone()).or_default() += 1;
@@ -42,7 +42,7 @@ impl Readiness {
         *self.watches.lock() = watches;
     }
 
-    /// The stale kinds, if any. The errors are left to the log, because `/readyz` needs no authentication.
+    /// Lists the kinds whose caches are stale, if any. The watch errors appear only in the log, because `/readyz` needs no authentication.
     fn stale(&self) -> Option<String> {
         let failures = self.watches.lock().failures();
         let stale = failures.iter().filter(|failure| failure.stale && failure.duration >= STALE_AFTER);

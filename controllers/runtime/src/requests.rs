@@ -1,6 +1,7 @@
-//! The layer under every request of every controller: the rate limit, the time limit, `traceparent`, and no write without the Lease.
+//! The layer that the controllers' requests pass through. It applies the rate limit and the timeout, adds the `traceparent` header, and
+//! blocks writes unless this replica holds the Lease.
 //!
-//! Watches and the Lease do not pass through it. It retries nothing, because a create could be applied twice.
+//! Watches and requests for the Lease do not pass through this layer. The layer retries nothing, because a create could be applied twice.
 
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -22,12 +23,12 @@ use crate::report::metrics::{LastLogged, RequestMetrics};
 
 /// The header that names the trace and the span of a request (W3C Trace Context).
 const TRACEPARENT: &str = "traceparent";
-/// A longer wait for the rate limit is logged, as in client-go.
+/// A wait for the rate limit is logged if it is at least this long, as in client-go.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 /// How often such waits are logged.
-const REMINDER: Duration = Duration::from_mins(5);
+const LONG_WAIT_LOG_INTERVAL: Duration = Duration::from_mins(5);
 
-/// Clones share the rate limit.
+/// Sends the controllers' requests. Clones share the rate limit.
 #[derive(Clone)]
 pub(crate) struct RequestLayer {
     pub(crate) client: kube::Client,
@@ -45,7 +46,7 @@ impl RequestLayer {
         Self { client, metrics: RequestMetrics::default(), shadow: Arc::default(), limit, leadership }
     }
 
-    /// Sends a request, and returns its complete response, even if that is an error.
+    /// Sends a request, and returns its complete response, even if the response has an error status.
     pub(crate) async fn send(&self, mut request: Request<Body>) -> Answer<Response<Bytes>> {
         let is_write = request.method() != Method::GET;
         let is_withheld = is_write && self.shadow.get().is_some();
@@ -58,7 +59,7 @@ impl RequestLayer {
         // Pinned here, because each future that took it by value would copy its several kilobytes.
         let exchange = pin!(exchange(&self.client, request));
         let response = tokio::select! {
-            // The Lease is checked first, so a write that waited past the end of the term is never sent.
+            // The Lease is checked first, so a write that waited past the end of this replica's leadership is never sent.
             biased;
             () = self.leadership.lost(), if is_write => return Err(NotLeading.into()),
             response = timeout(REQUEST, exchange) => response,
@@ -66,7 +67,8 @@ impl RequestLayer {
         let response = response
             .map_err(|_| RequestError::Unreachable(format!("timed out after {REQUEST:?}")))?
             .map_err(|error| RequestError::Unreachable(with_causes(&error)))?;
-        // For a list, 410 is a kind of conflict. After a delete, a conflict would mean that the object is gone.
+        // A 410 is otherwise treated as a conflict, which suits a list. But a conflict on a delete is taken to mean that the object is
+        // gone, so a 410 on a write is reported as a rejection.
         if is_write && response.status() == StatusCode::GONE {
             return Err(RequestError::Rejected { code: 410, message: "Gone".to_owned() });
         }
@@ -80,7 +82,7 @@ impl RequestLayer {
 struct RateLimit {
     qps: f64,
     burst: f64,
-    /// The tokens, which are negative while requests wait, and when they were counted.
+    /// The number of tokens, and the time at which that number was computed. The number is negative while requests are waiting.
     state: Mutex<(f64, Instant)>,
     logged: LastLogged,
 }
@@ -94,7 +96,7 @@ impl RateLimit {
     /// Waits for a token, and returns how long that took.
     async fn wait(&self) -> Duration {
         let wait = self.take(Instant::now());
-        if wait >= LONG_WAIT && self.logged.is_due(REMINDER) {
+        if wait >= LONG_WAIT && self.logged.is_due(LONG_WAIT_LOG_INTERVAL) {
             tracing::warn!(
                 "requests wait {wait:.1?} for the client's rate limit, which delays every controller; raise --kube-api-qps"
             );

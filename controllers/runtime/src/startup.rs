@@ -37,7 +37,7 @@ use crate::report::watch::WatchReport;
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
 /// How long a watch waits for the lists that should precede it. A kind that cannot be listed must not hold up the others.
-const LIST_ORDER: Duration = Duration::from_millis(500);
+const EARLIER_LISTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Start = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -53,7 +53,7 @@ pub struct Runtime {
     controllers: Vec<(Start, Vec<Watch>)>,
 }
 
-/// What the tasks of a set and of its siblings share.
+/// The state that is shared by the tasks of a `Runtime` and of its siblings (see `Runtime::sibling`).
 #[derive(Debug)]
 struct Shared {
     reports: Reports,
@@ -81,7 +81,7 @@ struct WatchStatus {
 }
 
 impl Runtime {
-    /// A set without controllers. Its watches end at `shutdown`.
+    /// Creates a set that has no controllers yet. Its watches end when `shutdown` is cancelled.
     #[must_use]
     pub fn new(
         api: KubeApi,
@@ -107,7 +107,8 @@ impl Runtime {
         runtime
     }
 
-    /// Another set with its own watches and queues. It shares this set's client, rate limit and reports, and must not outlive it.
+    /// Creates another set of controllers with its own watches and queues. The new set shares this set's client, rate limit and reports,
+    /// and must not outlive this set.
     #[must_use]
     pub fn sibling(&self) -> Self {
         Self::empty(&self.shared, &self.readiness, &self.shutdown)
@@ -146,12 +147,13 @@ impl Runtime {
         self.tasks.spawn(task);
     }
 
-    /// Waits until a watch or another task has panicked. The owner awaits this until it calls [`run`](Self::run), which does so too.
+    /// Waits until a watch or another task has panicked. The owner awaits this until it calls [`run`](Self::run), which also waits for
+    /// panics.
     pub async fn panicked(&mut self) -> JoinError {
         self.tasks.panicked().await
     }
 
-    /// Ends the backoffs that rejected credentials caused whenever `renewed` is notified.
+    /// Whenever `renewed` is notified, ends the backoffs that began because the API server rejected the old credentials.
     pub fn retry_on_new_credentials(&mut self, renewed: Arc<Notify>) {
         let shared = Arc::clone(&self.shared);
         self.spawn(async move {
@@ -163,7 +165,8 @@ impl Runtime {
         });
     }
 
-    /// Creates the work queue of a controller: up to `concurrency` keys run at a time, and changes of pods wait for `batch`.
+    /// Creates the work queue of a controller: up to `concurrency` keys run at a time, and the reconciles for pod changes are delayed by
+    /// `batch`.
     pub fn add_queue(
         &mut self,
         controller: impl Into<ControllerId>,
@@ -178,14 +181,14 @@ impl Runtime {
         queue
     }
 
-    /// The work queues of the original controllers. A controller without one is disabled.
+    /// The work queues of the original controllers. A controller without a queue is disabled.
     #[must_use]
     pub fn queues(&self) -> BTreeMap<Controller, Arc<WorkQueue>> {
         self.queues.iter().filter_map(|(id, queue)| Some((id.original()?, Arc::clone(queue)))).collect()
     }
 
-    /// Adds one of the original controllers to those that [`run`](Self::run) starts, unless it is disabled. It reads all watches
-    /// that have been declared so far.
+    /// Registers one of the original controllers for [`run`](Self::run) to start, unless the controller is disabled. The controller reads
+    /// all watches that have been declared so far.
     pub fn add_controller(&mut self, controller: Controller, reconciler: impl Reconciler) {
         self.add_controller_reading(controller, reconciler, self.watches.clone());
     }
@@ -203,7 +206,8 @@ impl Runtime {
         }
     }
 
-    /// Adds the reconciler of a queue to those that [`run`](Self::run) starts. It reads all watches that have been declared so far.
+    /// Registers the reconciler of a queue for [`run`](Self::run) to start. The reconciler reads all watches that have been declared so
+    /// far.
     pub fn add_reconciler(&mut self, queue: Arc<WorkQueue>, reconciler: impl Reconciler<ObjectName>) {
         self.add(queue, ObjectName::clone, reconciler, self.watches.clone());
     }
@@ -223,13 +227,13 @@ impl Runtime {
         self.controllers.push((start, watches));
     }
 
-    /// Sends patches while this replica leads.
+    /// Returns a client that sends patches only while this replica leads.
     #[must_use]
     pub fn patcher(&self) -> Patcher {
         Patcher(self.api().fenced_client())
     }
 
-    /// Declares a watch. The process is not ready before its first list is complete.
+    /// Declares a watch. The process is not ready before the watch's first list is complete.
     pub fn watch(&mut self, kind: ObjectKind) -> Watch {
         let status = self.watch_status(kind.resource());
         let watch =
@@ -282,7 +286,7 @@ impl Runtime {
         selectors: Selectors,
         mut handle: impl FnMut(WatchEvent<O>) + Send + 'static,
     ) {
-        let earlier_lists = tokio::time::timeout(LIST_ORDER, all_listed(after.to_vec())).map(drop);
+        let earlier_lists = tokio::time::timeout(EARLIER_LISTS_TIMEOUT, all_listed(after.to_vec())).map(drop);
         let Watch { guard, status } = watch;
         self.tasks.start_after(earlier_lists, Arc::clone(&guard), selectors, move |event| match event {
             WatchEvent::ListEnds => {
@@ -363,7 +367,8 @@ impl std::fmt::Debug for Runtime {
 }
 
 impl Shared {
-    /// Probes the server with a small request periodically during an outage, so that backoffs end when it returns. Never returns.
+    /// During an outage, periodically probes the server with a small request, so that backoffs end as soon as the server is reachable
+    /// again. This function never returns.
     async fn probe_during_outages(self: Arc<Self>) {
         let responds = || async {
             let response = self.reports.api.client().apiserver_version().await;
@@ -405,7 +410,7 @@ impl Watch {
         self.status.is_failing.load(Ordering::Relaxed)
     }
 
-    /// Replaces the cache with a new list, as soon as the server serves one.
+    /// Replaces the cache with a new list, as soon as a list request succeeds.
     pub fn relist(&self) {
         self.guard.request_list();
     }

@@ -153,7 +153,7 @@ fn sort(addresses: &mut [SubsetAddress]) {
     });
 }
 
-/// The hasher of all digests. They are compared only within one process, but must all use the same seed.
+/// The hasher of all digests. Digests are compared only within one process, but must all use the same seed.
 const DIGEST: FixedState = FixedState::with_seed(0);
 
 /// Hashes the addresses and ports of the subsets. The result does not depend on their order or on the `resourceVersion` in a `targetRef`.

@@ -1,4 +1,4 @@
-//! Decides whether a selected pod is an endpoint of its Service, and with which conditions. Pure.
+//! Decides whether a selected pod is an endpoint of its Service, and with which conditions. This module does no I/O.
 //!
 //! The planners and the diagnostics both call these functions, so they cannot disagree.
 
@@ -86,8 +86,8 @@ pub fn left_out(service: &Service, pod: &Pod, node_exists: bool) -> Option<LeftO
     why
 }
 
-/// Whether a pod is a ready address in the Service's Endpoints object, which has only the primary IP family. `has_ports` is whether
-/// the pod has any of the Service's target ports.
+/// Whether a pod is a ready address in the Service's Endpoints object, which has only the primary IP family. `has_ports` is whether the pod
+/// has any of the Service's target ports.
 ///
 /// # Errors
 /// Returns the reason if the object omits the pod.
@@ -117,13 +117,13 @@ pub fn endpoints_family(service: &Service) -> AddressType {
     service.families.first().copied().unwrap_or(AddressType::IPv4)
 }
 
-/// The address of a pod in a Service's `Endpoints`. As in upstream, a Service without IP families gets the primary address.
+/// The address of a pod in a Service's `Endpoints`. As in upstream, a Service without IP families gets the pod's primary address.
 #[must_use]
 pub fn endpoints_address<'a>(service: &Service, pod: &'a Pod) -> Option<&'a Address> {
     pod.ips.iter().find(|ip| service.families.first().is_none_or(|family| family.holds(ip)))
 }
 
-/// The requirements that do not depend on the IP family. With `publishNotReadyAddresses`, a pod needs no Node.
+/// Checks the requirements for an endpoint that do not depend on the IP family. With `publishNotReadyAddresses`, a pod needs no Node.
 fn can_serve(service: &Service, pod: &Pod, node_exists: bool) -> Result<(), LeftOut> {
     match &pod.node {
         _ if pod.finished => Err(LeftOut::TerminalPhase),

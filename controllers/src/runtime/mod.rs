@@ -27,14 +27,14 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::settings::Settings;
 
-/// Once one controller can run, the election waits this long for the caches of the others.
-const OTHER_CACHES: Duration = Duration::from_secs(1);
+/// Once one controller can run, the election waits this long for the caches of the other controllers.
+const OTHER_CACHES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The controllers of a process. They share one client, rate limit and election, and each waits only for the kinds that it reads.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ControllerSet {
-    /// What all controllers share, and the settings of the endpoint controllers and the ServiceCIDR controller.
+    /// The settings that all controllers share, and the settings of the endpoint controllers and the ServiceCIDR controller.
     pub settings: Settings,
     /// The controllers of the ledger. They use the client, the election and the listeners of `settings`.
     pub ledger: Option<allocation::Settings>,
@@ -45,7 +45,7 @@ pub struct ControllerSet {
 }
 
 impl ControllerSet {
-    /// The controllers that `settings` enables.
+    /// Creates a set of the controllers that `settings` enables.
     #[must_use]
     pub const fn new(settings: Settings) -> Self {
         Self { settings, ledger: None, load_balancer: None, health: None }
@@ -71,7 +71,8 @@ impl ControllerSet {
             groups.add_optional(load_balancer, health);
             return Ok(groups.run(&stop).await?);
         };
-        let can_lead = settings.ready.run_until_cancelled(groups.any_ready().then(|()| sleep(OTHER_CACHES)));
+        let can_lead =
+            settings.ready.run_until_cancelled(groups.any_ready().then(|()| sleep(OTHER_CACHES_TIMEOUT)));
         let stand_by = async {
             shutdown.run_until_cancelled(can_lead).await?;
             let joined = Instant::now();
@@ -82,7 +83,8 @@ impl ControllerSet {
             panic = groups.panicked() => return Err(panic.into()),
         };
         let Some(waited) = waited else { return Ok(()) };
-        // A replica whose first attempt wins the Lease has only just listed everything.
+        // Relist, because another replica may have written since the caches were filled. A replica that wins the Lease at its first attempt
+        // has only just listed everything, so it relists only if its pod cache may be behind.
         if waited >= candidate.retry_period || caches.endpoints.pods_may_be_behind() {
             caches.endpoints.take_over();
         }
@@ -93,7 +95,7 @@ impl ControllerSet {
 
 /// The controllers of a process, grouped by the watches that they share.
 struct Groups {
-    /// The other groups are its siblings.
+    /// The runtime of the endpoint controllers. The other groups are created from it with `Runtime::sibling`.
     endpoints: Runtime,
     runtimes: Vec<Runtime>,
     ledger: Option<LedgerControllers>,
@@ -128,7 +130,8 @@ impl Groups {
         select_all(groups).await.0
     }
 
-    /// These start their watches only on the leader, so their first lists contain every write of the previous leader.
+    /// Adds the load balancer and health controllers, if they are enabled. They start their watches only on the leader, so their first
+    /// lists contain every write of the previous leader.
     fn add_optional(
         &mut self,
         load_balancer: Option<load_balancer::Settings>,
@@ -171,7 +174,8 @@ pub async fn start(
     Box::pin(ControllerSet::new(settings).run(client, shutdown)).await
 }
 
-/// Runs the controllers that `add` adds until `shutdown`, next to those of [`start`] and under its election.
+/// Runs the controllers that `add` registers, until `shutdown`. They run alongside the controllers of [`start`], and share the leader
+/// election with them.
 ///
 /// Their watches start only when this replica leads, so their first lists contain every write of the previous leader.
 ///
@@ -264,7 +268,7 @@ fn report_filled(
     }
 }
 
-/// Does `work` while the Lease is renewed. At `stop`, the Lease is released after the last write.
+/// Runs `work` while renewing the Lease. When `stop` is cancelled, the Lease is released after the last write.
 async fn lead(
     work: impl Future<Output = Result<(), JoinError>>,
     stop: &CancellationToken,
@@ -290,7 +294,7 @@ async fn lead(
     Err(Error::LeaseLost { namespace: candidate.namespace.clone(), name: candidate.name.clone(), why })
 }
 
-/// What the metrics read when they are scraped.
+/// The caches and queues that the metrics read when they are scraped.
 struct Controllers {
     endpoints: EndpointControllers,
     queues: BTreeMap<Controller, Arc<WorkQueue>>,

@@ -1,4 +1,4 @@
-//! The settings of a set of controllers, by the names of upstream's flags.
+//! The settings of a set of controllers, named after upstream's flags.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::report::log::FailureLog;
 use crate::report::metrics::Metrics;
 use crate::report::reconcile::Listeners;
 
-/// The settings, by the names of upstream's flags.
+/// The settings of the controllers. The fields are named after upstream's flags.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `--controllers`, resolved.
+    /// The controllers that `--controllers` enables.
     pub controllers: BTreeSet<Controller>,
     /// `--max-endpoints-per-slice`
     pub max_endpoints_per_slice: usize,
@@ -40,13 +40,13 @@ pub struct Settings {
     pub kube_api_qps: f64,
     /// `--kube-api-burst`
     pub kube_api_burst: u32,
-    /// `--leader-elect` and its companions; `None` runs without an election.
+    /// `--leader-elect` and the related flags; `None` runs without an election.
     pub leader_election: Option<Candidate>,
-    /// Whether this process leads, which the election also shares with the ledger's controllers.
+    /// Whether this process is the leader. The election updates this value, and the ledger's controllers read it too.
     pub leadership: Leadership,
     /// The metrics of the process.
     pub metrics: Metrics,
-    /// The listeners that get each reconcile, in addition to the log.
+    /// The listeners that receive the report of each reconcile, in addition to the log.
     pub told: Listeners,
     /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
@@ -54,15 +54,15 @@ pub struct Settings {
     pub service_cidr_grace: Duration,
     /// Cancelled when the first lists are complete.
     pub ready: CancellationToken,
-    /// Waits for the first lists and for access to the Lease.
+    /// The readiness checks, which fail until the first lists are complete and the Lease is accessible.
     pub readiness: Readiness,
-    /// Notified when there are new credentials, which ends the backoffs that began because the old ones were rejected.
+    /// Notified when there are new credentials, which ends the backoffs that began because the old credentials were rejected.
     pub renewed: Arc<Notify>,
 }
 
 impl Default for Settings {
-    /// Upstream's defaults, except for the client's rate limits. Those are higher, because an API server with API Priority and Fairness
-    /// throttles its clients itself.
+    /// Upstream's defaults, except for the client's rate limits. The rate limits are higher, because an API server with API Priority and
+    /// Fairness throttles its clients itself.
     fn default() -> Self {
         Self {
             controllers: Controller::ALL.into_iter().collect(),
@@ -102,7 +102,7 @@ impl Settings {
         .max(1)
     }
 
-    /// How long changes of pods wait.
+    /// How long a controller delays the reconcile for a pod change, in order to batch changes.
     #[must_use]
     pub fn batch(&self, controller: Controller) -> Duration {
         match controller {

@@ -1,4 +1,5 @@
-//! Finds out when a comparison is complete: every controller has planned every key, and every difference is decided.
+//! Finds out when a comparison is complete: every controller has planned every key, and every difference has either ended or outlasted the
+//! grace period.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +18,13 @@ const POLL: Duration = Duration::from_millis(200);
 /// The audits plan a repair only after a finding has lasted for two seconds.
 const AUDIT_DELAY: Duration = Duration::from_secs(3);
 
-/// Which keys have been planned.
+/// Tracks which keys have been planned.
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
     controllers: Mutex<BTreeMap<ControllerId, Started>>,
     /// The keys whose latest reconcile failed, with the time of the first failure and its error.
     failures: Mutex<BTreeMap<String, (Instant, String)>>,
-    /// Every reconcile holds a read lock.
+    /// Every reconcile holds a read lock, so taking the write lock waits for the running reconciles.
     pub(super) running: RwLock<()>,
 }
 
@@ -82,7 +83,8 @@ impl Differences {
         }
     }
 
-    /// Waits until each current difference has ended or outlasted the grace period. `progress` gets the number that are left.
+    /// Waits until each current difference has ended or outlasted the grace period. `progress` gets the number of differences that are
+    /// still undecided.
     pub async fn all_decided(&self, client: &Client, progress: impl Fn(usize)) {
         let now = Instant::now();
         while let left @ 1.. = self.undecided(self.grace, now) {
@@ -94,7 +96,7 @@ impl Differences {
         self.verify(client, self.grace).await;
     }
 
-    /// Waits until the reconciles of some key have been failing for `limit`, and describes that.
+    /// Waits until the reconciles of some key have been failing for `limit`, and returns a message that describes the failure.
     pub async fn gives_up(&self, limit: Duration) -> String {
         loop {
             sleep(POLL).await;
@@ -106,7 +108,7 @@ impl Differences {
         }
     }
 
-    /// The number of Services that were planned at the start, if a controller runs that plans every Service.
+    /// The number of Services that were planned at the start, or `None` if no controller that plans every Service is running.
     pub fn services(&self, namespace: Option<&str>) -> Option<usize> {
         let controllers = self.coverage.controllers.lock();
         let started = controllers

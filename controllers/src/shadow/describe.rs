@@ -9,8 +9,8 @@ use service_client::keys;
 
 use super::write::Withheld;
 
-/// The most fields that are shown for one object.
-const FIELDS: usize = 20;
+/// The maximum number of fields that are shown for one object.
+const MAX_FIELDS: usize = 20;
 /// The metadata that the API server sets.
 const SERVER_SET_FIELDS: [&str; 6] =
     ["managedFields", "resourceVersion", "uid", "creationTimestamp", "generation", "selfLink"];
@@ -30,11 +30,11 @@ pub fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>) -> St
         let _ = write!(text, " (docs/differences.md: {row})");
     }
     let fields = changed_fields(write, live);
-    for field in fields.iter().take(FIELDS) {
+    for field in fields.iter().take(MAX_FIELDS) {
         let _ = write!(text, "\n  {field}");
     }
-    if fields.len() > FIELDS {
-        let _ = write!(text, "\n  and {} more fields", fields.len() - FIELDS);
+    if fields.len() > MAX_FIELDS {
+        let _ = write!(text, "\n  and {} more fields", fields.len() - MAX_FIELDS);
     }
     text
 }
@@ -107,7 +107,8 @@ fn operations(live: &Value, patch: &Value, fields: &mut Vec<String>) {
 /// The endpoints of a slice or the addresses of a subset, by their address and their pod.
 type Endpoints<'a> = BTreeMap<(&'a str, Option<&'a str>), &'a Value>;
 
-/// Returns `None` if the value is anything else, or has duplicates. An absent list is empty.
+/// Indexes a list of endpoints or addresses. Returns `None` if the value is not such a list, or has duplicates. An absent list counts as
+/// empty.
 fn endpoints(list: &Value) -> Option<Endpoints<'_>> {
     let mut found = Endpoints::new();
     if list.is_null() {
@@ -122,7 +123,8 @@ fn endpoints(list: &Value) -> Option<Endpoints<'_>> {
     Some(found)
 }
 
-/// Names endpoints by their address, because a difference must stay the same while other endpoints are added and removed.
+/// Compares two lists of endpoints. Each endpoint is named by its address and not by its position, because the text of a difference must
+/// stay the same while other endpoints are added and removed.
 fn compare_endpoints(path: &str, old: &Endpoints<'_>, new: &Endpoints<'_>, fields: &mut Vec<String>) {
     for (id @ (address, _), before) in old {
         match new.get(id) {

@@ -1,4 +1,4 @@
-//! Reads the objects that are needed to describe differences and to recognise the intended ones.
+//! Reads the objects that are needed to describe differences and to recognise the intended differences.
 
 use futures::future::join_all;
 use http::{Request, header};
@@ -12,7 +12,7 @@ use super::CONCURRENT_READS;
 use super::describe::describe;
 use super::write::{READ, Withheld};
 
-/// The most reads for one difference.
+/// The maximum number of reads for one difference.
 const MAX_READS: usize = 16;
 /// How many responses are kept for the differences that follow, which are mostly in the same namespace.
 const MAX_CACHED_READS: usize = 64;
@@ -47,7 +47,7 @@ async fn row(
             Named::New => return None,
             Named::Read(path) => path,
         };
-        // The collection of a create can be large, and only its metadata matters.
+        // The collection in which an object would be created can be large, and only its metadata matters.
         let accept = if path == write.path {
             METADATA.replace("Metadata;", "MetadataList;")
         } else {

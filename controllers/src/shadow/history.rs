@@ -1,4 +1,4 @@
-//! The latest plan of one key, and how long each of its writes has been planned. Pure.
+//! The latest plan of one key, and how long each of its writes has been planned. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::describe::changed_fields;
 use super::write::Withheld;
 
-/// How often a key with differences is planned without an event, because some plans depend on the time.
+/// How often a key with differences is planned again even if no event arrives. This is needed because some plans depend on the time.
 const RESYNC: Duration = Duration::from_secs(30);
 
 /// Identifies a write across plans: its method and path, and its position among the creates in one collection.
@@ -36,11 +36,11 @@ pub(super) struct Difference {
 }
 
 impl Plan {
-    /// Replaces the writes. Those that the previous plan also had keep their age.
+    /// Replaces the writes. A write that was also in the previous plan keeps its age.
     pub(super) fn replace(&mut self, writes: Vec<Withheld>, now: Instant) {
         let mut previous = std::mem::take(&mut self.0);
-        // A missing endpoint is planned for whichever slice is written anyway, so a difference can move to another object.
-        // The next comparison shows whether it is still the same.
+        // A missing endpoint is planned for whichever slice is written anyway, so a difference can move to another object. The next
+        // comparison shows whether it is still the same difference.
         let moved = previous
             .values()
             .filter(|known| known.write.method == Method::PUT)
@@ -72,7 +72,8 @@ impl Plan {
         left.map(|left| if left.is_zero() { RESYNC } else { left.min(RESYNC) }).min()
     }
 
-    /// Ends a difference if plan and object agree, and restarts it if they now differ only in other fields.
+    /// Compares a planned write with the live object. If they agree, the difference ends. If they now differ only in fields that did not
+    /// differ throughout the earlier comparisons, the grace period restarts.
     pub(super) fn compare(&mut self, id: &WriteId, mut write: Withheld, live: &Value) {
         remove_transition_times(&mut write.body);
         let fields: BTreeSet<String> = changed_fields(&write, Some(live)).into_iter().collect();
@@ -124,7 +125,8 @@ impl Difference {
     }
 }
 
-/// Each plan gives a new condition the current time, which would make it look like another difference.
+/// Removes `lastTransitionTime` from the conditions. Each plan stamps a new condition with the current time, so the same condition would
+/// otherwise look like a new difference in every plan.
 fn remove_transition_times(body: &mut Value) {
     let conditions = body.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
     for condition in conditions.into_iter().flatten().filter_map(Value::as_object_mut) {

@@ -29,7 +29,7 @@ pub use explain::explain;
 use history::{Plan, WriteId};
 pub use write::Withheld;
 
-/// The grace period of [`Differences::register`].
+/// The default grace period, which is used by [`Differences::register`].
 pub const OVER: Duration = Duration::from_secs(5);
 const CONCURRENT_READS: usize = 8;
 
@@ -60,7 +60,7 @@ impl Differences {
         Arc::new(differences)
     }
 
-    /// Replaces the plan of a key. Returns the time until it has to be planned again.
+    /// Replaces the plan of a key. Returns the time until the key has to be planned again.
     fn replace(&self, key: &str, writes: Vec<Withheld>, now: Instant) -> Option<Duration> {
         let mut plans = self.plans.lock();
         if writes.is_empty() {
@@ -96,7 +96,8 @@ impl Differences {
         writes
     }
 
-    /// The API server rejects creates in a terminating namespace, so no controller could resolve those differences.
+    /// Marks the planned creates whose namespace is terminating, so that they are not reported. The API server rejects such creates, so no
+    /// controller could resolve those differences.
     async fn verify_namespaces(&self, client: &Client, grace: Duration) {
         let mut namespaces = BTreeSet::new();
         self.for_each(|known| {

@@ -1,4 +1,4 @@
-//! Withholds the controllers' writes, and collects those of one reconcile into a plan.
+//! Withholds the controllers' writes, and collects the writes of one reconcile into a plan.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -45,7 +45,8 @@ impl Shadow for Differences {
 }
 
 impl Differences {
-    /// A client that reads through `client` and withholds all writes. Events are dropped, because nothing has happened.
+    /// A client that reads through `client` and withholds all writes. Events are dropped, because the changes that they report were not
+    /// made.
     #[must_use]
     pub fn withhold(self: &Arc<Self>, client: &Client) -> Client {
         let (differences, inner) = (Arc::clone(self), client.clone());
@@ -76,7 +77,7 @@ impl Differences {
         if WRITES.try_with(|_| ()).is_ok() {
             WRITES.with(|writes| writes.borrow_mut().push(write));
         } else if !write.path.ends_with("/events") {
-            // A write from outside a reconcile is a plan of its own.
+            // A write from outside a reconcile is recorded as a separate plan.
             self.replace(&format!("{} {}", write.method, write.path), vec![write], Instant::now());
         }
         // After this status, a reconciler knows that nothing was stored and that its cache is still valid.

@@ -1,4 +1,4 @@
-//! Which plans become differences, and when a comparison is complete.
+//! Tests which plans become differences, and when a comparison is complete.
 
 use http::{Method, Request, Response};
 use kube::client::Body;
@@ -88,7 +88,7 @@ async fn a_key_that_cannot_be_planned_is_named() {
     }
 }
 
-/// Counts the reports in a minute during which `state` gives each second's planned and live object.
+/// Simulates one minute, and counts the reported differences. For each second, `state` returns the planned object and the live object.
 fn reports(state: impl Fn(u64) -> (Value, Value)) -> u64 {
     let (differences, grace, start) = (Differences::default(), Duration::from_secs(10), Instant::now());
     for second in 0..60 {

@@ -30,7 +30,7 @@ impl Withheld {
         get(client, path).await
     }
 
-    /// Whether it is about an object in this namespace.
+    /// Whether the write is for an object in this namespace.
     pub fn is_in(&self, namespace: &str) -> bool {
         self.namespace() == Some(namespace)
     }

@@ -36,7 +36,7 @@ struct Server {
     ranges: usize,
     /// One permit for each patch that gets a response.
     patches: Semaphore,
-    /// The number of initial patches that conflict with another client's write, which the watch has not delivered yet.
+    /// How many of the first patches fail because of another client's write that the watch has not delivered yet.
     overtaken: usize,
     patched: AtomicUsize,
     /// The time of each list of ServiceCIDRs. These lists fail if `ranges` is zero.

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-/// Lists one Service without slices. Writes and watches get no response.
+/// Returns the response body of a server that has one Service and no slices. Writes and watches get no response.
 fn respond(request: &Request<Body>) -> Option<String> {
     if request.method() != Method::GET || request.uri().query().is_some_and(|q| q.contains("watch=true")) {
         return None;

@@ -1,4 +1,4 @@
-//! Tests how a watch recovers from failures, by comparing the events that it delivers from a scripted API server.
+//! Tests how a watch recovers from failures, by running it against a scripted API server and checking the events that it delivers.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -16,14 +16,14 @@ use service_controllers::watch::stream::{WatchEvent, follow};
 use tokio::sync::Notify;
 use tower::service_fn;
 
-/// The API server's responses, in order. After the last one, requests hang. A request for the current resource version (`limit=1`) does not
-/// consume a response.
+/// The API server's responses, in order. After the last response, requests hang. A request for the current resource version (`limit=1`)
+/// does not consume a response.
 #[derive(Clone, Default)]
 struct Script {
     responses: Arc<Mutex<VecDeque<(u16, String)>>>,
     queries: Arc<Mutex<Vec<String>>>,
     ended: Arc<Notify>,
-    /// The server's current resource version, one for each request for it. Once these are used up, the version is `u32::MAX`.
+    /// The successive responses to requests for the server's current resource version. Once they are used up, the version is `u32::MAX`.
     at: Arc<Mutex<VecDeque<u32>>>,
 }
 
@@ -243,7 +243,7 @@ async fn a_list_restarts_if_it_expires_before_its_first_page() {
 async fn a_retry_after_of_years_is_capped_at_minutes() {
     let years = r#"{"message":"too many","details":{"retryAfterSeconds":1000000000}}"#;
     let first = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
-    // Before a list, between its pages, and on opening a watch.
+    // The server asks for the delay before a list, between its pages, and on opening a watch.
     let script = Script::new(&[(429, years), first, (429, years), (200, EMPTY), (503, years)]);
     let begun = tokio::time::Instant::now();
     assert_eq!(
@@ -362,7 +362,7 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
             Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + line + "\n" + &lost)), (200, &lost)]);
         let observed = collect_events(&script, ObjectKind::Pods).await;
         assert!(observed[3].starts_with("failed: invalid response: "), "{line}: {observed:?}");
-        // The resumed watch delivers the later events again. It would also repeat the invalid line, if that were an event.
+        // The resumed watch delivers the later events again. A real server would also repeat the invalid line if that line were an event.
         assert_eq!(
             observed.iter().filter(|word| !word.starts_with("failed")).collect::<Vec<_>>(),
             ["list", "end", "seen 6", "seen 7"],

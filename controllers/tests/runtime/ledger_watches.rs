@@ -19,11 +19,11 @@ use tower::service_fn;
 /// Status codes and bodies, in order.
 type Responses = VecDeque<(u16, String)>;
 
-/// The responses for each kind, in order. After the last one, lists are empty and watches deliver nothing.
+/// The responses for each kind, in order. After the last response, lists are empty and watches deliver nothing.
 #[derive(Clone, Default)]
 struct Script {
     responses: Arc<Mutex<BTreeMap<&'static str, Responses>>>,
-    /// The server's current resource version, one for each request for it. Once these are used up, the version is `u32::MAX`.
+    /// The successive responses to requests for the server's current resource version. Once they are used up, the version is `u32::MAX`.
     at: Arc<Mutex<VecDeque<u32>>>,
 }
 
@@ -226,7 +226,7 @@ async fn a_restored_server_replaces_the_cache() {
         .await;
 }
 
-/// After a restore with a revision bump, the objects have older resource versions, but the list has a newer one.
+/// After a restore with a revision bump, the objects have older resource versions, but the list has a newer resource version.
 #[tokio::test(start_paused = true)]
 async fn a_newer_list_of_older_objects_replaces_the_cache() {
     let relisted = |before: Value, after: Value| [list(100, &[before]), expired(), list(500, &[after])];
@@ -266,7 +266,8 @@ async fn an_undecodable_object_does_not_affect_others() {
     assert_eq!(watched.series("unreadable_objects", "services"), Some(2));
 }
 
-/// If the list decoded without errors, the watch first fails on the event. It then reopens, and skips and counts the object.
+/// If the list decoded without errors, the watch fails when it first receives the undecodable event. The watch then reopens, and this time
+/// it skips the object and counts it.
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_event_does_not_affect_later_ones() {
     let mut spoilt = service("a", 21, "10.96.0.9");

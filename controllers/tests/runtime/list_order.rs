@@ -1,4 +1,4 @@
-//! The order of the first lists. Pods that arrived before the Nodes would be published even if their Node is deleted.
+//! Tests the order of the first lists. If pods were listed before Nodes, a pod would be published even if its Node has been deleted.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -47,18 +47,18 @@ type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
 struct Server {
     is_unreachable: AtomicBool,
     denies_writes: AtomicBool,
-    /// Whether it rejects all credentials.
+    /// Whether the server rejects all credentials.
     unauthorized: AtomicBool,
     denies_events: AtomicBool,
-    /// Whether our CRDs are not installed.
+    /// Whether this project's CRDs are missing from the server.
     lacks_crds: AtomicBool,
-    /// Whether it rejects every request for Leases.
+    /// Whether the server rejects every request for Leases.
     denies_leases: AtomicBool,
     /// Whether the Lease exists and names this replica.
     has_lease: AtomicBool,
     /// The items of a list of pods.
     pods: &'static str,
-    /// Requests whose URL contains one of these texts get its status.
+    /// Pairs of a URL fragment and a status code. A request whose URL contains a fragment gets the corresponding status code.
     failing: Mutex<Vec<(&'static str, u16)>>,
     events: AtomicUsize,
     watches: AtomicUsize,
@@ -153,7 +153,7 @@ impl Running {
         Self::start_with(server, leader_election, &[])
     }
 
-    /// Also runs the controllers in `more`, in the same process.
+    /// Runs the EndpointSlice controller and the controllers in `more` in the same process.
     fn start_with(server: Server, leader_election: Option<Candidate>, more: &[Controller]) -> Self {
         let (server, lines, shutdown) = (Arc::new(server), Lines::default(), CancellationToken::new());
         let written = lines.clone();

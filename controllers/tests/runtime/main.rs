@@ -1,4 +1,4 @@
-//! Watches, start-up, shutdown, logs, metrics and shadow mode against scripted API servers.
+//! Tests watches, start-up, shutdown, logs, metrics and shadow mode against scripted API servers.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -23,7 +23,7 @@ use tracing::subscriber::{DefaultGuard, NoSubscriber, Subscriber};
 
 /// Sends this thread's log to `subscriber` until the guard is dropped.
 fn capture_log(subscriber: impl Subscriber + Send + Sync) -> DefaultGuard {
-    // While only one subscriber exists, a thread without one can disable a call site for every thread.
+    // While only one subscriber exists, a thread that has no subscriber can disable a call site for every thread.
     let _ = tracing::subscriber::set_global_default(NoSubscriber::new());
     tracing::subscriber::set_default(subscriber)
 }

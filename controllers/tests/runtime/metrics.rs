@@ -15,7 +15,7 @@ use service_controllers::leadership::Leadership;
 use service_controllers::objects::ObjectKind;
 use service_controllers::report::metrics::{Measured, Metrics, Planned, SyncResult, exposition};
 
-/// The name, type and labels of each metric. Those that Kubernetes 1.36 also has match upstream's.
+/// The name, type and labels of each metric. If Kubernetes 1.36 has the same metric, the entry matches upstream's definition.
 const SERIES: &str = "
 ip_address_audit_controller_sync_duration_seconds histogram
 endpoint_health_controller_sync_duration_seconds histogram

@@ -35,7 +35,8 @@ fn pod() -> impl Strategy<Value = serde_json::Value> {
     })
 }
 
-/// Generates pairs of pods. In half of them, the second is a copy with only its metadata, its spec or its status replaced.
+/// Generates pairs of pods. In half of the pairs, the second pod is a copy of the first with only its metadata, its spec or its status
+/// replaced.
 fn pair() -> impl Strategy<Value = (serde_json::Value, serde_json::Value)> {
     let parts = ["metadata", "spec", "status"];
     (pod(), pod(), 0..6_usize).prop_map(move |(a, b, mix)| match parts.get(mix) {

@@ -1,4 +1,4 @@
-//! The leader keeps its Lease under the faults that kube-controller-manager's leader survives.
+//! Tests that the leader keeps its Lease under the faults that kube-controller-manager's leader survives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,8 @@ enum Fault {
     LateResponse(Duration, u16),
 }
 
-/// Leads for five minutes. `fault` gets the number of each request after the election, and the time since the election.
-/// Returns how the term ended, if it did, and the methods of those requests.
+/// Wins the election, and holds the Lease for up to five minutes. For each request after the election, `fault` gets the request's number
+/// and the time since the election. Returns how the leadership ended, if it ended, and the HTTP methods of those requests.
 async fn lead(
     fault: impl Fn(usize, Duration) -> Fault + Send + Sync + 'static,
 ) -> (Option<TermEnd>, Vec<Method>) {

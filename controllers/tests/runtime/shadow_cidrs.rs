@@ -19,7 +19,7 @@ use service_controllers::runtime::{Settings, start};
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-const RANGES: &str = "/apis/networking.k8s.io/v1/servicecidrs";
+const SERVICE_CIDRS_PATH: &str = "/apis/networking.k8s.io/v1/servicecidrs";
 
 /// An API server whose objects never change, and the writes that it received.
 #[derive(Clone, Default)]
@@ -68,8 +68,8 @@ impl Server {
     }
 }
 
-/// Builds a ServiceCIDR from its recording. If addresses block its deletion, it was deleted a minute ago. Any other deleted one was deleted
-/// just now, so it is within the ten seconds in which upstream also leaves it alone.
+/// Builds a ServiceCIDR from its recording. If addresses block its deletion, its deletion time is a minute ago. Any other deleted
+/// ServiceCIDR gets the current time, so it is within the ten seconds in which upstream also leaves it alone.
 fn range(recorded: &Value) -> Value {
     let mut object = recorded.clone();
     let is_held = object.pointer("/status/conditions/0/reason").is_some_and(|reason| reason == "Terminating");
@@ -111,7 +111,7 @@ fn states(case: &Value) -> Vec<Server> {
             _ => {}
         }
         let lists = step["expectObjects"].as_array().into_iter().flatten();
-        states.extend(lists.filter(|list| list["path"] == RANGES).map(|list| {
+        states.extend(lists.filter(|list| list["path"] == SERVICE_CIDRS_PATH).map(|list| {
             let ranges = list["items"].as_array().unwrap().iter().map(range).collect();
             let objects = [("servicecidrs", ranges), ("ipaddresses", addresses.values().cloned().collect())];
             Server { objects: objects.into(), ..Server::default() }
@@ -130,7 +130,7 @@ fn cases() -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// The only difference is that a ServiceCIDR whose deletion is blocked names the owners of the addresses that block it.
+/// The only difference from upstream is that a ServiceCIDR whose deletion is blocked names the owners of the addresses that block it.
 #[tokio::test(start_paused = true)]
 async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
     let (mut checked, mut failures) = (0, Vec::new());

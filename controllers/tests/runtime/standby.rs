@@ -1,4 +1,4 @@
-//! A standby that takes over lists every kind again, and still removes endpoints if a kind cannot be listed.
+//! Tests that a standby that takes over lists every kind again, and still removes endpoints if a kind cannot be listed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -70,19 +70,19 @@ enum Fault {
 /// A server whose Lease another replica holds. When that replica leaves, the pod has become unready.
 #[derive(Default)]
 struct Server {
-    /// Whether the other replica has published the change.
+    /// Whether the other replica has already marked the pod as unready in the slice.
     is_published: bool,
-    /// Whether the watch of pods does not deliver it.
+    /// Whether the watch of pods fails to deliver the event in which the pod becomes unready.
     lags: bool,
-    /// Whether the pod was also deleted, which its watch delivers only after the new leader's first write.
+    /// Whether the pod was also deleted. The watch delivers the deletion only after the new leader's first write.
     is_deleted: bool,
     /// Whether the pod's Node does not exist.
     lacks_node: bool,
-    /// Affects one resource once the other replica has left.
+    /// A resource, and the fault that affects it once the other replica has left.
     fault: Option<(&'static str, Fault)>,
     has_left: AtomicBool,
     taken: CancellationToken,
-    /// The resources that were listed in full since then.
+    /// The resources that were listed in full since the other replica left.
     lists: Mutex<Vec<String>>,
     /// The readiness in each write of the slice.
     writes: Mutex<Vec<Value>>,

@@ -1,4 +1,4 @@
-//! No watch fails silently: each fault of each resource, in each group of controllers.
+//! Tests that no watch fails silently. The tests inject each fault for each resource of each group of controllers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -135,7 +135,7 @@ fn start(set: ControllerSet, resource: &'static str, fault: Fault) -> JoinHandle
     tokio::spawn(set.run(kube::Client::new(server, "default"), CancellationToken::new()))
 }
 
-/// The value of a resource's series, and the text of `/readyz`, once a fault has lasted.
+/// Injects a fault for ten seconds, then returns the value of the resource's metric series and the text of `/readyz`.
 async fn observe(group: Group, resource: &'static str, fault: Fault, series: &str) -> (Option<f64>, String) {
     let mut registry = Registry::default();
     let settings = Settings { metrics: Metrics::register(&mut registry), ..Settings::default() };

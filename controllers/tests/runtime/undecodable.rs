@@ -1,4 +1,4 @@
-//! An object that cannot be decoded still exists: a new process must not delete what depends on it.
+//! An object that cannot be decoded still exists: a new process must not delete the objects that depend on it.
 
 use std::convert::Infallible;
 use std::sync::Arc;

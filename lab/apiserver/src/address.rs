@@ -1,8 +1,8 @@
 //! Chooses the API server address that the `default/kubernetes` Service publishes.
 //!
-//! The address must have the Service's IP family, and it cannot be a loopback address, because the API rejects those in Endpoints
-//! and EndpointSlices. A server that listens on loopback therefore publishes an address in the network of the simulated nodes.
-//! That address is as unreachable as those of the simulated pods, so clients on this machine use the kubeconfig.
+//! The address must have the Service's IP family, and it cannot be a loopback address, because the API rejects loopback addresses in
+//! Endpoints and EndpointSlices. A server that listens on loopback therefore publishes an address in the network of the simulated nodes.
+//! That address is as unreachable as the addresses of the simulated pods, so clients on this machine use the address in the kubeconfig.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -29,8 +29,8 @@ pub(crate) fn of_machine(bound: SocketAddr) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// Chooses the bound address, or the machine's own address if the server listens on all addresses. If that cannot be published,
-/// falls back to the address in the simulated network.
+/// Chooses the bound address, or the machine's own address if the server listens on all addresses. If the chosen address cannot be
+/// published, falls back to the address in the simulated network.
 fn choose(bound: SocketAddr, family: Family, own: impl FnOnce() -> Option<IpAddr>) -> SocketAddr {
     let useful = |ip: &IpAddr| {
         Family::of(*ip) == family && !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(*ip)
@@ -43,7 +43,7 @@ fn choose(bound: SocketAddr, family: Family, own: impl FnOnce() -> Option<IpAddr
     SocketAddr::new(ip.filter(useful).unwrap_or(simulated), bound.port())
 }
 
-/// Endpoints cannot have link-local addresses either.
+/// Whether the address is link-local. The API rejects link-local addresses in Endpoints, as it rejects loopback addresses.
 fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),

@@ -109,7 +109,7 @@ fn of_version<'a>(
     registry.served().filter(move |info| info.group == group && info.version == version)
 }
 
-/// Groups in order of name, each with its versions in table order.
+/// Returns the API groups sorted by name, each with its versions in the order in which the registry lists them.
 fn group_versions(registry: &Registry) -> BTreeMap<&'static str, Vec<&'static str>> {
     let mut out: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for info in registry.served() {

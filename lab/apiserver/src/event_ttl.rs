@@ -1,7 +1,7 @@
 //! Deletes each Event some time after its last write, like `--event-ttl` of kube-apiserver, which also defaults to one hour.
 //!
-//! An Event is handled only when it is written and when it expires. It is deleted regardless of its finalizers and owners, as it
-//! is upstream when its etcd lease expires.
+//! An Event is handled only when it is written and when it expires. It is deleted regardless of its finalizers and owners, just as upstream
+//! deletes an Event when the Event's etcd lease expires.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -65,7 +65,8 @@ pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
     }
 }
 
-/// Deletes the expired Events, except those that have been written since and therefore have a new expiry time.
+/// Deletes the expired Events, except the Events that have been written again since they were found to be due, and therefore have a new
+/// expiry time.
 fn delete(store: &Store<LabIndex>, id: ResourceId, due: &[(Key, u64)]) -> Result<(), WriteError<ApiError>> {
     store.write(|tx| {
         for (Key { namespace, name }, revision) in due {

@@ -1,8 +1,8 @@
 //! Garbage collection by `metadata.ownerReferences`, like upstream's `garbage-collector-controller`.
 //!
-//! When an owner is deleted, its dependents are deleted after it (background), deleted before it (foreground), or orphaned. The
-//! collector reads the store's owner index and writes through the ordinary verbs, so each write is validated and watched like a
-//! client's. It leaves alone objects that have neither owners nor dependents.
+//! When an owner is deleted, its dependents are deleted after it (background), deleted before it (foreground), or orphaned. The collector
+//! reads the store's owner index and writes through the ordinary verbs, so each write is validated and watched like a client's write. The
+//! collector leaves alone objects that have neither owners nor dependents.
 //!
 //! ```text
 //! event of any kind -> check (an owner was deleted | an object waits for its dependents | an object has owners) -> verbs
@@ -142,7 +142,7 @@ impl Collector {
             }
             return;
         }
-        // Foreground deletion of an owner propagates to those of its dependents that have dependents themselves.
+        // Foreground deletion of an owner propagates to each dependent that has dependents of its own.
         let propagation = if waiting && self.has_dependents(&body) {
             Propagation::Foreground
         } else {

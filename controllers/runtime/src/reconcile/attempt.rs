@@ -1,4 +1,5 @@
-//! One reconcile of one key. It records the requests and decisions, from which the log line, the Events and the trace are made.
+//! One reconcile of one key. An `Attempt` records the reconcile's requests and decisions. The log line, the Events and the trace are built
+//! from that record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::report::reconcile::{Decision, EndpointChanges, Listeners, Report, Wri
 use crate::report::trigger::{Event, Trigger};
 use crate::report::words;
 
-/// How often a reconcile is retried after 429 or a server error before its object gets an Event.
+/// How many times a reconcile is retried after 429 or a server error before its object gets an Event.
 const RETRIES_BEFORE_EVENT: u32 = 8;
 
 /// A reconcile in progress.
@@ -45,7 +46,7 @@ struct Record {
     trigger: Trigger,
     /// The time until the first write was sent.
     planning: Option<Duration>,
-    /// The description of each decision, with the number of writes that were stored before it.
+    /// The description of each decision, with the number of writes that were stored before that decision.
     decisions: Vec<(usize, String)>,
     /// The decision of an endpoint controller.
     summary: Option<Decision<'static>>,
@@ -62,7 +63,7 @@ struct Record {
     needs_recheck: bool,
 }
 
-/// The object of a write.
+/// Identifies a write by its verb and by the object that it changes.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteTarget<'a> {
     verb: Verb,
@@ -117,12 +118,12 @@ impl<K> Attempt<K> {
         Self { waited: work.waited, retries: work.retries, delay: work.delay.clone(), ..self }
     }
 
-    /// What is reconciled.
+    /// The key that is being reconciled.
     pub const fn key(&self) -> &K {
         &self.key
     }
 
-    /// The controller that reconciles it.
+    /// The controller that reconciles the key.
     pub const fn controller(&self) -> ControllerId {
         self.controller
     }
@@ -157,7 +158,7 @@ impl<K> Attempt<K> {
         &self.metrics
     }
 
-    /// Whether the log or a listener gets the report, so that it is worth describing decisions.
+    /// Whether the log or a listener receives this reconcile's report. If neither does, decisions need no description.
     pub fn is_reported(&self) -> bool {
         self.listeners.is_reported(self.controller, self.clock.id)
     }
@@ -167,7 +168,8 @@ impl<K> Attempt<K> {
         self.record.lock().trigger = Trigger::of(event);
     }
 
-    /// Describes the writes that follow. It replaces an earlier description if none of its writes was stored.
+    /// Records a description of the writes that follow. The new description replaces an earlier description if none of the writes of that
+    /// earlier decision was stored.
     pub fn decided(&self, describe: impl FnOnce() -> String) {
         if self.is_reported() {
             let (description, record) = (describe(), &mut *self.record.lock());
@@ -177,7 +179,8 @@ impl<K> Attempt<K> {
         }
     }
 
-    /// Describes the stored slices: their endpoints, their capacity, a remark such as a change of ports, and the pods that left.
+    /// Records what the report says about the stored slices: the endpoint changes, the capacity of a slice, an optional remark (`ports`)
+    /// such as a change of ports, and the pods that left the slices.
     pub fn wrote_slices(
         &self,
         endpoints: Planned,
@@ -196,12 +199,12 @@ impl<K> Attempt<K> {
         }
     }
 
-    /// Names the endpoints that the stored writes changed.
+    /// Records, for the log, the endpoints that the stored writes changed.
     pub fn changed_endpoints(&self, changes: EndpointChanges) {
         self.record.lock().endpoints = changes;
     }
 
-    /// Describes a write of an Endpoints object by its ready and unready addresses.
+    /// Describes a write of an Endpoints object by its numbers of ready and unready addresses.
     pub fn wrote_addresses(&self, ready: usize, not_ready: usize) {
         self.record.lock().summary = Some(Decision::Addresses(ready, not_ready));
     }
@@ -216,12 +219,13 @@ impl<K> Attempt<K> {
         self.record.lock().object_events.push(event);
     }
 
-    /// Emits an Event if this reconcile is rejected for a cause that has not been reported recently, or if the server keeps failing it.
+    /// Sets an Event to emit if this reconcile fails. The Event is emitted if the API server rejects a request for a cause that has not
+    /// been reported recently, or if the server keeps failing the retries.
     pub fn emit_on_failure(&self, event: Note) {
         self.record.lock().failure_event = Some(event);
     }
 
-    /// Removes the Events that are waiting to be emitted.
+    /// Removes and returns the Events that are waiting to be emitted.
     pub fn take_events(&self) -> Vec<Note> {
         std::mem::take(&mut self.record.lock().events)
     }
@@ -295,7 +299,7 @@ impl<K> Attempt<K> {
         record.reads > 0 || !record.written.is_empty()
     }
 
-    /// Records the writes of this reconcile, which delay the next one.
+    /// Records the writes of this reconcile, because they delay the key's next reconcile.
     pub(super) fn pace(&self, pacing: &mut WriteHistory, now: Instant) {
         let record = self.record.lock();
         if let Some(planning) = record.planning {
@@ -354,7 +358,7 @@ impl<K> Attempt<K> {
             log.record_failure(&Origin::Key(self.controller, self.object.clone()), &[failure], Some(backoff));
         let needs_event = match error {
             RequestError::Rejected { .. } => is_new,
-            // Events would add to the load of a server that is overloaded for a moment.
+            // An immediate Event would add load to a server that is briefly overloaded, so the Event waits for several retries.
             RequestError::Busy { .. } | RequestError::Unknown(_) => self.retries == RETRIES_BEFORE_EVENT,
             _ => false,
         };

@@ -1,9 +1,10 @@
-//! Decides which due key of a controller is reconciled next. Pure.
+//! Decides which due key of a controller is reconciled next. This module does no I/O.
 //!
-//! * Keys that remove an endpoint, and keys that give a Service its first ready endpoint, go first and take turns. After three
-//!   turns each, another key gets one, so that none starves.
+//! * Keys that remove an endpoint, and keys that give a Service its first ready endpoint, go first and take turns. After three turns for
+//!   each of these two groups, one of the remaining keys gets a turn, so that no key starves.
 //! * Namespaces take turns, and the keys of one namespace keep their order.
-//! * A namespace that already holds a permit cannot take the last one, so slow writes in one namespace delay no other.
+//! * A namespace that already holds a permit cannot take the last free permit, so slow writes in one namespace do not delay other
+//!   namespaces.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +13,7 @@ use service_client::text::Text;
 
 use crate::controller::ObjectName;
 
-/// Selects the queue (a [`Line`]) in which a key waits. If a key has several events, the lowest variant applies.
+/// Selects the queue (a [`Line`]) in which a key waits. If a key has several events, the variant that is declared first applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     Removal,
@@ -34,7 +35,7 @@ pub(super) struct Ticket {
     number: u64,
 }
 
-/// The permits of one controller, and the keys that wait for one.
+/// The permits of one controller, and the keys that wait for a permit.
 #[derive(Debug)]
 pub(super) struct Limiter {
     free: usize,
@@ -80,7 +81,7 @@ impl Limiter {
         }
     }
 
-    /// Gives a permit to the next key, if one is free.
+    /// Gives a permit to the next key, if a permit is free.
     pub(super) fn grant(&mut self) -> Option<ObjectName> {
         let Self { free, held, lines, turn, .. } = self;
         if *free == 0 {
@@ -130,7 +131,7 @@ impl Line {
             } else {
                 self.turns.push_back(namespace);
             }
-            // A namespace has no key left if all of them were removed.
+            // A namespace can still have a turn but no key, if `Limiter::remove` has removed all of its keys.
             if let Some((_, key)) = oldest {
                 return Some(key);
             }
@@ -146,7 +147,8 @@ mod tests {
         ObjectName::new(&name[..1], name)
     }
 
-    /// Pushes keys whose first letter is their namespace. Those that end in `!` are removals, and `+` marks a first endpoint.
+    /// Pushes keys whose first letter is their namespace. A key that ends in `!` is a removal, and a key that ends in `+` adds a Service's
+    /// first ready endpoint.
     fn limiter(permits: usize, names: &str) -> Limiter {
         let mut limiter = Limiter::new(permits);
         for name in names.split(' ') {

@@ -4,7 +4,8 @@
 //! WorkQueue::enqueue -> kube's Controller -> due? -> permit? -> Reconciler::reconcile -> report -> Action
 //! ```
 //!
-//! `run` connects these steps. `schedule` decides when a key is due, and `limiter` which due key goes next; both are pure.
+//! `run` connects these steps. `schedule` decides when a key is due, and `limiter` decides which due key goes next. Neither of the two does
+//! any I/O.
 
 mod attempt;
 mod limiter;

@@ -1,10 +1,10 @@
-//! Spaces the writes of one Service. Pure.
+//! Spreads the writes of one Service over time. This module does no I/O.
 //!
 //! Every write of a slice reaches every node, so the cost of a rollout is its number of writes. For each key:
 //!
-//! * A removal is written immediately, but at least [`BURST`] after the last write.
-//! * An addition is written immediately if the key was idle. Otherwise it waits for one [`STEP`] for each write of the last
-//!   second, up to [`STEPS`] of them.
+//! * A removal is written as soon as possible, but no sooner than [`BURST`] after the last write.
+//! * An addition is written immediately if the key was idle. Otherwise it waits for one [`STEP`] for each write of the last second, up to a
+//!   total of [`STEPS`] steps.
 //! * Each write includes all pending changes.
 
 use std::collections::VecDeque;
@@ -19,11 +19,11 @@ use crate::controller::ObjectName;
 
 /// Removals are batched for this long after a write.
 pub const BURST: Duration = Duration::from_millis(20);
-/// Additions wait for this long after a write, for each write of the last second.
+/// After a write, an addition waits this long multiplied by the number of writes in the last second.
 pub const STEP: Duration = Duration::from_micros(62_500);
-/// The largest number of steps.
+/// The largest number of steps that an addition waits.
 pub const STEPS: usize = 4;
-/// How long a write delays later ones.
+/// How long a write counts towards the delay of later writes.
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// How urgent a key is.
@@ -88,7 +88,7 @@ impl WriteHistory {
         until.map_or(at, |until| until.max(at))
     }
 
-    /// Records that writes of a key were sent.
+    /// Records that `writes` writes were sent for a key.
     pub(crate) fn wrote(&mut self, key: &ObjectName, writes: usize, now: Instant) {
         self.forget(now);
         let recent = self.recent.entry(key.clone()).or_default();

@@ -28,8 +28,8 @@ struct Stored {
 impl Patcher {
     /// Patches an object or its `subresource`, and records the write. `resource` names the kind in the log.
     ///
-    /// It is not an error if the object has changed or was deleted, because the watch delivers that and triggers another reconcile. Returns
-    /// whether the patch was stored.
+    /// It is not an error if the object has changed or was deleted, because the watch delivers that change and triggers another reconcile.
+    /// Returns whether the patch was stored.
     pub async fn merge<K, O: kube::Resource<DynamicType = ()>>(
         &self,
         attempt: &Attempt<K>,
@@ -40,7 +40,8 @@ impl Patcher {
         self.send(attempt, target, subresource, patch, Patch::Merge).await
     }
 
-    /// Like [`merge`](Self::merge), but lists such as conditions are merged by their key. Custom resources do not support it.
+    /// Like [`merge`](Self::merge), but lists such as conditions are merged by their key. Custom resources do not support strategic merge
+    /// patches.
     pub async fn strategic_merge<K, O: kube::Resource<DynamicType = ()>>(
         &self,
         attempt: &Attempt<K>,
@@ -78,7 +79,7 @@ impl Patcher {
             attempt.write(WriteTarget::new(Verb::Merge, resource, name, version), send, |stored, written| {
                 written.after = stored.metadata.resource_version.parse().ok();
             });
-        // A restore of etcd can undo the write before the watch shows it.
+        // A restore of etcd can undo the write before the watch delivers it. No event would follow, so request another reconcile.
         attempt.request_recheck();
         match response.await {
             Ok(_) => Ok(true),

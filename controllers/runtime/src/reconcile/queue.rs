@@ -14,11 +14,12 @@ use tokio::time::Instant;
 use super::schedule::{Schedule, WorkItem};
 use crate::controller::{ControllerId, ObjectName};
 
-/// A key as kube's `Controller` sees it, whatever kind it names. The `Controller` reconciles only what is in its store, so
-/// the store holds the pending keys instead of the objects. A deleted object can then still be reconciled.
+/// A key as kube's `Controller` sees it, whichever kind of object the key names. The `Controller` reconciles only objects that are in its
+/// store, so the store holds the pending keys instead of the objects. A deleted object can then still be reconciled.
 pub(super) type StoredKey = PartialObjectMeta<Service>;
 
-/// The keys of one controller that need a reconcile. It ignores keys until the controller runs, as on a standby.
+/// The keys of one controller that need a reconcile. The queue ignores keys while the controller is not running, for example on a standby
+/// replica.
 #[derive(Debug)]
 pub struct WorkQueue {
     pub(crate) controller: ControllerId,
@@ -34,7 +35,7 @@ struct Input {
 }
 
 impl WorkQueue {
-    /// A queue that reconciles up to `concurrency` keys at a time, and in which changes of pods wait for `batch`.
+    /// A queue that reconciles up to `concurrency` keys at a time, and delays the reconciles for pod changes by the batch period `batch`.
     pub(crate) fn new(controller: ControllerId, concurrency: usize, batch: Duration) -> Self {
         let state = Mutex::new((Schedule::new(concurrency, batch), None));
         Self { controller, state, enqueued: Notify::new() }
@@ -66,13 +67,13 @@ impl WorkQueue {
         (schedule.depth(Instant::now()), schedule.added)
     }
 
-    /// The keys that still wait for a reconcile that was requested by `time`.
+    /// The keys that still wait for a reconcile that was requested at or before `time`.
     #[must_use]
     pub fn waiting(&self, time: Instant) -> Vec<ObjectName> {
         self.state.lock().0.waiting(time)
     }
 
-    /// Ends the backoffs that wait for the API server.
+    /// Ends the backoffs that began because the API server was unreachable or rejected the credentials.
     pub(crate) fn server_returned(&self) {
         self.update(Schedule::server_returned);
     }
@@ -85,7 +86,7 @@ impl WorkQueue {
         (reader, receiver)
     }
 
-    /// Changes the schedule, and wakes the keys that it names.
+    /// Applies `change` to the schedule, and wakes the keys that the schedule then lists in `wakeups`.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Schedule, Instant) -> T) -> T {
         let (schedule, input) = &mut *self.state.lock();
         let result = change(schedule, Instant::now());
@@ -97,7 +98,7 @@ impl WorkQueue {
         result
     }
 
-    /// Ends the reconcile of a key. Returns the time until it is due again.
+    /// Ends the reconcile of a key. Returns the time until the key is due again.
     pub(super) fn finish(&self, key: &ObjectName) -> Option<Duration> {
         let (schedule, input) = &mut *self.state.lock();
         let (requeue_after, input) = (schedule.finish(key, Instant::now()), input.as_mut()?);

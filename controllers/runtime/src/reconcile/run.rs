@@ -21,12 +21,13 @@ use crate::report::log::FailureLog;
 use crate::report::metrics::{Metrics, SyncResult};
 use crate::report::reconcile::Listeners;
 
-/// How long after a patch its key is reconciled again if the watch shows no change.
+/// After a patch, the key is reconciled again after this time, even if the watch delivers no change.
 const RECHECK: Duration = Duration::from_secs(30);
 
-/// What a controller does. The runtime schedules it, limits it, retries it and reports on it.
+/// The logic of a controller. The runtime schedules the reconciles, limits their concurrency, retries them and reports on them.
 ///
-/// The key `K` is an [`ObjectName`], except in the original controllers, which share caches and so need a [`Key`].
+/// The key `K` is an [`ObjectName`], except in the original controllers (the variants of this crate's `Controller` enum), which share
+/// caches and so need a [`Key`].
 pub trait Reconciler<K = Key>: Send + Sync + 'static {
     /// Enqueues every key. It is called once, when this replica starts to lead.
     fn enqueue_all(&self);
@@ -34,7 +35,7 @@ pub trait Reconciler<K = Key>: Send + Sync + 'static {
     /// Brings the objects of one key up to date. No two reconciles of a key run at the same time.
     fn reconcile(&self, attempt: &Attempt<K>) -> impl Future<Output = Outcome> + Send;
 
-    /// Enqueues the keys with a lasting warning, so that its Event is emitted again before the API server expires it.
+    /// Enqueues the keys whose warning still applies, so that the warning Event is emitted again before the API server expires it.
     fn repeat_warnings(&self) {}
 }
 
@@ -52,7 +53,7 @@ impl<K, R: Reconciler<K>> Reconciler<K> for Arc<R> {
     }
 }
 
-/// The result of a reconcile: on success, the time after which the key needs another one without any event.
+/// The result of a reconcile. On success, it may hold the time after which the key must be reconciled again even if no event arrives.
 pub type Outcome = Result<Option<Duration>, Error>;
 
 /// Why a reconcile has to be retried.
@@ -62,14 +63,15 @@ pub enum Error {
     /// A read or a write failed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The writes are not safe yet, because a cache lags or a replacement is not stored.
+    /// The writes are not safe yet, because a cache lags or a replacement object has not been stored yet.
     #[error("the reconcile was postponed")]
     Postponed,
 }
 
-/// Shadow mode, which attaches itself to every response as the extension `Arc<dyn Shadow>`.
+/// The hooks of shadow mode, in which writes are recorded instead of sent. The shadow client attaches these hooks to the response of every
+/// read, as the extension `Arc<dyn Shadow>`.
 pub trait Shadow: Send + Sync {
-    /// A controller has enqueued all of its keys.
+    /// Called when a controller has enqueued all of its keys.
     fn started(&self, controller: ControllerId, queue: &Arc<WorkQueue>);
 
     /// Runs a reconcile, and keeps its withheld writes as the plan of the key.
@@ -124,13 +126,14 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
         }
     };
     tokio::select! {
-        // Each reconcile reports itself. kube's only error is a timer of a key that has been reconciled since.
+        // Each reconcile reports its own result. kube's only error is a timer that fires for a key which has already been reconciled and
+        // removed from the store.
         () = reconciles.for_each(|_| future::ready(())) => {}
         () = warnings => {}
     }
 }
 
-/// Reconciles a key that kube's `Controller` woke, if it is due and gets a permit.
+/// Reconciles a key that kube's `Controller` woke, if the key is due and gets a permit.
 async fn wake<R: Reconciler<K>, K>(
     stored: Arc<StoredKey>,
     context: Arc<Context<R, K>>,
@@ -140,7 +143,7 @@ async fn wake<R: Reconciler<K>, K>(
         Turn::Wait => None,
         Turn::Later(delay) => Some(delay),
         Turn::Run(work) => {
-            // Boxed, because most wake-ups under a backlog do not get here.
+            // The future is boxed, because most wake-ups during a backlog do not reach this branch.
             Box::pin(context.reconcile(&key, work)).await;
             context.queue.finish(&key)
         }

@@ -1,11 +1,12 @@
-//! The keys of a controller that need a reconcile: why, when they are due, and whether they hold a permit. Pure.
+//! Tracks the keys of a controller that need a reconcile: why they need it, when they are due, and whether they hold a permit. This module
+//! does no I/O.
 //!
 //! kube's `Controller` wakes each key. A key that is not due yet is requeued. A due key without a permit waits in the
 //! limiter, not in a task, because kube's runner polls all of its tasks whenever one of them finishes.
 //!
-//! Two pauses bound the load on a failing server, whatever the number of keys. A key keeps its permit during a `Retry-After`, as
-//! client-go's workers sleep. Other retries have a few permits of their own. If they fail again, they keep them for a moment,
-//! or until their key has a new event.
+//! Two kinds of pause limit the load on a failing server, whatever the number of keys. First, a key keeps its permit during a
+//! `Retry-After`, just as a client-go worker sleeps. Second, the retries after other errors share a few separate permits. A retry that
+//! fails again keeps its permit for a moment, or until its key has a new event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ const LONGEST_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest backoff of a postponed reconcile. An event usually ends the wait sooner.
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(5);
 
-/// The longest backoff after a server error. A rejection rarely ends by itself, and backs off for longer.
+/// The longest backoff after a server error. A rejected request rarely succeeds when it is repeated, so its backoff may be longer.
 const LONGEST_SERVER_BACKOFF: Duration = Duration::from_secs(8);
 /// How many retries of a controller run at a time.
 const RETRY_PERMITS: usize = 4;
@@ -41,22 +42,22 @@ const RETRY_PAUSE: Duration = Duration::from_millis(400);
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WorkItem<K = Key> {
-    /// What to reconcile.
+    /// The key to reconcile.
     pub key: K,
-    /// How soon.
+    /// How soon the key must be reconciled.
     pub urgency: Urgency,
-    /// Why, for the log.
+    /// The event that caused the request, for the log.
     pub event: Event,
-    /// The name of the object that the event is about, unless it is the key's.
+    /// The name of the object that the event is about, or `None` if the event is about the key's own object.
     pub object: Option<Text>,
     /// What changed in that object.
     pub detail: Option<Text>,
-    /// Whether it gives a Service its first ready endpoint, which is as urgent as a removal.
+    /// Whether the change gives a Service its first ready endpoint. Such a change is as urgent as a removal.
     pub is_first_endpoint: bool,
 }
 
 impl<K> WorkItem<K> {
-    /// A request because of an event of the key's own object.
+    /// Creates a request for an event that is about the key's own object.
     #[must_use]
     pub const fn new(key: K, urgency: Urgency, event: Event) -> Self {
         Self { key, urgency, event, object: None, detail: None, is_first_endpoint: false }
@@ -76,9 +77,9 @@ pub(super) struct Schedule {
     /// The permits, by [`Lane`].
     limiters: [Limiter; 2],
     pub(super) pacing: WriteHistory,
-    /// `--…-batch-period`: how long changes of pods wait.
+    /// `--…-batch-period`: how long the reconcile for a pod change is delayed.
     batch: Duration,
-    /// How often a key was enqueued.
+    /// The total number of enqueues, for all keys.
     pub(super) added: u64,
     /// The keys that kube's `Controller` has to wake now.
     pub(super) wakeups: Vec<ObjectName>,
@@ -92,11 +93,11 @@ struct Entry {
     trigger: Trigger,
     priority: Priority,
     lane: Lane,
-    /// The time for which the last reconcile requested the next one.
+    /// When the next reconcile is due, if the last reconcile failed or asked to be repeated.
     retry_at: Option<Instant>,
-    /// Whether the end of an outage, or new credentials, end that wait.
+    /// Whether the wait for `retry_at` ends early when an outage ends or new credentials arrive.
     awaits_server: bool,
-    /// Whether that retry counts against the budget of retries.
+    /// Whether the retry at `retry_at` needs one of the few permits for retries.
     is_budgeted: bool,
     backoff: Backoff,
     retries: u32,
@@ -112,7 +113,7 @@ enum Phase {
     Running,
 }
 
-/// Which permits a key uses. It changes only while the key holds none.
+/// Which permits a key uses. The lane changes only while the key holds no permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Lane {
     #[default]
@@ -130,11 +131,11 @@ struct Events {
 /// What a key that was woken may do.
 #[derive(Debug)]
 pub(super) enum Turn {
-    /// Nothing. It is woken again when it gets a permit or an event.
+    /// The key must wait. It is woken again when it gets a permit or an event.
     Wait,
-    /// It is due after this time.
+    /// The key is due after this time.
     Later(Duration),
-    /// It holds a permit until [`Schedule::finish`].
+    /// The key may run. It holds a permit until [`Schedule::finish`].
     Run(Work),
 }
 
@@ -162,9 +163,9 @@ pub(super) struct Waits {
 pub(super) enum Pause {
     #[default]
     None,
-    /// The key keeps it for this time, or until it has an event.
+    /// The key keeps its permit for this time, or until it has an event.
     UntilEvent(Duration),
-    /// The key keeps it for this time, because the API server sent `Retry-After`.
+    /// The key keeps its permit for this time, because the API server sent `Retry-After`.
     Fixed(Duration),
 }
 
@@ -270,7 +271,7 @@ impl Schedule {
         }
     }
 
-    /// A reconcile succeeded, and wants another one after `requeue_after`.
+    /// Records that a reconcile succeeded. If `requeue_after` is set, the key is due again after that time.
     pub(super) fn succeeded(&mut self, key: &ObjectName, requeue_after: Option<Duration>, now: Instant) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.backoff.reset();
@@ -278,7 +279,7 @@ impl Schedule {
         }
     }
 
-    /// A reconcile failed, or was postponed if there is no error. The retry keeps its priority.
+    /// Records that a reconcile failed or, if `error` is `None`, that it was postponed. The retry keeps the priority of that reconcile.
     pub(super) fn failed(
         &mut self,
         key: &ObjectName,
@@ -314,7 +315,7 @@ impl Schedule {
         Waits { backoff, pause }
     }
 
-    /// Returns the permit of a key. The result is the time until the key is due again, or `None` if it is forgotten.
+    /// Releases the permit of a key. Returns the time until the key is due again, or `None` if the key needs no further reconcile.
     pub(super) fn finish(&mut self, key: &ObjectName, now: Instant) -> Option<Duration> {
         let mut entry = self.entries.remove(key)?;
         self.limiters[entry.lane as usize].release(key);

@@ -1,4 +1,4 @@
-//! Scheduling, as a reconciler sees it on kube's `Controller` under paused time.
+//! Tests when a reconciler is called. The tests run kube's `Controller` with tokio's clock paused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +20,13 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Sends one write for each reconcile.
+/// A scripted reconciler that sends one write for each reconcile.
 #[derive(Default)]
 struct Script {
     latency: Duration,
     /// Each of these keys fails once, with its error.
     failures: Mutex<Vec<(&'static str, RequestError)>>,
-    /// While this is set, every write fails with it.
+    /// While this holds an error, every write fails with that error.
     outage: Mutex<Option<RequestError>>,
     /// The name and the start of each reconcile.
     log: Mutex<Vec<(String, Instant)>>,
@@ -183,7 +183,7 @@ async fn an_event_does_not_wait_behind_retries(#[case] is_latest: bool) {
     let running = Running::start(8, Duration::ZERO, Script { outage, ..slow(1) }).await;
     (0..300).for_each(|number| running.enqueue(&number.to_string(), Urgency::Now));
     sleep(ms(1000)).await;
-    // Backoffs have jitter, so the log has to show which keys were retried.
+    // Backoffs have jitter, so only the log can tell which keys were retried.
     let mut names: Vec<_> = (0..300).map(|number| number.to_string()).collect();
     names.sort_by_cached_key(|name| running.position(name));
     let name = &names[if is_latest { 299 } else { 0 }];

@@ -1,14 +1,15 @@
-//! The failed reconciles that delay a write. A failure is logged only once for all objects, so each late write repeats its cause.
+//! The failed reconciles that delay a write. A failure is logged only once for all objects, so the log line of each delayed write repeats
+//! the cause.
 
 use service_client::api::RequestError;
 use tokio::time::Instant;
 
-/// The failed reconciles of a key since its last successful one.
+/// The failed reconciles of a key since its last successful reconcile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Delay {
-    /// When the first of them began.
+    /// When the first failed reconcile began.
     pub(crate) since: Instant,
-    /// How many have failed.
+    /// How many reconciles have failed.
     pub(crate) tries: u32,
     /// The error that best explains the delay.
     pub(crate) cause: RequestError,
@@ -18,7 +19,8 @@ impl Delay {
     /// Adds a reconcile that began at `started` and failed.
     pub(crate) fn extend(earlier: Option<&Self>, started: Instant, error: &RequestError) -> Self {
         let Some(earlier) = earlier else { return Self { since: started, tries: 1, cause: error.clone() } };
-        // A conflict often ends an outage, because a write was stored although its response was lost.
+        // The last error of an outage is often a conflict, because a write was stored although its response was lost. The earlier error
+        // explains the delay better.
         let cause = if matches!(error, RequestError::Conflict(_)) { &earlier.cause } else { error };
         Self { since: earlier.since, tries: earlier.tries.saturating_add(1), cause: cause.clone() }
     }

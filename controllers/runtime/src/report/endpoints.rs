@@ -1,4 +1,4 @@
-//! The endpoints that a log line names. The module `format` has the format of each field.
+//! The endpoints that a log line names. The module `format` defines the format of each field.
 
 use std::collections::{BTreeSet, btree_set};
 use std::time::Duration;
@@ -20,21 +20,21 @@ const NAMES_PER_LINE: usize = 20;
 pub struct EndpointChanges {
     /// A description of how many endpoints of the Service are ready now.
     pub readiness: Option<String>,
-    /// Those that began to get traffic.
+    /// The endpoints that began to get traffic.
     pub joined: BTreeSet<String>,
-    /// Those that ceased to get traffic or were removed, each with the reason.
+    /// The endpoints that ceased to get traffic or were removed, each with the reason.
     pub left: BTreeSet<String>,
-    /// Those that were added, but are not ready.
+    /// The endpoints that were added, but are not ready.
     pub unready: BTreeSet<String>,
-    /// Those whose state changed, each with its old and new state.
+    /// The endpoints whose state changed, each with its old and new state.
     pub transitions: BTreeSet<String>,
-    /// The pods that keep the Service without a ready endpoint, each with the reason.
+    /// If the Service has no ready endpoint, the pods that it is waiting for, each with the reason.
     pub waiting: Option<String>,
-    /// The highest resource version of the Service's slices before and after.
+    /// The highest resource version of the Service's slices before and after the reconcile.
     pub newest: Option<String>,
     /// For how long the changes may have been stored already, if they were found after a failed write.
     pub unconfirmed: Option<Duration>,
-    /// Whether the writes only copied metadata, so that they are logged at DEBUG.
+    /// Whether the writes only copied metadata, in which case they are logged at DEBUG.
     pub is_only_metadata: bool,
 }
 
@@ -42,7 +42,7 @@ pub struct EndpointChanges {
 pub(super) type Lists = [Option<String>; 4];
 
 impl EndpointChanges {
-    /// Describes an endpoint, as in `web-1 (not ready) at 10.1.0.5 on node-a`. One without a pod is named by its address.
+    /// Describes an endpoint, as in `web-1 (not ready) at 10.1.0.5 on node-a`. An endpoint without a pod is named by its address.
     #[must_use]
     pub fn entry(endpoint: &Endpoint, why: Option<&str>) -> Option<String> {
         describe(endpoint, why, endpoint.node.as_deref())
@@ -54,14 +54,14 @@ impl EndpointChanges {
         describe(endpoint, Some(states), None)
     }
 
-    /// The lists of as many lines as it takes to name every endpoint.
+    /// Splits the endpoints over as many log lines as are needed to name them all, and yields the list fields of each line.
     pub(super) fn lines(&self) -> impl Iterator<Item = Lists> {
         let mut lists = [&self.joined, &self.left, &self.unready, &self.transitions].map(BTreeSet::iter);
         std::iter::repeat_with(move || lists.each_mut().map(take_field))
             .take_while(|fields| fields.iter().any(Option::is_some))
     }
 
-    /// Logs these endpoints on a line of their own, because no write reports them.
+    /// Logs these endpoints on a line of their own, for cases in which no log line about a write names them.
     pub fn log(&self, key: &Key, id: Option<ReconcileId>, message: &str) {
         let mut lines = self.lines();
         let [joined, left, unready, transitions] = lines.next().unwrap_or_default();
@@ -118,7 +118,7 @@ fn describe(endpoint: &Endpoint, why: Option<&str>, node: Option<&str>) -> Optio
     Some(Entry::new(pod.or(address.as_deref())?, why, pod.and(address.as_deref()), node).to_string())
 }
 
-/// Takes the names for one field, and counts those that remain.
+/// Takes the names for one field, and counts the names that remain.
 fn take_field(remaining: &mut btree_set::Iter<'_, String>) -> Option<String> {
     let named: Vec<&str> = remaining.take(NAMES_PER_LINE).map(String::as_str).collect();
     (!named.is_empty()).then(|| print_entries(&named, remaining.len()))

@@ -1,4 +1,5 @@
-//! Sends Events (core/v1, which `kubectl describe` shows). The controllers decide what to emit, within a budget for each object.
+//! Sends Events (core/v1, which `kubectl describe` shows). The controllers decide which Events to emit, and this module limits the number
+//! of Events for each object.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,21 +22,21 @@ use crate::controller::ControllerId;
 use crate::keys;
 use crate::text::Text;
 
-/// How many Events may be queued. More are dropped and counted.
+/// How many Events may be queued. Further Events are dropped and counted.
 const QUEUE_CAPACITY: usize = 1000;
 /// How often a warning that still applies is emitted again. By default an API server keeps an Event for an hour.
 pub const REPEAT_WARNINGS: Duration = Duration::from_mins(30);
 /// Attempts per Event, as in client-go.
 const ATTEMPTS: u32 = 12;
 /// The longest time between those attempts, as in client-go.
-const RETRY: Duration = Duration::from_secs(10);
-/// Bytes of an object's name that fit into an Event's name before the timestamp.
-const NAME_PREFIX: usize = 230;
-/// How many Events with one reason an object gets in a [`PERIOD`] before they are combined.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// How many bytes of an object's name fit into an Event's name before the timestamp.
+const MAX_NAME_PREFIX_LEN: usize = 230;
+/// How many Events with the same reason an object gets in a [`PERIOD`] before further Events are combined.
 const BUDGET: u32 = 10;
 const PERIOD: Duration = Duration::from_mins(1);
 
-/// One or more occurrences of an Event, with the message and the reconcile ID of the last.
+/// One or more occurrences of an Event, with the message and the reconcile ID of the last occurrence.
 #[derive(Debug)]
 struct Series {
     controller: ControllerId,
@@ -59,7 +60,8 @@ impl Series {
 
 /// The budgets of the current period, by the namespace, name and UID of the object, and by reason.
 ///
-/// Excess Events are combined instead of dropped, because `check` and users take the latest Event for the current state.
+/// Excess Events are combined instead of dropped, because the `check` command and users assume that the latest Event describes the current
+/// state.
 #[derive(Default)]
 struct Budgets(BTreeMap<(Text, Text, String, &'static str), Budget>);
 
@@ -100,8 +102,8 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// A reporter, and the task that sends its Events until all reporters are gone. Transient failures are retried;
-    /// `failures` logs all of them.
+    /// Returns a reporter, and the task that sends its Events until all clones of the reporter are dropped. Transient failures are retried.
+    /// Every failure is recorded in `failures`.
     pub fn new(api: Arc<dyn ApiServer>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
         let (notes, mut waiting) = mpsc::channel(QUEUE_CAPACITY);
         let task = async move {
@@ -133,12 +135,12 @@ impl Reporter {
         self.tell_of(note, None);
     }
 
-    /// Like [`tell`](Self::tell), with the ID of the reconcile that caused it.
+    /// Like [`tell`](Self::tell), with the ID of the reconcile that caused the Event.
     pub fn tell_of(&self, note: Note, reconcile_id: Option<ReconcileId>) {
         self.emit(note.controller.into(), note.into(), reconcile_id, None);
     }
 
-    /// Sends an Event, and logs it if it is a warning. For an Event of a slice, the `reconciled` object is its Service.
+    /// Sends an Event, and logs it if it is a warning. For an Event of a slice, `reconciled` is the name of the slice's Service.
     pub(crate) fn emit(
         &self,
         controller: ControllerId,
@@ -177,7 +179,7 @@ impl Reporter {
     fn enqueue(&self, controller: ControllerId, note: ObjectEvent, reconcile_id: Option<ReconcileId>) {
         if self.notes.try_send((controller, note, reconcile_id)).is_err() {
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
-            // Logged ever more rarely.
+            // Log only when the count doubles, so that a full queue does not flood the log.
             if dropped.is_power_of_two() {
                 tracing::warn!(dropped, "Event queue is full; dropping Events");
             }
@@ -196,7 +198,7 @@ async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reas
         let cause = Cause::of(&error);
         let transient = cause.is_silence() || matches!(cause, Cause::Unwell(_) | Cause::Unauthorized);
         let retry_after =
-            (transient && attempt < ATTEMPTS).then(|| RETRY.mul_f64(rand::random_range(0.5..1.0)));
+            (transient && attempt < ATTEMPTS).then(|| MAX_RETRY_DELAY.mul_f64(rand::random_range(0.5..1.0)));
         let about = About { verb: Some(write.verb.name()), object: Some("events"), trigger: Some(reason) };
         failures.failed(&Subject::Events, &[Failure { about, cause: &cause, why: &error }], retry_after);
         let Some(retry_after) = retry_after else { return };
@@ -204,10 +206,11 @@ async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reas
     }
 }
 
-/// A valid DNS subdomain, even if the object is named by an IPv6 address or its name has the maximum length.
+/// Returns a name for an Event. The name is a valid DNS subdomain, even if the object is named by an IPv6 address or its name has the
+/// maximum length.
 fn event_name(object: &str, now: Timestamp) -> String {
     let valid = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c.to_ascii_lowercase() } else { '-' };
-    let prefix: String = object.chars().map(valid).take(NAME_PREFIX).collect();
+    let prefix: String = object.chars().map(valid).take(MAX_NAME_PREFIX_LEN).collect();
     let time = format!("{:x}", now.as_nanosecond());
     let labels = prefix.split('.').map(|label| label.trim_matches('-')).filter(|label| !label.is_empty());
     labels.chain([time.as_str()]).collect::<Vec<_>>().join(".")

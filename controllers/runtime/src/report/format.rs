@@ -1,4 +1,4 @@
-//! The parts of the log that are a format: the controllers print them here, and the timeline parses them here.
+//! The log messages and fields that have a fixed format. The controllers print them with this module, and the timeline parses them with it.
 //!
 //! | Field | Example |
 //! | --- | --- |
@@ -11,15 +11,15 @@
 
 use std::fmt;
 
-/// The message with which the EndpointSlice controller starts.
+/// The message that the EndpointSlice controller logs when it starts.
 pub const STARTED: &str = "started to publish pods";
 /// The message of a reconcile that wrote slices.
 pub const WROTE_SLICES: &str = "wrote slices";
 /// The message of a line that continues the lists of the line with the same `id`.
 pub const MORE_ENDPOINTS: &str = "more endpoints changed";
-/// The message of a line that names waiting pods without a write.
+/// The message of a line that names the pods that a Service is waiting for, when nothing was written.
 pub const NO_READY_ENDPOINT: &str = "no ready endpoint";
-/// The message for changes that the controller finds after a failed write, which the API server may have stored.
+/// The message for changes that the controller finds after a failed write. The API server may have stored that write despite the error.
 pub const FOUND_CHANGES: &str = "the slices changed during a failed write";
 /// The message for a deleted Service.
 pub const SERVICE_DELETED: &str = "the Service was deleted";
@@ -32,7 +32,7 @@ const MIRRORED: &str = " (mirrored)";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The name of the pod, or the address of an endpoint without one.
+    /// The name of the pod, or the address of an endpoint that has no pod.
     pub name: String,
     /// The reason for the change. It has no commas or parentheses.
     pub why: Option<String>,
@@ -43,7 +43,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Creates an entry. The API does not validate the name in a `targetRef`, so characters that could end it are replaced.
+    /// Creates an entry. The API does not validate the name in a `targetRef`, so characters that the parser could take for the end of the
+    /// name are replaced.
     #[must_use]
     pub fn new(name: &str, why: Option<&str>, address: Option<&str>, node: Option<&str>) -> Self {
         let word = |text: &str| match text {
@@ -135,13 +136,13 @@ impl EndpointState {
     }
 }
 
-/// Prints the reason of an entry in `transitions`.
+/// Prints the change of state, which is the `why` part of an entry in `transitions`.
 #[must_use]
 pub fn print_transition(from: EndpointState, to: EndpointState) -> String {
     format!("{} -> {}", from.name(), to.name())
 }
 
-/// Parses the reason of an entry in `transitions`.
+/// Parses the change of state, which is the `why` part of an entry in `transitions`.
 #[must_use]
 pub fn parse_transition(text: &str) -> Option<(EndpointState, EndpointState)> {
     let state = |name| EndpointState::ALL.into_iter().find(|state| state.name() == name);
@@ -153,7 +154,7 @@ pub fn parse_transition(text: &str) -> Option<(EndpointState, EndpointState)> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Readiness {
-    /// The IP family. It is only logged if there are several.
+    /// The IP family. It is only logged if the Service has several families.
     pub family: Option<String>,
     /// The ready endpoints.
     pub ready: usize,
@@ -161,7 +162,7 @@ pub struct Readiness {
     pub total: usize,
     /// The ready endpoints that lack a named `targetPort`.
     pub lacking: usize,
-    /// Whether only the mirrored slices were counted. The Service may have others.
+    /// Whether only the mirrored slices were counted. The Service may also have other slices.
     pub is_mirrored: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Log lines with the target of their controller, so that each controller can have its own level.
+//! Macros that log with a controller's own tracing target, so that each controller can have its own log level.
 
 use crate::controller::{Controller, ControllerId, Key, ObjectName};
 
@@ -18,7 +18,7 @@ pub struct Named<'a> {
 }
 
 impl<'a> Named<'a> {
-    /// The object of a key.
+    /// Returns the log fields that name the object of a key.
     pub fn of(key: &'a Key) -> Self {
         Self::new(key.controller.into(), &key.namespace, &key.name)
     }
@@ -39,7 +39,7 @@ impl<'a> Named<'a> {
     }
 }
 
-/// The field `pool`, which the released [`Named`] lacks.
+/// The value of the log field `pool`. The struct [`Named`] was released without that field.
 pub(crate) fn pool(controller: ControllerId, object: &ObjectName) -> Option<&str> {
     (controller == ControllerId::LoadBalancerPool).then_some(&*object.name)
 }
@@ -72,7 +72,7 @@ macro_rules! span_of {
     };
 }
 
-/// Calls a macro with the target of a controller, which must be a constant.
+/// Calls a macro with the target of a controller, using one match arm per controller because a tracing target must be a constant.
 #[macro_export]
 macro_rules! for_target {
     ($controller:expr, $($called:ident)::+ !, ($($rest:tt)*)) => {{

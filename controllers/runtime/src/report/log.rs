@@ -18,7 +18,7 @@ const NO_LONGER_NEEDED: &str = "the failed request is no longer needed";
 /// The details of a failed request. Fields that are `None` are omitted from the log line.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct About<'a> {
-    /// What triggered it.
+    /// What triggered the request.
     pub trigger: Option<&'a str>,
     /// The API verb.
     pub verb: Option<&'static str>,
@@ -37,14 +37,15 @@ pub struct Failure<'a, E> {
     pub why: &'a E,
 }
 
-/// The log of failures. All controllers of a process share one, so that an outage is logged once.
+/// The log of failures. All controllers of a process share one `FailureLog`, so that an outage is logged once.
 #[derive(Debug, Default)]
 pub struct FailureLog {
     failures: Mutex<Failures>,
 }
 
 impl FailureLog {
-    /// Records failed requests, and the time until they are sent `again`. Returns whether the cause is new to the subject.
+    /// Records failed requests. `again` is the time until they are retried. Returns whether the subject needs an Event, because the cause
+    /// is new to the subject or its last Event is old.
     pub fn failed<E: Display>(
         &self,
         subject: &Subject,
@@ -69,7 +70,7 @@ impl FailureLog {
         report.needs_event
     }
 
-    /// A request of a subject succeeded, and nothing is left to retry.
+    /// Records that a request of a subject succeeded, and nothing is left to retry.
     pub fn works(&self, subject: &Subject) {
         self.record_success(&subject.into());
     }
@@ -79,7 +80,7 @@ impl FailureLog {
         ended.iter().for_each(log_end);
     }
 
-    /// The server has responded.
+    /// Records that the server has responded, which ends an outage.
     pub fn answered(&self) {
         let ended = self.failures.lock().record_response(Instant::now());
         ended.iter().for_each(log_end);
@@ -168,7 +169,7 @@ fn log_end(incident: &EndedIncident) {
     );
 }
 
-/// Rounds to milliseconds, or to tenths from one second on.
+/// Rounds down to milliseconds, or to tenths of a second if the time is at least one second.
 fn rounded(time: Duration) -> Duration {
     let milliseconds = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Duration::from_millis(if milliseconds < 1000 { milliseconds } else { milliseconds / 100 * 100 })

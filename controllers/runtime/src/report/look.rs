@@ -1,7 +1,7 @@
-//! The ID of a reconcile, and how long its parts took. The released names call a reconcile a "look".
+//! The ID of a reconcile, and how long its parts took. The public names of earlier releases call a reconcile a "look".
 //!
-//! The ID appears in the log line and in the Events of the reconcile, and is the ID of its trace. The requests of a traced
-//! reconcile carry it in `traceparent` (W3C Trace Context), so the API server's spans become children of ours.
+//! The ID appears in the log line and in the Events of the reconcile, and is the ID of its trace. The requests of a traced reconcile carry
+//! it in `traceparent` (W3C Trace Context), so the API server's spans become children of the reconcile's spans.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -25,7 +25,8 @@ impl ReconcileId {
         self.0.get()
     }
 
-    /// The ID of a span of its trace. The root has place 0, and the writes have the places from [`WRITES`] on.
+    /// The ID of the span at position `place` in this reconcile's trace. The root span has place 0, and the spans of writes start at place
+    /// [`WRITES`].
     #[must_use]
     pub const fn span(self, place: u64) -> u64 {
         // 0 is not a valid span ID.
@@ -36,7 +37,7 @@ impl ReconcileId {
     }
 }
 
-/// The place of the first write's span. The places before it are the phases of the reconcile.
+/// The place of the first write's span. The places before it belong to the phases of the reconcile.
 pub const WRITES: u64 = 16;
 
 tokio::task_local! {
@@ -96,7 +97,7 @@ pub struct ReconcileClock {
 }
 
 impl ReconcileClock {
-    /// Runs `work`, whose requests belong to the span at this place.
+    /// Runs `work`. If the reconcile is traced, the requests that `work` sends belong to the span at position `place`.
     pub async fn trace<F: Future>(&self, place: u64, work: F) -> F::Output {
         if self.traced { SPAN.scope((self.id, place), work).await } else { work.await }
     }

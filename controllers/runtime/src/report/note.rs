@@ -4,7 +4,7 @@ use crate::cache::Service;
 use crate::controller::Controller;
 use crate::text::{Text, Uid};
 
-/// An Event of an original controller.
+/// An Event that one of the original controllers (the variants of `Controller`) emits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Note {
     /// Kind of the object.

@@ -1,6 +1,7 @@
-//! The report of a reconcile that wrote something: one log line, however many writes it took, and a call of each listener.
+//! The report of a reconcile that wrote something. Each report is one log line, however many writes the reconcile sent, and one call to
+//! each listener.
 //!
-//! The description is built only if it is logged or a listener wants it. Failed writes are logged by `log`.
+//! The description is built only if it is logged or a listener wants it. Failed writes are logged by the module `log`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::controller::{Controller, ControllerId, Key, ObjectName};
 /// What a reconcile decided.
 #[derive(Clone, Copy, Debug)]
 pub enum Decision<'a> {
-    /// A description.
+    /// A description in free text.
     Words(&'a str),
     /// Changes of slices, and the capacity of a slice.
     Slices(Planned, usize),
@@ -40,7 +41,7 @@ impl Decision<'_> {
     }
 }
 
-/// A reconcile of an original controller that changed something, or tried to.
+/// A reconcile that changed something or tried to, by one of the original controllers (the variants of `Controller`).
 #[derive(Clone, Debug)]
 pub struct Reconcile<'a> {
     /// The reconcile ID.
@@ -86,13 +87,13 @@ impl Reconcile<'_> {
         self.decision.describe(&self.written)
     }
 
-    /// The names of the first few written objects, with their kinds if the controller writes several.
+    /// The names of the first few written objects, with their kinds if the controller writes several kinds.
     #[must_use]
     pub fn objects(&self) -> String {
         objects(self.key.controller.into(), &self.written)
     }
 
-    /// Their resource versions before and after, in the same order.
+    /// The resource versions of the first few written objects before and after the writes, in the same order as their names.
     #[must_use]
     pub fn versions(&self) -> String {
         words::few(self.written.iter().map(words::versions))
@@ -227,15 +228,16 @@ const fn subject_of(controller: ControllerId) -> (&'static str, Objects) {
     }
 }
 
-/// Receives reconciles, as the exporter of traces does. It is called during the reconcile, so it must not block.
+/// Receives the reports of reconciles. The trace exporter is an example. A listener is called during the reconcile, so it must not block.
 pub trait Listener: Send + Sync + fmt::Debug {
-    /// Whether it wants the reconcile with this ID.
+    /// Whether the listener wants the report of the reconcile with this ID.
     fn wants(&self, id: ReconcileId) -> bool;
 
-    /// A reconcile of an original controller has changed something, or tried to.
+    /// Called when a reconcile of an original controller has changed something, or tried to.
     fn reconciled(&self, reconcile: &Reconcile<'_>);
 
-    /// The same for any controller. By default, it passes those of the original controllers to [`reconciled`](Self::reconciled).
+    /// Called when a reconcile of any controller has changed something, or tried to. By default, it passes the reports of the original
+    /// controllers to [`reconciled`](Self::reconciled).
     fn reported(&self, report: &Report<'_>) {
         let Report { id, controller, object, trigger, decision, written, failed, times, .. } = *report;
         if let Some(controller) = controller.original() {
@@ -264,7 +266,7 @@ pub struct Listeners {
 pub use self::Listeners as Told;
 
 impl Listeners {
-    /// Reports to these listeners, in addition to the log.
+    /// Creates a value that passes reports to these listeners, in addition to the log.
     #[must_use]
     pub fn new(listeners: impl IntoIterator<Item = Arc<dyn Listener>>) -> Self {
         Self { ids: ReconcileIds::default(), listeners: listeners.into_iter().collect() }

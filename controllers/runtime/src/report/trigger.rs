@@ -27,7 +27,7 @@ pub enum Event {
     ServiceDeleted,
     /// A pod was added.
     PodAdded,
-    /// A pod changed in another way than the variants below.
+    /// A pod changed in a way that no other variant describes.
     PodChanged,
     /// A pod was deleted.
     PodDeleted,
@@ -65,13 +65,13 @@ pub enum Event {
     NodePortChanged,
     /// A NodePort was deleted.
     NodePortDeleted,
-    /// An address or a port was released, for which a Service may be waiting.
+    /// An address or a port was released, and a Service may be waiting for it.
     CameFree,
     /// A ServiceCIDR, a NodePortRange or a ServicePool changed.
     RangesOrPools,
     /// Addresses or ports were allocated or released.
     Fill,
-    /// The last reconcile requested another one at this time.
+    /// The last reconcile requested another reconcile at this time.
     Time,
 }
 
@@ -111,7 +111,7 @@ impl Event {
         }
     }
 
-    /// Whether it is about a pod.
+    /// Whether the event is about a pod.
     #[must_use]
     pub const fn is_of_pod(self) -> bool {
         matches!(
@@ -125,7 +125,7 @@ impl Event {
         )
     }
 
-    /// The kind of the object, if it is about one, and what happened to it.
+    /// Returns the kind of the event's object (empty if the event has no object), and a description of what happened.
     const fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Start => ("", "start of the controller"),
@@ -188,12 +188,12 @@ impl Trigger {
         }
     }
 
-    /// Adds what the latest event changed.
+    /// Records a description of what the latest event changed. `None` keeps the earlier description.
     pub(crate) fn describe(&mut self, detail: Option<Text>) {
         self.detail = detail.or(self.detail.take());
     }
 
-    /// Makes this the trigger of a retry: that of the `failed` reconcile, and the events since then.
+    /// Turns this trigger into the trigger of a retry, which combines the trigger of the `failed` reconcile with the events since then.
     pub fn again(&mut self, failed: Self) {
         let meanwhile = self.more + u32::from(self.first.is_some());
         let detail = self.detail.take().or(failed.detail);

@@ -37,7 +37,7 @@ impl WatchReport {
         self.readers.lock().insert(name);
     }
 
-    /// This watch in the failure log.
+    /// Identifies this watch in the failure log.
     fn origin(&self) -> Origin {
         let readers: Vec<&str> = self.readers.lock().iter().copied().collect();
         Origin::Watch(self.resource, (!readers.is_empty()).then(|| readers.join(",").into()))
@@ -66,7 +66,7 @@ impl Observer for WatchReport {
             return self.works(kind);
         }
         self.metrics.count_error(self.resource);
-        // The list that follows a restore reports it, once for all kinds.
+        // A restore of the API server is not logged here. The list that follows the restore logs it, once for all kinds.
         if !matches!(error, WatchError::Back { .. }) {
             let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
             self.failures.record_failure(&self.origin(), &[failure], Some(again));

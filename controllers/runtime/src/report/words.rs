@@ -7,13 +7,13 @@ use super::written::Written;
 use crate::api::Verb;
 
 /// How many objects are named. The rest are only counted.
-const NAMED: usize = 3;
+const MAX_NAMED: usize = 3;
 
 /// Joins the first few texts and counts the rest, as in `a, b, c and 1 more`.
 #[must_use]
 pub fn few(texts: impl ExactSizeIterator<Item = String>) -> String {
-    let more = texts.len().saturating_sub(NAMED);
-    let named: Vec<String> = texts.take(NAMED).collect();
+    let more = texts.len().saturating_sub(MAX_NAMED);
+    let named: Vec<String> = texts.take(MAX_NAMED).collect();
     let named = named.join(", ");
     if more == 0 { named } else { format!("{named} and {more} more") }
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use service_controllers::differences::Named;
 use shadow::Found;
 
-/// Cases in which upstream leaves an object alone until its next restart. A newly started controller finds it immediately.
+/// Cases in which upstream leaves an object alone until its next restart. A newly started controller finds that object immediately.
 const FOUND_AT_STARTUP: [(&str, &str); 2] = [
     ("ep-leftover-later", "leftover Endpoints are detected at startup, as ep-leftover-at-start shows"),
     (

@@ -1,4 +1,5 @@
-//! Replays a case with the objects that upstream's controllers wrote, and names each write that ours would make.
+//! Replays a case with the objects that upstream's controllers wrote, and looks up each write that this project's controllers would make in
+//! `docs/differences.md`.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<Found>), String>
         // Owners are created before their dependents.
         lists.sort_by_key(|list| list["path"].as_str().unwrap().ends_with("endpointslices"));
         if lists.iter().any(|list| list["groups"].is_array()) {
-            // Which endpoint was in which slice is not recorded.
+            // The recording does not say which endpoint was in which slice, so the state cannot be rebuilt.
             return Ok((states, found));
         }
         for list in &lists {
@@ -65,7 +66,7 @@ fn covers(replay: &Replay, lists: &[Value]) -> bool {
     })
 }
 
-/// The server records the field manager that edits `Endpoints`.
+/// Sets `managedFields` if the step edits the subsets of an `Endpoints` object, as the API server would.
 fn record_field_manager(replay: &mut Replay, step: &Value) {
     let (plural, namespace, name, ..) = split(step["path"].as_str().unwrap());
     let edits = plural == "endpoints" && step["method"] != "GET" && !step["body"]["subsets"].is_null();
@@ -116,7 +117,8 @@ fn identify(value: &mut Value, store: &Store) {
     }
 }
 
-/// The UID of an object in the default namespace, or the one that a user's `Endpoints` object specifies for it.
+/// The UID of an object in the default namespace, or, if the object does not exist, the UID in a `targetRef` with that name in a user's
+/// `Endpoints` object.
 fn uid_of(store: &Store, kind: &str, name: &str) -> Option<Value> {
     let plural =
         if kind == "Endpoints" { "endpoints".to_owned() } else { format!("{}s", kind.to_lowercase()) };

@@ -12,7 +12,8 @@ use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::Context;
 
-/// Creates both objects if they are missing, and repairs them unless another server may have written them.
+/// Creates the Endpoints and the EndpointSlice if they are missing. Repairs them too, except on an additional server, because another
+/// server may have written them.
 pub(super) fn publish(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,

@@ -33,12 +33,12 @@ use crate::store::{Event, EventType, ResourceId, Store, StoreError, WriteError};
 /// The system namespaces, which always exist.
 const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const DEFAULT_CIDR: &str = "kubernetes";
-/// The resync interval for the system objects, which is the same as upstream's.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// The resync interval for the system objects, which is the same as in kube-apiserver.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay between a change of a system object and its repair. It batches edits, and it prevents a hot loop with a client that
 /// keeps writing another value.
-const PAUSE: Duration = Duration::from_millis(500);
-/// The field manager of these objects.
+const REPAIR_DELAY: Duration = Duration::from_millis(500);
+/// The field manager of the system objects.
 const MANAGER: &str = "kube-apiserver";
 const NETWORKING: &str = "networking.k8s.io";
 
@@ -55,7 +55,8 @@ pub struct Settings {
     pub advertise: SocketAddr,
 }
 
-/// The source of a server's Service ranges. A message about different stored ranges names it, so that the user knows what to change.
+/// The source of a server's Service ranges. If the stored ranges differ, the message names this source, so that the user knows what to
+/// change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RangeOrigin {
     /// `--service-cluster-ip-range`.
@@ -84,7 +85,7 @@ pub enum BootstrapError {
 /// A warning for the operator. It does not stop the server.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Notice {
-    /// The ranges of the stored default ServiceCIDR differ from those that this server was started with.
+    /// The ranges of the stored default ServiceCIDR differ from the ranges that this server was started with.
     #[error("{0}")]
     RangeDiffers(String),
     /// The ports of the stored default NodePortRange differ from the flag.
@@ -143,12 +144,12 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
     loop {
         tokio::select! {
             () = closing.cancelled() => return,
-            () = tokio::time::sleep(INTERVAL) => {}
+            () = tokio::time::sleep(RESYNC_INTERVAL) => {}
             Some(batch) = events.next() => {
                 if !batch.iter().any(|event| is_relevant(event)) {
                     continue;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(REPAIR_DELAY).await;
             }
         }
         let done = ensure_system_objects(&api.store, &api.registry, &settings, mode, Timestamp::now());
@@ -214,7 +215,8 @@ fn ensure_system_objects(
     Ok(notices)
 }
 
-/// Completes the Services that an earlier release, or a server with `--allocation=reconcile`, has stored.
+/// Allocates the missing IP addresses and ports of the Services that an earlier release, or a server with `--allocation=reconcile`, has
+/// stored.
 fn take_over_services(store: &Store<LabIndex>, ctx: &Context<'_>) -> Result<(), BootstrapError> {
     commit(store, "the NodePorts of stored Services", |tx| {
         service_takeover::release_unused_records(tx, ctx)?;
@@ -222,7 +224,7 @@ fn take_over_services(store: &Store<LabIndex>, ctx: &Context<'_>) -> Result<(), 
     })?;
     let Some(id) = ctx.registry.id("", "services") else { return Ok(()) };
     let services: Vec<_> = store.read(|view| view.list(id, None, None).cloned().collect());
-    // Each has its own transaction, because the ledger sees a value only after it is committed.
+    // Each Service has its own transaction, because the ledger sees an allocated address or port only after it is committed.
     for service in services {
         commit(store, "the values of a pending Service", |tx| {
             service_takeover::allocate_missing(&service, tx, ctx)

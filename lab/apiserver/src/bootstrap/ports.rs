@@ -1,4 +1,5 @@
-//! Creates the default NodePortRange, and the missing NodePort objects of Services that a server without that kind stored.
+//! Creates the default NodePortRange. Also creates the missing NodePort objects for Services that were stored by a server that did not have
+//! the NodePort kind.
 
 use serde_json::{Value, json};
 use service_allocators::port::DEFAULT_RANGE;
@@ -49,7 +50,7 @@ pub(super) fn publish(
     Ok(None)
 }
 
-/// Creates the NodePort objects of Services that were stored by a server without that kind.
+/// Creates the NodePort objects of Services that were stored by a server that did not have the NodePort kind.
 pub(super) fn adopt(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let Some(id) = ctx.registry.id("", "services") else { return Ok(()) };
     for stored in tx.list(id, None) {

@@ -81,7 +81,7 @@ fn set_conditions(object: &mut Value, differs: Option<&str>, ctx: &Context<'_>) 
     set_consistent(object, REASON, differs, ctx);
 }
 
-/// Sets `Consistent=False` with the message `differs`, or removes the condition.
+/// Sets `Consistent=False` with the message `differs`, or removes the condition if `differs` is `None`.
 pub(super) fn set_consistent(object: &mut Value, reason: &str, differs: Option<&str>, ctx: &Context<'_>) {
     let stored = object.pointer("/status/conditions").and_then(Value::as_array).cloned();
     let mut conditions = stored.clone().unwrap_or_default();

@@ -187,7 +187,7 @@ fn edited_endpoints_are_repaired() {
     })
     .unwrap();
     assert_ne!(endpoints_of(&lab), right);
-    // A second server on the store does not repair them.
+    // A second server on the store does not repair the edited objects.
     let before = lab.revision();
     reconcile_again(&lab, SyncMode::Additional);
     assert_eq!(lab.revision(), before);
@@ -267,7 +267,7 @@ async fn an_edit_is_reverted_while_the_server_runs() {
     let local = crate::local::Local::new(api, "test");
     let kind = ("", "endpoints");
     let (_, mut watch) = local.list_and_watch(kind).unwrap();
-    // Let the task start its watches. If it started later, its next resync would find the edit.
+    // Let the task start its watches. If the watches started after the edit, only the task's next resync would find the edit.
     tokio::task::yield_now().await;
     local.update(kind, ("default", "kubernetes"), |object| object["subsets"] = json!([])).unwrap();
     let right = async {

@@ -51,7 +51,7 @@ pub(crate) enum Identity {
     Anonymous,
 }
 
-/// Whether the path is readable without a token, as it is for anonymous clients upstream.
+/// Whether the path is readable without a token, because upstream also lets anonymous clients read it.
 pub fn is_open(path: &str) -> bool {
     ["/healthz", "/livez", "/readyz"]
         .iter()
@@ -61,8 +61,7 @@ pub fn is_open(path: &str) -> bool {
 
 /// Authenticates a request.
 ///
-/// # Errors
-/// 401 if the token is wrong, or if it is missing and the path requires one.
+/// # Errors 401 if the token is wrong, or if it is missing and the path requires a token.
 pub(crate) fn authenticate(token: &Token, headers: &HeaderMap, path: &str) -> Result<Identity, ApiError> {
     let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
         let (scheme, rest) = value.split_once(' ')?;

@@ -47,7 +47,7 @@ pub(crate) async fn read(mut body: Body) -> Result<Bytes, ApiError> {
     }
 }
 
-/// Reads and discards the rest of a body. A client misses the response if the stream is closed while it is still sending.
+/// Reads and discards the rest of a body. A client misses the response if the stream is closed while the client is still sending.
 async fn discard(mut body: Body) {
     let mut left = MAX_DISCARDED;
     while let Some(Ok(frame)) = body.frame().await {

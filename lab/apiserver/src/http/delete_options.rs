@@ -51,7 +51,7 @@ impl RawDelete {
         Self::from_value(value)
     }
 
-    /// Reads the options from a parsed body, or from a field of one.
+    /// Reads the options from a parsed body, or from a field of a parsed body.
     pub(crate) fn from_value(value: Value) -> Result<Self, ApiError> {
         let raw: Self = match value {
             Value::Null => Ok(Self::default()),

@@ -35,19 +35,20 @@ impl Health {
         self.0.store(ready, Ordering::Release);
     }
 
-    /// An unwritable store does not fail `livez`, because it needs no restart: it recovers by itself and serves reads in the meantime.
+    /// Returns the name and the result of each check of a health endpoint. An unwritable store does not fail `livez`, because the server
+    /// needs no restart: the store recovers by itself and serves reads in the meantime.
     fn checks(&self, endpoint: &str, writable: bool) -> Vec<(&'static str, bool)> {
         let mut checks = vec![("ping", true), ("log", true), ("store", writable || endpoint == "livez")];
         if endpoint == "readyz" {
-            checks.push((RANGES, true));
+            checks.push((SERVICE_RANGES_CHECK, true));
             checks.push(("bootstrap", self.0.load(Ordering::Acquire)));
         }
         checks
     }
 }
 
-/// The name of the check of the Service ranges.
-const RANGES: &str = "service-ranges";
+/// The name of the readiness check that reports on the Service ranges.
+const SERVICE_RANGES_CHECK: &str = "service-ranges";
 
 /// The details that the health checks report in addition to their result.
 #[derive(Debug, Default)]
@@ -91,7 +92,7 @@ pub(crate) fn health(
     for (name, good) in &checks {
         let _ = match (counted(name), good, trouble) {
             (false, ..) => writeln!(text, "[+]{name} excluded: ok"),
-            (true, true, _) => match details.ranges.as_ref().filter(|_| *name == RANGES) {
+            (true, true, _) => match details.ranges.as_ref().filter(|_| *name == SERVICE_RANGES_CHECK) {
                 Some(note) => writeln!(text, "[+]{name} ok: {note}"),
                 None => writeln!(text, "[+]{name} ok"),
             },

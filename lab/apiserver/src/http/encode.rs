@@ -117,7 +117,7 @@ pub(crate) fn put_value(out: &mut BytesMut, value: &Value) {
     let _ = serde_json::to_writer(out.writer(), value);
 }
 
-/// `PartialObjectMetadata` of an object, in that `apiVersion`.
+/// Returns the `PartialObjectMetadata` of an object, with `version` as its `apiVersion`.
 pub(crate) fn partial(object: &Value, version: &str) -> Value {
     json!({
         "kind": "PartialObjectMetadata",

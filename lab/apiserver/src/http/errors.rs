@@ -1,7 +1,7 @@
-//! Converts errors into HTTP responses. No other module does.
+//! Converts errors into HTTP responses. No other module does this conversion.
 //!
-//! Below the HTTP layer, an error is an [`ApiError`], which wraps a `metav1.Status`. This module adds the status code,
-//! `Content-Type` and `Retry-After`, and encodes it in the format that the client requested (JSON, YAML or indented JSON).
+//! Below the HTTP layer, an error is an [`ApiError`], which wraps a `metav1.Status`. This module adds the status code, `Content-Type` and
+//! `Retry-After`, and encodes the Status in the format that the client requested (JSON, YAML or indented JSON).
 
 use axum::body::Body;
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};

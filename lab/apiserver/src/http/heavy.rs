@@ -14,10 +14,10 @@ use crate::registry::error::ApiError;
 pub(crate) const MAX_LIGHT_BYTES: usize = 32 << 10;
 
 /// The number of bytes that one semaphore permit represents.
-const UNIT: usize = 32 << 10;
+const BYTES_PER_PERMIT: usize = 32 << 10;
 
-/// The maximum total size of the heavy requests in flight, which is twice the largest body. A request's memory use is a multiple
-/// of its size (see `docs/decisions/0007-bounded-work.md`), so this also bounds their total memory use.
+/// The maximum total size of the heavy requests in flight, which is twice the size limit of a request body. A request's memory use is a
+/// multiple of its size (see `docs/decisions/0007-bounded-work.md`), so this also bounds their total memory use.
 const MAX_BYTES_IN_FLIGHT: usize = 6 << 20;
 
 /// Limits the total size of the heavy requests in flight.
@@ -26,7 +26,7 @@ pub struct Heavy(Arc<Semaphore>);
 
 impl Default for Heavy {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_BYTES_IN_FLIGHT / UNIT)))
+        Self(Arc::new(Semaphore::new(MAX_BYTES_IN_FLIGHT / BYTES_PER_PERMIT)))
     }
 }
 
@@ -40,7 +40,7 @@ impl Heavy {
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let permits = u32::try_from(bytes.min(MAX_BYTES_IN_FLIGHT).div_ceil(UNIT)).unwrap_or(1);
+        let permits = u32::try_from(bytes.min(MAX_BYTES_IN_FLIGHT).div_ceil(BYTES_PER_PERMIT)).unwrap_or(1);
         let failed = |error: &dyn std::fmt::Display| {
             ApiError::internal(&format!("failed to process a large request: {error}"))
         };

@@ -45,9 +45,9 @@ pub(crate) enum Shape {
 pub(crate) struct Rendering {
     /// The encoding.
     pub(crate) format: Format,
-    /// With line breaks and indentation.
+    /// Whether the output has line breaks and indentation.
     pub(crate) pretty: bool,
-    /// Whole, metadata only, or a table.
+    /// Whether the response has whole objects, only their metadata, or a table.
     pub(crate) shape: Shape,
     /// Whether tables and partial metadata use `v1beta1`, which differs from `v1` only in name.
     pub(crate) beta: bool,

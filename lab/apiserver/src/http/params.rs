@@ -1,6 +1,6 @@
 //! The query of a request: percent-decoding, and the options of each verb with upstream's checks and error texts.
 //!
-//! Rules: the `ListOptions`, `CreateOptions`, `UpdateOptions`, `PatchOptions` and `DeleteOptions` of
+//! The rules follow the `ListOptions`, `CreateOptions`, `UpdateOptions`, `PatchOptions` and `DeleteOptions` of
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-parameters/common-parameters/>.
 
 use std::borrow::Cow;
@@ -32,17 +32,17 @@ impl<'a> Query<'a> {
         )
     }
 
-    /// The first value of that name.
+    /// Returns the first value of the parameter `name`.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_ref())
     }
 
-    /// The first value of that name, empty if there is none.
+    /// Returns the first value of the parameter `name`, or an empty string if the parameter is absent.
     pub(crate) fn text(&self, name: &str) -> &str {
         self.get(name).unwrap_or_default()
     }
 
-    /// All values of that name.
+    /// Returns all values of the parameter `name`.
     pub(crate) fn all(&self, name: &str) -> Vec<String> {
         self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.to_string()).collect()
     }
@@ -52,7 +52,7 @@ impl<'a> Query<'a> {
         self.get(name).map(|value| !(value == "0" || value.eq_ignore_ascii_case("false")))
     }
 
-    /// Reads an integer. An invalid one results in a 400 with Go's error message.
+    /// Reads an integer. An invalid integer results in a 400 with Go's error message.
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -200,7 +200,7 @@ impl ListOptions {
     }
 }
 
-/// The verb whose options are validated. Errors name its options type.
+/// The verb whose options are validated. Error messages name the verb's options type, such as `CreateOptions`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteVerb {
     /// POST.
@@ -214,7 +214,8 @@ pub(crate) enum WriteVerb {
     },
 }
 
-/// Reads and checks the options of a create, update or patch. `user_agent` names the manager if the query does not.
+/// Reads and checks the options of a create, update or patch. If the query has no `fieldManager`, the field manager is derived from
+/// `user_agent`.
 pub(crate) fn write_options(
     query: &Query<'_>,
     verb: WriteVerb,

@@ -34,7 +34,7 @@ pub(crate) struct Place {
     malformed: bool,
 }
 
-/// Parses `/api/v1/…` or `/apis/{group}/{version}/…`. Returns `None` for any other path, and for one that ends at the version.
+/// Parses `/api/v1/…` or `/apis/{group}/{version}/…`. Returns `None` for any other path, and for a path that ends at the version.
 pub(crate) fn place(path: &str) -> Option<Place> {
     let segments = segments(path);
     let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();

@@ -1,6 +1,6 @@
 //! Recognizes the requests that a running pod must serve: `log`, `exec`, `attach`, `portforward` and `proxy`.
 //!
-//! The component that runs the pods handles them. Without one, the server does not serve these subresources.
+//! The component that runs the pods handles these requests. If there is no such component, the server does not serve these subresources.
 
 use std::{future::Future, pin::Pin};
 
@@ -78,7 +78,7 @@ impl<'a> PodRequest<'a> {
     }
 }
 
-/// `name`, `name:port` or `scheme:name:port`, in which scheme and port may be empty.
+/// Parses `name`, `name:port` or `scheme:name:port`, in which scheme and port may be empty.
 fn scheme_name_port(id: &str) -> Option<(&str, &str, &str)> {
     let mut parts = id.split(':');
     match (parts.next()?, parts.next(), parts.next(), parts.next()) {

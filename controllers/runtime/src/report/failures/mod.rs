@@ -1,4 +1,4 @@
-//! Decides which failures are logged. Pure.
+//! Decides which failures are logged. This module does no I/O.
 //!
 //! Failures with the same cause are one incident. Its start and its end are logged, and so is a reminder while it lasts. The
 //! metrics count every failure.
@@ -16,12 +16,12 @@ use crate::text::Text;
 
 /// A lasting incident is logged again after this time.
 const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
-/// Its Event is emitted again after this time. An API server keeps an Event for an hour.
+/// The Event for a lasting incident is emitted again after this time. An API server keeps an Event for an hour.
 const EVENT_INTERVAL: Duration = Duration::from_mins(30);
-/// A failure this soon after the end of an incident continues it. So a server that is intermittently busy, or one of several
-/// that does not respond, is not logged each time.
+/// A failure within this time after the end of an incident continues that incident. This avoids a log line for every failure if a server is
+/// intermittently busy, or if one of several servers does not respond.
 const RECURRENCE_WINDOW: Duration = Duration::from_mins(1);
-/// Such a recurrence is logged if it lasts this long.
+/// An incident that recurs within `RECURRENCE_WINDOW` is logged again if the recurrence lasts this long.
 const MIN_RECURRENCE: Duration = Duration::from_secs(10);
 
 /// The operation that fails.
@@ -39,7 +39,7 @@ pub enum Subject {
     Events,
 }
 
-/// A [`Subject`], extended to the controllers and kinds that the released enums lack.
+/// A [`Subject`], extended to the controllers and kinds that have no variant in the public enums of earlier releases.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
     /// The watch of a resource, and the controllers that read it.
@@ -79,16 +79,16 @@ pub struct Span {
     pub lasted: Duration,
     /// How many attempts have failed.
     pub tries: u64,
-    /// How many subjects are affected, or were at most.
+    /// How many subjects are affected. For an incident that has ended, this is the peak number.
     pub affected: usize,
 }
 
 /// An incident that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EndedIncident {
-    /// Its subject, unless several shared it.
+    /// The subject of the incident, or `None` if its cause is shared between subjects.
     pub subject: Option<Origin>,
-    /// Whether the failed request succeeded in the end. Otherwise it is no longer needed.
+    /// Whether the failed request succeeded in the end. If this is false, the request is no longer needed.
     pub succeeded: bool,
     /// Its cause.
     pub cause: Cause,
@@ -103,22 +103,23 @@ pub(crate) struct FailureReport {
     pub ended: Vec<EndedIncident>,
     /// How to log each failure, in the order of the failures.
     pub lines: Vec<Line>,
-    /// Whether the subject needs an Event, because the incident is new to it or its last Event is old.
+    /// Whether the subject needs an Event, because the incident has only now affected the subject, or because the subject's last Event is
+    /// old.
     pub needs_event: bool,
 }
 
 #[derive(Debug)]
 struct Incident {
-    /// When it first began, and the failures since then.
+    /// When the incident first began. `total` counts the failures since then.
     first: Instant,
     total: u64,
-    /// When it last began or recurred, and the failures since then.
+    /// When the incident last began or recurred. `tries` counts the failures since then.
     since: Instant,
     tries: u64,
     rounds: u64,
-    /// When it was last logged.
+    /// When the incident was last logged.
     logged: Option<Instant>,
-    /// Whether it was logged since it recurred. Then its end is logged too.
+    /// Whether the incident has been logged since it last began or recurred. If so, its end is logged too.
     open: bool,
     /// When the incident ended, or `None` while it lasts.
     ended_at: Option<Instant>,
@@ -158,12 +159,12 @@ impl Incident {
         }
     }
 
-    /// Removes a subject, and returns whether it was the last.
+    /// Removes a subject, and returns whether it was the last affected subject.
     fn remove_subject(&mut self, subject: &Origin) -> bool {
         self.affected.remove(subject).is_some() && self.affected.is_empty()
     }
 
-    /// Returns whether the subject needs an Event, and if so records that it gets one now.
+    /// Returns whether the subject needs an Event, and if so records that the subject gets an Event now.
     fn take_event(&mut self, subject: &Origin, now: Instant) -> bool {
         let known =
             self.affected.get(subject).is_some_and(|logged| now.duration_since(*logged) < EVENT_INTERVAL);
@@ -194,8 +195,8 @@ impl Incident {
         })
     }
 
-    /// Ends the incident. If that has to be logged, it returns the extent and whether a request succeeded. The quick end of a
-    /// routine failure is not logged.
+    /// Ends the incident. If the end has to be logged, returns the incident's extent and whether a request succeeded. The end of a routine
+    /// failure is not logged if the failure was brief.
     fn end(&mut self, cause: &Cause, now: Instant) -> Option<(Span, bool)> {
         self.ended_at = Some(now);
         self.affected.clear();
@@ -211,9 +212,11 @@ impl Incident {
 pub(crate) struct Failures {
     /// The incidents that subjects share, such as an outage.
     shared: HashMap<Cause, Incident>,
-    /// The incidents of single subjects. Their number does not affect the cost for other subjects.
+    /// The incidents of single subjects. They are grouped by subject, so that handling one subject never scans the incidents of other
+    /// subjects.
     own: HashMap<Origin, HashMap<Cause, Incident>>,
-    /// When each rejection was last logged. An admission policy rejects the writes of many Services with one message.
+    /// When each rejection was last logged. This avoids repeated lines when an admission policy rejects the writes of many Services with
+    /// the same message.
     rejections: HashMap<Cause, Instant>,
     #[cfg(test)]
     visited: usize,
@@ -227,7 +230,7 @@ impl Failures {
             if causes.iter().any(Cause::is_answer) {
                 report.ended = self.record_response(now);
             }
-            // A response with another cause ends the subject's earlier incidents. A missing response does not.
+            // A response with another cause ends the subject's earlier incidents. A request that got no response does not end them.
             let left = |cause: &Cause, incident: &mut Incident| {
                 !causes.contains(cause) && incident.remove_subject(subject)
             };
@@ -268,7 +271,7 @@ impl Failures {
         report
     }
 
-    /// A request of a subject succeeded, and nothing is left to retry.
+    /// Records that a request of a subject succeeded, and nothing is left to retry.
     #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn record_success(&mut self, subject: &Origin, now: Instant) -> Vec<EndedIncident> {
         self.end(Some(subject), now, |cause, incident| {
@@ -278,7 +281,7 @@ impl Failures {
         })
     }
 
-    /// The server has responded, which ends an outage.
+    /// Records that the server has responded, which ends an outage.
     #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn record_response(&mut self, now: Instant) -> Vec<EndedIncident> {
         self.end(None, now, |cause, incident| {
@@ -296,8 +299,8 @@ impl Failures {
         })
     }
 
-    /// Ends the shared incidents and those of `subject` for which `is_over` holds, and returns the ones to log. A shared
-    /// incident is remembered for a while, in case it recurs.
+    /// Ends each incident for which `is_over` returns true, among the shared incidents and the incidents of `subject`. Returns the ended
+    /// incidents that have to be logged. A shared incident is remembered for a while, in case it recurs.
     #[must_use = "the end of an incident has to be logged"]
     fn end(
         &mut self,

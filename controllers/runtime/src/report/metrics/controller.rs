@@ -1,4 +1,5 @@
-//! The reconciles and writes of each controller. The EndpointSlice and mirroring controllers have upstream's names and buckets.
+//! Metrics for the reconciles and writes of each controller. The EndpointSlice and mirroring controllers use upstream's metric names and
+//! buckets.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -10,7 +11,7 @@ use super::{Planned, SyncResult};
 use crate::api::Verb;
 use crate::controller::{Controller, ControllerId};
 
-/// Endpoints per sync: 2, 4, 8 and so on.
+/// A histogram of endpoints per sync, with the buckets 2, 4, 8 and so on.
 fn counts() -> Histogram {
     Histogram::new(exponential_buckets(2.0, 2.0, 15))
 }
@@ -102,7 +103,7 @@ impl ControllerMetrics {
         new
     }
 
-    /// Creates the counters at zero, so that the first failure or write is an increase.
+    /// Creates the counters at zero, so that the first failure or write shows up as an increase in Prometheus.
     pub(super) fn export_zeros(&self) {
         for result in [SyncResult::Success, SyncResult::Error, SyncResult::Stale] {
             drop(self.syncs.get_or_create(&ResultLabel { result: Word(result.name()) }));

@@ -48,7 +48,7 @@ pub(super) struct QueueLabel {
 }
 
 impl QueueLabel {
-    /// The name that upstream's queue of that controller has.
+    /// Labels a controller's queue with the name that upstream uses for the same queue.
     pub(super) fn of(controller: impl Into<ControllerId>) -> Self {
         Self {
             name: Word(match controller.into() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// Two measurements of that latency. The one from the arrival of the watch event is exact. The one from the change itself has a resolution
-/// of one second.
+/// Two measurements of the time until a pod change is stored in a slice. `since_event` starts when the watch event arrives, and is exact.
+/// `since_change` starts at the pod's own timestamp of the change, which has a resolution of one second.
 #[derive(Clone, Debug)]
 pub(super) struct Latency {
     since_event: Histogram,

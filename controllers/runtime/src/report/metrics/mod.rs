@@ -1,4 +1,4 @@
-//! The controllers' metrics, under upstream's names where upstream has them.
+//! The controllers' metrics, under upstream's names where upstream has the same metric.
 //!
 //! Counters are updated as things happen. Sizes are read from the caches at each scrape.
 
@@ -37,9 +37,9 @@ pub use watches::WatchMetrics;
 pub trait Measured: Send + Sync {
     /// The current sizes of the caches.
     fn sizes(&self) -> Sizes;
-    /// The pods that are left out, and the Services whose slices and Endpoints disagree.
+    /// Counts the selected pods that are not endpoints, and the Services whose slices and Endpoints disagree.
     fn oddities(&self) -> Oddities;
-    /// Keys that wait in a controller's queue, and how many were ever added.
+    /// The number of keys that wait in a controller's queue, and the total number of keys that were ever added to it.
     fn queue(&self, controller: Controller) -> (usize, u64);
 }
 
@@ -79,7 +79,7 @@ pub struct Planned {
     pub removed: usize,
     /// Addresses that are skipped because they are invalid or exceed the limit.
     pub skipped: usize,
-    /// The source of their hints.
+    /// The source of the endpoints' topology hints.
     pub hinting: Hinting,
 }
 
@@ -136,7 +136,7 @@ impl Metrics {
         Self(Arc::new(metrics))
     }
 
-    /// Sets the source of the sizes.
+    /// Sets the caches and queues whose sizes are read at each scrape.
     pub fn attach(&self, source: Weak<dyn Measured>) {
         self.0.source.attach(source);
     }
@@ -162,14 +162,15 @@ impl Metrics {
         &self.0.controllers[&controller.into()]
     }
 
-    /// Exports the depth of a work queue and the number of keys added to it, for as long as `read` returns them.
+    /// Exports the depth of a work queue and the number of keys added to it, for as long as `read` returns these numbers.
     pub(crate) fn attach_queue(&self, controller: ControllerId, read: ReadQueue) {
         self.of(controller).export_zeros();
         self.0.queues.add(controller);
         self.0.source.attach_queue(controller, read);
     }
 
-    /// A reconcile begins after it `waited` in the queue. It lasts until the result is dropped.
+    /// Records the start of a reconcile whose key spent `waited` in the queue. The reconcile counts as running until the returned guard is
+    /// dropped.
     pub fn begin(&self, controller: Controller, waited: Option<Duration>) -> Working {
         self.reconcile_began(controller.into(), waited)
     }
@@ -178,12 +179,12 @@ impl Metrics {
         self.0.queues.begin(controller, waited)
     }
 
-    /// A reconcile failed and is retried.
+    /// Counts a reconcile that failed and will be retried.
     pub fn retried(&self, controller: Controller) {
         self.0.queues.retried(controller.into());
     }
 
-    /// A request of a reconcile failed, possibly because the API server rejected it.
+    /// Counts a reconcile in which a request failed. `is_rejected` is whether the API server rejected that request.
     pub(crate) fn reconcile_failed(&self, controller: ControllerId, is_rejected: bool) {
         self.0.queues.retried(controller);
         if is_rejected {
@@ -191,7 +192,7 @@ impl Metrics {
         }
     }
 
-    /// A reconcile ended.
+    /// Records the result and the duration of a reconcile.
     pub fn synced(&self, controller: Controller, result: SyncResult, seconds: f64) {
         self.reconcile_ended(controller.into(), result, seconds);
     }
@@ -200,7 +201,7 @@ impl Metrics {
         self.of(controller).synced(result, seconds);
     }
 
-    /// A plan was sent in this many writes.
+    /// Records the endpoint changes of a plan, and the number of writes that it took.
     pub fn planned(&self, controller: Controller, planned: &Planned, writes: usize) {
         self.of(controller).planned(planned, writes);
     }
@@ -213,12 +214,12 @@ impl Metrics {
         }
     }
 
-    /// Records how long endpoint changes took to be stored: since the first event, and since the change of a pod if there was one.
+    /// Records how long endpoint changes took to be stored: since the first event, and since the change of a pod if a pod changed.
     pub fn in_slices(&self, since_event: Duration, since_change: Option<Duration>) {
         self.0.latency.observe(since_event, since_change);
     }
 
-    /// A write succeeded.
+    /// Counts a successful write.
     pub fn wrote(&self, controller: Controller, verb: Verb) {
         self.write_stored(controller.into(), verb);
     }
@@ -227,7 +228,7 @@ impl Metrics {
         self.of(controller).wrote(verb);
     }
 
-    /// A controller restored objects that another client keeps changing.
+    /// Counts a reconcile that restored objects that another client keeps changing.
     pub fn repaired_again(&self, controller: ControllerId) {
         self.0.queues.repaired_again(controller);
     }

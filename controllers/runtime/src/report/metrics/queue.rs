@@ -1,4 +1,4 @@
-//! How long keys wait and how long their reconciles take, under the names of client-go's work queues.
+//! How long keys wait and how long their reconciles take, under the metric names of client-go's work queues.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,7 +43,7 @@ pub(super) struct QueueMetrics {
     running: Arc<Mutex<BTreeMap<ControllerId, Arc<Mutex<Running>>>>>,
 }
 
-/// A reconcile, which lasts until this is dropped.
+/// A guard for a reconcile. The reconcile counts as running until the guard is dropped.
 #[derive(Debug)]
 #[must_use = "the reconcile counts as running until this is dropped"]
 pub struct Working {
@@ -99,7 +99,7 @@ impl QueueMetrics {
         new
     }
 
-    /// Creates the series of a queue, so that its first retry is an increase.
+    /// Creates the series of a queue at zero, so that its first retry shows up as an increase in Prometheus.
     pub(super) fn add(&self, controller: ControllerId) {
         for family in [&self.retries, &self.rejections, &self.repairs] {
             drop(family.get_or_create(&QueueLabel::of(controller)));

@@ -20,10 +20,10 @@ use crate::index::sizes::{Sizes, Slices};
 use crate::leadership::Leadership;
 use crate::verdict::LeftOut;
 
-/// Returns the depth of a work queue and how many keys were added to it, unless the queue is gone.
+/// Returns the depth of a work queue and how many keys were added to it, or `None` if the queue has been dropped.
 pub(crate) type ReadQueue = Box<dyn Fn() -> Option<(usize, u64)> + Send>;
 
-/// The sources of the sizes.
+/// The caches, queues and Lease that each scrape reads.
 #[derive(Clone, Default)]
 pub(super) struct Source {
     measured: Arc<OnceLock<Weak<dyn Measured>>>,

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use super::labels::{WatchLabel, Word};
 use crate::objects::ObjectKind;
 
-/// The watches notice a restore one after the other. Within this time it counts as the same restore.
+/// Each watch notices a restore of the API server separately. Detections within this time count as the same restore.
 const SAME_RESTORE: Duration = Duration::from_mins(1);
-/// How often lasting lag is logged.
+/// How often a warning is logged while a cache keeps lagging behind the API server.
 const LAG_REMINDER: Duration = Duration::from_mins(5);
 
 /// When a line was last logged.
@@ -79,14 +79,14 @@ impl WatchMetrics {
         &self.health
     }
 
-    /// Creates the series of a watch at zero, so that the first occurrence of a fault is an increase.
+    /// Creates the series of a watch at zero, so that the first occurrence of a fault shows up as an increase in Prometheus.
     pub(crate) fn add(&self, resource: &'static str) {
         for family in [&self.lists, &self.errors, &self.unreadable, &self.restores, &self.lags] {
             drop(family.get_or_create(&WatchLabel { kind: Word(resource) }));
         }
     }
 
-    /// A list of a kind began.
+    /// Counts the start of a list request for this kind.
     pub fn listed(&self, kind: ObjectKind) {
         self.count_list(kind.resource());
     }
@@ -95,7 +95,7 @@ impl WatchMetrics {
         self.lists.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
     }
 
-    /// A watch of a kind failed.
+    /// Counts a failure of the watch of this kind.
     pub fn failed(&self, kind: ObjectKind) {
         self.count_error(kind.resource());
     }
@@ -104,7 +104,7 @@ impl WatchMetrics {
         self.errors.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
     }
 
-    /// A list showed that the API server was restored from a backup. Logs one line for all kinds.
+    /// Records that a list showed that the API server was restored from a backup. Logs one line for all kinds.
     pub fn restored(&self, kind: ObjectKind) {
         self.restores.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
         if self.restore_logged.is_due(SAME_RESTORE) {
@@ -115,7 +115,8 @@ impl WatchMetrics {
         }
     }
 
-    /// A reconcile was postponed because the cache of a kind awaits a relist. Logs it if it `lasts`.
+    /// Counts a reconcile that was postponed because the cache of a kind awaits a relist. If `lasts` is true, the lag has persisted and is
+    /// also logged.
     pub fn lagged(&self, kind: ObjectKind, lasts: bool) {
         self.lags.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
         if lasts && self.lag_logged.is_due(LAG_REMINDER) {
