@@ -5,8 +5,8 @@
 //! API server <- cluster <- results    <-
 //! ```
 //!
-//! `plan` makes all decisions, and `wire` reads and writes frames; both are pure. `cluster` talks to the API server, and
-//! `node` to the kernel. They exchange messages, so the election never waits for the API server.
+//! `plan` makes all decisions, and `wire` encodes and decodes frames. Neither module does any I/O. `cluster` talks to the API server, and
+//! `node` talks to the kernel. `cluster` and `node` communicate only by messages, so the election never waits for the API server.
 //!
 //! The crate is empty on systems other than Linux.
 //!

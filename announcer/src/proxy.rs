@@ -1,4 +1,4 @@
-//! The health checks of this node's proxy. Without its rules, the node would attract traffic that it cannot deliver.
+//! The health checks of this node's Service proxy. Without the proxy's rules, the node would attract traffic that it cannot deliver.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use crate::plan::rank::ProxyState;
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the start or restart of a proxy may take.
-const RESTART: Duration = Duration::from_secs(10);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often, and for how long, a health check node port is tried.
 const ENDPOINT_INTERVAL: Duration = Duration::from_millis(50);
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(crate) async fn follow(address: SocketAddr, starting: Pending, report: impl 
     loop {
         let response = timeout(TIMEOUT, is_healthy(address)).await.unwrap_or_else(|late| Err(late.into()));
         has_responded |= response.is_ok();
-        let is_overdue = last_healthy.elapsed() >= RESTART;
+        let is_overdue = last_healthy.elapsed() >= RESTART_TIMEOUT;
         let state = match response {
             Ok(true) => ProxyState::Healthy,
             _ if has_responded && is_overdue => ProxyState::Failed,

@@ -34,19 +34,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Settings {
     /// The name of this node's Node object.
     pub node_name: String,
-    /// The `spec.loadBalancerClass` that the announcer serves. `None` serves the Services without a class.
+    /// The `spec.loadBalancerClass` that the announcer serves. With `None`, it serves the Services without a class.
     pub class: Option<String>,
-    /// The namespace of MetalLB's IPAddressPools and L2Advertisements. `None` ignores them.
+    /// The namespace of MetalLB's IPAddressPools and L2Advertisements. With `None`, the announcer ignores those objects.
     pub metallb_namespace: Option<String>,
     /// Whether nodes with the label `node.kubernetes.io/exclude-from-external-load-balancers` announce too.
     pub ignore_exclude_label: bool,
-    /// The health check of this node's proxy, which is part of its rank. A node whose proxy is healthy is preferred.
+    /// The address of the health check of this node's proxy. The result is part of the node's rank: a node whose proxy is healthy is
+    /// preferred.
     pub proxy_healthz: Option<SocketAddr>,
     /// The timers of the election.
     pub timers: Timers,
     /// The announcer's own metrics.
     pub metrics: AnnouncerMetrics,
-    /// The metrics of its watches, requests and work queue.
+    /// The metrics of the announcer's watches, requests and work queue.
     pub runtime_metrics: Metrics,
     /// The announcer is ready once it has joined the election, and stays ready during an outage of the API server.
     pub readiness: Readiness,
@@ -61,7 +62,7 @@ impl Settings {
     }
 }
 
-/// Announces addresses until `shutdown`, and then until other announcers have taken them over.
+/// Announces addresses until `shutdown` is cancelled, and then keeps announcing them until other announcers have taken them over.
 ///
 /// The announcer uses the network namespace of the thread that polls this future, so use `block_on` if threads are in different namespaces.
 pub async fn run(client: kube::Client, settings: Settings, shutdown: CancellationToken) -> Result<(), Error> {
@@ -143,8 +144,8 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     }
 }
 
-/// Returns the ID of the announcers that take part in the same election. It is needed because several clusters and classes can share a
-/// link.
+/// Returns the ID that all announcers of the same election share. The ID is needed because the announcers of several clusters and load
+/// balancer classes can share a link.
 async fn cluster_id(client: &kube::Client, class: Option<&str>) -> ClusterId {
     let namespaces = kube::Api::<Namespace>::all(client.clone());
     let mut failures = 0_u32;

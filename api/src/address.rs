@@ -90,7 +90,7 @@ fn is_mapped(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some())
 }
 
-/// Returns the validation messages for an IP address, or none if it is valid.
+/// Returns the validation messages for an IP address. The list is empty if the address is valid.
 pub fn ip_faults(text: &str) -> Vec<String> {
     let Some(ip) = parse_lenient(text) else {
         return vec!["must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)".to_owned()];
@@ -123,12 +123,12 @@ pub(crate) fn to_errors(path: &Path, text: &str, faults: Vec<String>) -> FieldEr
     faults.into_iter().map(|fault| invalid(path, text, fault)).collect()
 }
 
-/// Errors of an IP address field.
+/// Validates a field that holds an IP address.
 pub fn validate_ip(path: &Path, text: &str) -> FieldErrors {
     to_errors(path, text, ip_faults(text))
 }
 
-/// Errors of an endpoint's address, which must not be unspecified, loopback or link-local.
+/// Validates an endpoint's address, which must not be unspecified, loopback or link-local.
 pub fn validate_endpoint_ip(path: &Path, text: &str) -> FieldErrors {
     let Some(ip) = parse_lenient(text) else {
         return vec![invalid(path, text, "must be a valid IP address")].into();
@@ -209,7 +209,7 @@ fn has_leading_zeros(text: &str) -> bool {
     ip.parse::<IpAddr>().is_err() || (prefix.len() > 1 && prefix.starts_with('0'))
 }
 
-/// The first error in a CIDR. With `canonical_form`, it must also be spelt canonically.
+/// Returns the validation message for the first error in a CIDR. If `canonical_form` is true, the CIDR must also be in canonical form.
 pub fn cidr_faults(text: &str, canonical_form: bool) -> Vec<String> {
     let Some(cidr) = Cidr::parse_lenient(text) else {
         return vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()];
@@ -230,7 +230,7 @@ pub fn cidr_faults(text: &str, canonical_form: bool) -> Vec<String> {
     Vec::new()
 }
 
-/// Errors of a CIDR field.
+/// Validates a field that holds a CIDR.
 pub fn validate_cidr(path: &Path, text: &str, canonical_form: bool) -> FieldErrors {
     to_errors(path, text, cidr_faults(text, canonical_form))
 }

@@ -1,12 +1,12 @@
-//! How a rejected value is printed in an error message. Text is quoted as in Go, numbers are bare, and anything else is printed
-//! as Go's encoder would write its JSON.
+//! How a rejected value is printed in an error message. Text is quoted as in Go, numbers are printed without quotes, and anything else is
+//! printed as Go's JSON encoder would write it.
 
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::cut::{PrefixBuffer, cut, cut_owned};
 
-/// The value that a [`crate::errors::FieldError`] rejects. A long one is truncated (see [`crate::cut`]).
+/// The value that a [`crate::errors::FieldError`] rejects. A long value is truncated (see [`crate::cut`]).
 #[derive(Debug, Clone, PartialEq)]
 pub enum BadValue {
     /// Nothing is printed.
@@ -43,7 +43,7 @@ impl BadValue {
         Self::json(value)
     }
 
-    /// The text inside a message, or `None` when the message has no value.
+    /// Returns the value as it appears in an error message, or `None` if the message omits the value.
     pub fn render(&self) -> Option<String> {
         match self {
             Self::Omitted => None,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 /// The maximum length in bytes of a value, a field's path or a description in a message.
 pub const MAX_PIECE: usize = 2048;
 
-/// The text, or if it has more than `max` bytes, its beginning followed by its length.
+/// Returns the text unchanged if it has at most `max` bytes. Otherwise returns the beginning of the text, followed by its full length.
 pub fn cut_to(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return Cow::Borrowed(text);

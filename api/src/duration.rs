@@ -9,13 +9,13 @@ pub struct GoDuration(pub Duration);
 /// An invalid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// Not a number with a unit.
+    /// The text is not a number with a unit.
     #[error("expected a duration such as 500ms, 4s or 1m30s")]
     Form,
-    /// Below zero.
+    /// The duration is negative.
     #[error("the duration must not be negative")]
     Negative,
-    /// It is longer than a century.
+    /// The duration is longer than a century.
     #[error("the duration is too long")]
     TooLong,
 }

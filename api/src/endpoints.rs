@@ -34,14 +34,14 @@ pub fn prepare_update(new: &mut Endpoints, old: &Endpoints) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
 }
 
-/// Errors of Endpoints that are being created.
+/// Validates an Endpoints object that is being created.
 pub fn validate_create(endpoints: &Endpoints) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&endpoints.metadata, Naming::SUBDOMAIN);
     errors.extend(validate_subsets(endpoints));
     errors
 }
 
-/// Errors of an update, including all those of a create.
+/// Validates an update. All checks of a create apply too.
 pub fn validate_update(new: &Endpoints, old: &Endpoints) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     errors.extend(validate_create(new));
@@ -59,7 +59,7 @@ fn validate_subsets(endpoints: &Endpoints) -> FieldErrors {
         .collect()
 }
 
-/// Address lists of a subset with the names of their fields.
+/// Returns the two address lists of a subset, each with the name of its field.
 fn address_lists(subset: &EndpointSubset) -> [(&'static str, &[EndpointAddress]); 2] {
     [
         ("addresses", subset.addresses.as_deref().unwrap_or_default()),
@@ -128,7 +128,8 @@ fn validate_port(port: &EndpointPort, needs_name: bool, path: &Path) -> FieldErr
     errors
 }
 
-/// Warnings about the spelling of addresses, in addition to [`DEPRECATED`]. Endpoints of Kubernetes' own controller are skipped.
+/// Returns warnings about the spelling of addresses, which are sent in addition to [`DEPRECATED`]. Endpoints that Kubernetes' own
+/// controller manages are not checked.
 pub fn warnings(new: &Endpoints, _old: Option<&Endpoints>) -> Vec<String> {
     let manager = new.metadata.labels.as_ref().and_then(|l| l.get(MANAGED_BY));
     if manager.is_some_and(|m| m == CONTROLLER) {

@@ -79,7 +79,7 @@ fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
     }
 }
 
-/// Errors of a slice that is being created.
+/// Validates a slice that is being created.
 pub fn validate_create(slice: &EndpointSlice) -> FieldErrors {
     let mut errors = validate_head(slice);
     errors.extend(validate_endpoints(slice, &Path::root("endpoints")));
@@ -98,7 +98,7 @@ fn validate_head(slice: &EndpointSlice) -> FieldErrors {
     errors
 }
 
-/// Errors of an update. The address type is immutable, and unchanged endpoints are not validated again.
+/// Validates an update. The address type is immutable, and unchanged endpoints are not validated again.
 pub fn validate_update(new: &EndpointSlice, old: &EndpointSlice) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update_common(&new.metadata, &old.metadata);
     errors.extend(validate_head(new));

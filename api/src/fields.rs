@@ -1,4 +1,4 @@
-//! Field selectors: the text form of list and watch requests, and matching.
+//! Parses the field selectors of list and watch requests, and matches objects against them.
 //!
 //! Each kind supports a fixed set of fields, which [`Selector::check`] enforces.
 
@@ -43,7 +43,7 @@ pub struct Term {
     pub negated: bool,
 }
 
-/// Conditions that all have to be met; without any, everything matches.
+/// A list of conditions that must all be met. A selector without conditions matches every object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector {
     /// The conditions.
@@ -83,7 +83,7 @@ impl Selector {
         Ok(())
     }
 
-    /// Whether an object matches; `value` reads one of its fields, a missing one as `""`.
+    /// Whether an object matches. `value` returns the value of a field of the object, or `""` if the field is missing.
     pub fn matches<'a>(&self, value: impl Fn(&str) -> Cow<'a, str>) -> bool {
         self.terms.iter().all(|term| (value(&term.field) == term.value.as_str()) != term.negated)
     }
@@ -99,7 +99,7 @@ impl Selector {
     }
 }
 
-/// Returns the selectable fields of `kind` in addition to name and namespace, or `None` if it has none.
+/// Returns the fields other than name and namespace by which objects of `kind` can be selected, or `None` if there are no such fields.
 fn fields_of(kind: &str) -> Option<&'static [&'static str]> {
     Some(match kind {
         "Service" => &["spec.clusterIP", "spec.type"],

@@ -1,7 +1,7 @@
 //! Defaulting and validation of IPAddresses (`networking.k8s.io/v1`, KEP-1880).
 //!
-//! k8s-openapi's type cannot distinguish a missing `parentRef` from an empty one, but their errors differ. This module therefore
-//! has its own type, with the same JSON.
+//! k8s-openapi's type cannot distinguish a missing `parentRef` from an empty `parentRef`, but the two cause different errors. This module
+//! therefore has its own type, with the same JSON.
 
 use k8s_openapi::api::networking::v1::{IPAddressSpec, ParentReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -43,7 +43,7 @@ impl From<k8s_openapi::api::networking::v1::IPAddress> for Address {
 const NAMING: Naming =
     Naming { rule: canonical_ip_faults, prefix_may_end_with_dash: false, namespaced: false };
 
-/// Names are addresses, so `generateName` alone becomes the name unchanged.
+/// Returns the name of an IPAddress that has only `generateName`. A name must be an IP address, so no random suffix is added.
 pub fn generated_name(base: &str) -> String {
     base.to_owned()
 }
@@ -70,7 +70,7 @@ pub fn prepare_update(new: &mut Address, old: &Address) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
 }
 
-/// Errors of an address that is being created.
+/// Validates an IPAddress that is being created.
 pub fn validate_create(address: &Address) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&address.metadata, NAMING);
     errors.extend(validate_parent(address));
@@ -114,7 +114,7 @@ struct PrintedParent<'a> {
     name: &'a str,
 }
 
-/// Errors of an update. The parent is immutable.
+/// Validates an update. `spec.parentRef` is immutable.
 pub fn validate_update(new: &Address, old: &Address) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update_common(&new.metadata, &old.metadata);
     errors.extend(validate_create(new));
@@ -134,7 +134,7 @@ pub fn validate_update(new: &Address, old: &Address) -> FieldErrors {
     errors
 }
 
-/// Warnings of a create or an update: there are none.
+/// Returns the warnings for a create or an update. An IPAddress never causes a warning.
 pub fn warnings(_new: &Address, _old: Option<&Address>) -> Vec<String> {
     Vec::new()
 }

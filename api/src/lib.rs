@@ -25,8 +25,8 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 //!
-//! An update takes the same steps with [`service::prepare_update`] and [`service::validate_update`]. The former copies the
-//! allocated values that the client has omitted from the stored Service.
+//! An update takes the same steps with [`service::prepare_update`] and [`service::validate_update`]. If the client has omitted allocated
+//! values, `prepare_update` copies them from the stored Service.
 //!
 //! # Modules
 //!

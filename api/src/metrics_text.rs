@@ -1,6 +1,6 @@
 //! Converts OpenMetrics text to the Prometheus text format 0.0.4, which Kubernetes components serve.
 
-/// Suffixes of upstream's counters that lack `_total`.
+/// The name endings of the upstream counters whose names lack the usual `_total`.
 const WITHOUT_TOTAL: [&str; 2] = ["_controller_changes", "_controller_syncs"];
 /// Upstream has added `_total` to this counter, and serves it under both names.
 const RENAMED: &str = "endpoint_slice_controller_changes";

@@ -1,4 +1,4 @@
-//! Validation of names, labels and ports. Each function returns upstream's messages, or nothing if the input is valid.
+//! Validation of names, labels and ports. Each function returns upstream's error messages, and returns no messages if the input is valid.
 //!
 //! The rules are at <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>.
 
@@ -58,7 +58,7 @@ fn is_qualified_part(s: &str) -> bool {
         && bytes.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
 }
 
-/// A lowercase RFC 1123 label of at most 63 characters.
+/// Checks that `name` is a lowercase RFC 1123 label of at most 63 characters.
 pub fn dns_label(name: &str) -> Vec<String> {
     let mut faults = Vec::new();
     if name.len() > 63 {
@@ -78,7 +78,7 @@ pub fn dns_label(name: &str) -> Vec<String> {
     faults
 }
 
-/// A lowercase RFC 1123 subdomain of at most 253 characters.
+/// Checks that `name` is a lowercase RFC 1123 subdomain of at most 253 characters.
 pub fn dns_subdomain(name: &str) -> Vec<String> {
     subdomain(name, too_long(253))
 }
@@ -98,7 +98,7 @@ fn subdomain(name: &str, length_fault: String) -> Vec<String> {
     faults
 }
 
-/// A name that can be a segment of a URL path.
+/// Checks that `name` can be a segment of a URL path.
 pub fn path_segment(name: &str) -> Vec<String> {
     match name {
         "." => return vec!["may not be '.'".to_owned()],
@@ -130,7 +130,7 @@ pub fn fully_qualified_domain(name: &str) -> Option<(String, String)> {
         .and_then(|(label, faults)| fault(label, &faults))
 }
 
-/// A label or annotation key: an optional DNS prefix, a slash, a name.
+/// Validates a label or annotation key: a name, optionally preceded by a DNS prefix and a slash.
 pub fn qualified_name(name: &str) -> Vec<String> {
     let examples = ["MyName", "my.name", "123-abc"];
     let parts: Vec<&str> = name.split('/').collect();
@@ -164,7 +164,7 @@ pub fn qualified_name(name: &str) -> Vec<String> {
     faults
 }
 
-/// The value of a label.
+/// Validates the value of a label.
 pub fn label_value(value: &str) -> Vec<String> {
     let mut faults = Vec::new();
     if value.len() > 63 {
@@ -180,7 +180,7 @@ pub fn label_value(value: &str) -> Vec<String> {
     faults
 }
 
-/// A port name according to RFC 6335 (IANA service names).
+/// Validates a port name according to RFC 6335 (IANA service names).
 pub fn port_name(name: &str) -> Vec<String> {
     let mut faults = Vec::new();
     if name.len() > 15 {
@@ -201,7 +201,7 @@ pub fn port_name(name: &str) -> Vec<String> {
     faults
 }
 
-/// A port number, 1 to 65535.
+/// Checks that `port` is between 1 and 65535.
 pub fn port_number(port: i32) -> Vec<String> {
     if (1..=65535).contains(&port) {
         Vec::new()
@@ -210,7 +210,7 @@ pub fn port_number(port: i32) -> Vec<String> {
     }
 }
 
-/// A key of a ConfigMap.
+/// Validates a key of a ConfigMap.
 pub fn config_map_key(key: &str) -> Vec<String> {
     let mut faults = Vec::new();
     if key.len() > 253 {
@@ -236,7 +236,8 @@ pub fn config_map_key(key: &str) -> Vec<String> {
     faults
 }
 
-/// Makes a `generateName` that ends in a dash valid as a name, as upstream does. The generated suffix will follow that dash.
+/// Rewrites a `generateName` that ends in a dash so that it can be validated as a name, as upstream does. The dash is harmless, because the
+/// generated suffix will follow it.
 pub fn without_trailing_dash(prefix: &str) -> String {
     if prefix.len() > 1 && prefix.ends_with('-') {
         let mut cut: String = prefix.chars().collect();

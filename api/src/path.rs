@@ -14,19 +14,19 @@ impl Path {
         Self(name.to_owned())
     }
 
-    /// The field `name` below this one.
+    /// Returns the path of the field `name` inside the field at this path.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
         Self(format!("{}.{name}", self.0))
     }
 
-    /// The element `i` of this list.
+    /// Returns the path of the element `i` of the list at this path.
     #[must_use]
     pub fn index(&self, i: usize) -> Self {
         Self(format!("{}[{i}]", self.0))
     }
 
-    /// The entry `key` of this map.
+    /// Returns the path of the entry `key` of the map at this path.
     #[must_use]
     pub fn key(&self, key: &str) -> Self {
         Self(format!("{}[{}]", self.0, cut(key)))

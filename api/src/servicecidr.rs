@@ -15,19 +15,19 @@ pub fn default(cidr: &mut ServiceCIDR) {
     cidr.normalize();
 }
 
-/// Prepares a defaulted ServiceCIDR for a create, which clears the status.
+/// Prepares a defaulted ServiceCIDR for a create, and clears its status.
 pub fn prepare_create(cidr: &mut ServiceCIDR) {
     meta::prepare_create(&mut cidr.metadata);
     cidr.status = Some(ServiceCIDRStatus::default());
 }
 
-/// Prepares an update of the main resource, which keeps the stored status.
+/// Prepares an update of the main resource. The stored status is kept.
 pub fn prepare_update(new: &mut ServiceCIDR, old: &ServiceCIDR) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status = Some(old.status.clone().unwrap_or_default());
 }
 
-/// Prepares an update of the status subresource, which keeps everything else.
+/// Prepares an update of the status subresource. The stored spec and metadata are kept.
 pub fn prepare_status_update(new: &mut ServiceCIDR, old: &ServiceCIDR) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     meta::reset_for_status(&mut new.metadata, &old.metadata);
@@ -50,7 +50,7 @@ struct Spec<'a> {
     cidrs: &'a [String],
 }
 
-/// Errors of a ServiceCIDR that is being created.
+/// Validates a ServiceCIDR that is being created.
 pub fn validate_create(cidr: &ServiceCIDR) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&cidr.metadata, Naming::CLUSTER_SUBDOMAIN);
     errors.extend(validate_spec(cidr));
@@ -85,7 +85,7 @@ fn has_duplicate_family(list: &[String]) -> bool {
     matches!(list, [a, b] if family(a).is_some() && family(a) == family(b))
 }
 
-/// Errors of an update. The CIDRs are immutable, except that a single one may be joined by one of the other IP family.
+/// Validates an update. The CIDRs are immutable, except that a ServiceCIDR with one CIDR may gain a second CIDR of the other IP family.
 pub fn validate_update(new: &ServiceCIDR, old: &ServiceCIDR) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     let path = Path::root("spec").child("cidrs");
@@ -105,12 +105,12 @@ pub fn validate_update(new: &ServiceCIDR, old: &ServiceCIDR) -> FieldErrors {
     errors
 }
 
-/// Errors of an update of the status subresource.
+/// Validates an update of the status subresource.
 pub fn validate_status_update(new: &ServiceCIDR, old: &ServiceCIDR) -> FieldErrors {
     meta::validate_object_meta_update(&new.metadata, &old.metadata)
 }
 
-/// Warnings of a create or an update: there are none.
+/// Returns the warnings for a create or an update. A ServiceCIDR never causes a warning.
 pub fn warnings(_new: &ServiceCIDR, _old: Option<&ServiceCIDR>) -> Vec<String> {
     Vec::new()
 }

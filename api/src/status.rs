@@ -11,7 +11,7 @@ use crate::errors::{self, FieldError, FieldErrors};
 /// The maximum length of a message, in bytes.
 pub const MAX_MESSAGE: usize = 32 << 10;
 
-/// A failure. A message longer than [`MAX_MESSAGE`] is truncated.
+/// Builds the Status of a failed request. A message longer than [`MAX_MESSAGE`] is truncated.
 fn failure(
     code: i32,
     reason: Option<&str>,
@@ -206,7 +206,7 @@ pub fn not_acceptable(available: &[&str]) -> Status {
     failure(406, Some("NotAcceptable"), message, Some(StatusDetails::default()))
 }
 
-/// 406: the object cannot be converted to the form that the client requests. Upstream names its Go type.
+/// 406: the object cannot be converted to the form that the client requests. As in upstream, the message names the object's Go type.
 pub fn other_shape(wanted: &str, group: &str, kind: &str) -> Status {
     let package = group.split('.').next().filter(|group| !group.is_empty()).unwrap_or("core");
     failure(406, Some("NotAcceptable"), format!("you requested {wanted} (*{package}.{kind})"), None)
@@ -225,13 +225,12 @@ pub fn unsupported_media_type(accepted: &[&str]) -> Status {
     )
 }
 
-/// 415: the media type is not that of a supported kind of patch.
+/// 415: the media type does not name a supported kind of patch.
 pub fn unsupported_patch_type() -> Status {
     failure(415, Some("UnsupportedMediaType"), "415: Unsupported Media Type", Some(StatusDetails::default()))
 }
 
-/// 422: the request is well-formed and can not be carried out, for instance a JSON patch whose
-/// test fails.
+/// 422: the request is well-formed but cannot be carried out, for example a JSON patch whose `test` operation fails.
 pub fn rejected_request() -> Status {
     failure(
         422,

@@ -2,7 +2,7 @@
 
 /// A list that some versions declare as required, and others as optional, such as `EndpointSlice.endpoints`.
 pub(crate) trait List<T> {
-    /// The items. An absent list has none.
+    /// Returns the items, or an empty slice if the list is absent.
     fn items(&self) -> &[T];
 
     fn items_mut(&mut self) -> &mut [T];

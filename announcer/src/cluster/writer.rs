@@ -1,4 +1,4 @@
-//! Writes the `Announced` condition with the list of announced addresses, and an Event for each change of it.
+//! Writes a Service's `Announced` condition and its list of announced addresses, and emits an Event whenever the condition changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +24,10 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 /// How many times in a row the same condition may be written. Nodes that cannot hear each other would otherwise overwrite each other's
 /// condition forever.
 const MAX_WRITES: u8 = 4;
-/// The limit is lower for a condition that may be wrong, so that the node that can serve the address writes last.
+/// The lower limit for a condition that may be wrong. A node that doubts its condition stops writing first, so the node that can serve the
+/// address writes last.
 const MAX_DOUBTFUL_WRITES: u8 = 2;
-/// After this long, a write no longer counts against these limits.
+/// After this long, a write no longer counts against `MAX_WRITES` and `MAX_DOUBTFUL_WRITES`.
 const FORGET_WRITES: Duration = Duration::from_mins(1);
 
 pub(super) struct ConditionWriter {

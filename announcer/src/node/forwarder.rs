@@ -1,5 +1,5 @@
-//! The thread that installs forwarding rules. It is separate because its transactions can block on those of a proxy, which must not delay
-//! heartbeats.
+//! The thread that installs forwarding rules. It is a separate thread because its nftables transactions can block on the transactions of a
+//! Service proxy, and that wait must not delay heartbeats.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,8 +25,9 @@ use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packets};
 /// A transaction must be sent to the kernel in one message. This size is enough for 30,000 rules.
 const SEND_BUFFER: usize = 16 << 20;
 /// The time between two readings of the counters.
-const POLL: Duration = Duration::from_millis(500);
-/// If this many packets were diverted but not sent, this node is dropping them. A smaller number may still be in flight.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// If the rules have diverted this many packets to other nodes that then did not leave this node, this node is dropping them. A smaller
+/// number of packets may just be on their way from one counter to the other.
 const BLOCKED_PACKETS: u64 = 3;
 /// How long forwarding is suspended after a failure.
 const SUSPENSION: Duration = Duration::from_mins(1);
@@ -54,7 +55,7 @@ pub(super) enum Request {
     Suspend(Families),
 }
 
-/// Starts the thread. The kernel deletes its rules when the returned sender is dropped or the process exits.
+/// Starts the thread. The kernel deletes the thread's nftables rules when the returned sender is dropped or the process exits.
 pub(super) fn start(
     instance: u32,
     metrics: AnnouncerMetrics,
@@ -86,7 +87,7 @@ pub(super) fn start(
         }
         let mut forwards = Vec::new();
         loop {
-            let first = match requests.recv_timeout(POLL) {
+            let first = match requests.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Disconnected) => return,
                 result => result.ok(),
             };
@@ -109,13 +110,13 @@ pub(super) fn start(
                 notify(Input::Installed(forwards.clone()));
             }
             if is_new || !forwards.is_empty() {
-                let those = |test: fn(&Writer) -> bool| Families {
+                let families_where = |test: fn(&Writer) -> bool| Families {
                     ipv4: ipv4.as_ref().is_ok_and(test),
                     ipv6: ipv6.as_ref().is_ok_and(test),
                 };
                 notify(Input::Traffic {
-                    sent: those(|writer| writer.has_sent),
-                    arrivals: those(|writer| writer.has_arrival),
+                    sent: families_where(|writer| writer.has_sent),
+                    arrivals: families_where(|writer| writer.has_arrival),
                 });
             }
         }
@@ -134,7 +135,7 @@ struct Writer {
     counts: Counts,
     /// Whether packets were sent between the last two readings.
     has_sent: bool,
-    /// Whether a holder's packet has ever arrived.
+    /// Whether a packet that a holder forwarded to this node has ever arrived.
     has_arrival: bool,
     suspended_until: Instant,
 }
@@ -148,11 +149,11 @@ struct Counts {
 }
 
 impl Counts {
-    /// Whether this node has dropped some packets since an earlier reading. Others may pass, because a firewall can allow only certain
-    /// ports or addresses.
+    /// Whether this node has dropped some diverted packets since the reading `old`. Other packets may still pass, because a firewall can
+    /// allow only certain ports or addresses.
     fn is_blocked_since(self, old: Self) -> bool {
         let missing = |counts: Self| counts.diverted.saturating_sub(counts.sent);
-        // At a high rate, some packets are always between the two counters.
+        // At a high rate, some packets have always been counted as diverted but not yet as sent.
         let in_flight = self.diverted.saturating_sub(old.diverted) / 1000;
         missing(self) > missing(old) && missing(self) >= BLOCKED_PACKETS + in_flight
     }
@@ -198,7 +199,7 @@ impl Writer {
             tracing::warn!(%error, family, "forwarding is suspended for a minute, so connections that have moved are reset");
             self.suspended_until = Instant::now() + SUSPENSION;
         }
-        // If this fails too, the next call tries again.
+        // If removing the rules fails too, the next call tries again.
         let _ = self.set(&[]);
         false
     }
@@ -243,7 +244,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether the kernel routes the packets that arrive on a link. For IPv6, the link's own setting does not decide that.
+    /// Whether the kernel routes the packets that arrive on a link. For IPv6, the global setting decides this, not the setting of the link.
     fn read_ip_forwarding(&self, link: LinkId) -> io::Result<bool> {
         let path = if self.table.is_ipv4 {
             format!("/proc/sys/net/ipv4/conf/{}/forwarding", index_to_name(&self.socket, link)?)

@@ -1,4 +1,5 @@
-//! Membership in solicited-node multicast groups. Without it, network cards and snooping switches drop solicitations.
+//! Joins solicited-node multicast groups. Unless the node is a member, network cards and switches with MLD snooping drop the neighbour
+//! solicitations for an address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,7 +9,7 @@ use socket2::{Domain, Socket, Type};
 
 use crate::plan::model::LinkId;
 
-/// The kernel limits the memory of a socket's options, to about 350 groups with the smallest default.
+/// The kernel limits the memory for a socket's options. The smallest default limit is enough for about 350 groups.
 const GROUPS_PER_SOCKET: usize = 200;
 
 /// The groups that one interface has joined.
@@ -16,7 +17,7 @@ const GROUPS_PER_SOCKET: usize = 200;
 pub(super) struct Groups {
     /// The sockets, each with the number of groups that it has joined.
     sockets: Vec<(Socket, usize)>,
-    /// The index of each group's socket.
+    /// For each joined group, the index in `sockets` of the socket that joined it.
     joined: BTreeMap<Ipv6Addr, usize>,
 }
 

@@ -21,7 +21,7 @@ use super::messages::Input;
 use crate::plan::interfaces::Interface;
 use crate::plan::model::{LinkId, Mac};
 
-/// The shortest time between two readings. Each new pod causes several notifications.
+/// The shortest time between two readings of the interfaces and routes. Each new pod causes several netlink notifications.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Sends the interfaces immediately and whenever they change. Returns only on an error.
@@ -37,7 +37,7 @@ pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Re
         loop {
             let interfaces = read(&routes(&handle).await.map_err(io::Error::other)?)?;
             if known.as_ref() != Some(&interfaces) {
-                // A send error can be ignored: if the thread has exited, its own result has the cause.
+                // A send error can be ignored: if the packet thread has exited, that thread's result reports the cause.
                 let _ = inputs.send(Input::Interfaces(known.insert(interfaces).clone()));
             }
             tokio::time::sleep(PAUSE).await;

@@ -37,7 +37,7 @@ fn filter() -> [SockFilter; 19] {
     let if_equal = |at, value, yes, no| jump(0x15, at, value, yes, no);
     let keep = |bytes| SockFilter::new(0x06, 0, 0, bytes);
     [
-        // A tagged frame belongs to another interface. Old kernels leave the ID in place when they remove the tag.
+        // A frame with a VLAN tag belongs to another interface. Old kernels leave the VLAN ID in place when they remove the tag.
         word(VLAN_ID + 4),
         if_equal(1, 0, 4, 2),
         word(VLAN_ID),
@@ -83,13 +83,14 @@ impl Link {
         socket.attach_filter(&filter())?;
         socket.set_recv_buffer_size(BUFFER_BYTES)?;
         socket.set_send_buffer_size(BUFFER_BYTES)?;
-        // The replacement of this function is `unsafe`. Its requirement is met, because `Socket` owns its descriptor.
+        // The function that replaces the deprecated `AsyncFd::new` is `unsafe`. Its safety requirement is met here too, because `Socket`
+        // owns its descriptor.
         #[allow(deprecated)]
         let socket = AsyncFd::new(socket)?;
         Ok(Self { socket, station, groups: Groups::default() })
     }
 
-    /// Sends a frame. One that cannot be sent counts as lost, which the protocols tolerate.
+    /// Sends a frame. A frame that cannot be sent counts as lost, and the protocols tolerate lost frames.
     pub(super) fn send(&self, frame: &[u8]) {
         let _ = self.socket.get_ref().send(frame);
     }

@@ -13,7 +13,7 @@ use crate::plan::rank::ProxyState;
 /// A message to the thread.
 #[derive(Debug)]
 pub(crate) enum Input {
-    /// The addresses that have changed; `None` removes one. The first of these messages has all addresses.
+    /// The addresses whose eligible nodes have changed. `None` removes the address. The first message of this kind lists all addresses.
     Addresses(Vec<(IpAddr, Option<Eligible>)>),
     /// All Ethernet interfaces, each with the address to which its packet socket is bound.
     Interfaces(Vec<(Interface, LinkAddr)>),
@@ -26,8 +26,8 @@ pub(crate) enum Input {
     CanForward(Families),
     /// The forwarding rules that are now installed in the kernel.
     Installed(Vec<Forward>),
-    /// `sent` has the IP families in which packets were forwarded since the last such message. `arrivals` has those in which a forwarded
-    /// packet has ever arrived.
+    /// `sent` has the IP families in which this node has forwarded packets since the last `Traffic` message. `arrivals` has the IP families
+    /// in which a forwarded packet has ever arrived at this node.
     Traffic {
         sent: Families,
         arrivals: Families,
@@ -36,12 +36,12 @@ pub(crate) enum Input {
     Leave,
 }
 
-/// A message from the thread. The thread does not log, because a full pipe would block it.
+/// A message from the thread. The thread does not log, because it would block if the pipe for the log output were full.
 #[derive(Debug)]
 pub(crate) enum Report {
     ElectionResults(Vec<(IpAddr, ElectionResult)>),
     Membership(Membership),
-    /// The pairs of an address and a previous holder to which this node forwards that address's connections.
+    /// Each pair is an address, and a previous holder to which this node forwards connections of that address.
     Forwarding(BTreeSet<(IpAddr, NodeId)>),
     /// A planned move of the address to this node must wait until these health check node ports report the new local endpoints.
     NewEndpoints(IpAddr, Vec<SocketAddr>),

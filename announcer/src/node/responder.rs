@@ -28,7 +28,7 @@ use crate::plan::timers::{Millis, Timers};
 use crate::wire::frame::{Query, Statement, Station, solicited_node};
 
 /// How many frames of a link are read before the election advances, so that a flood cannot stop the heartbeats.
-const BATCH: usize = 2000;
+const MAX_FRAMES_PER_READ: usize = 2000;
 
 /// Starts the thread, which inherits the caller's network namespace. It exits after [`Input::Leave`], or when all senders are dropped.
 pub(crate) fn start(
@@ -134,9 +134,9 @@ impl Responder {
         let mut has_more = false;
         let mut buffer = [0; MAX_FRAME_BYTES];
         for (&index, link) in &self.links {
-            for count in 1..=BATCH {
+            for count in 1..=MAX_FRAMES_PER_READ {
                 let Some(frame) = link.receive(&mut buffer) else { break };
-                has_more |= count == BATCH;
+                has_more |= count == MAX_FRAMES_PER_READ;
                 let Ok(received) = link.station.read(frame) else {
                     self.malformed.inc();
                     continue;
@@ -147,7 +147,7 @@ impl Responder {
                     self.election.hear_link(index, received.source, now);
                 }
                 if let Some((mut from, heartbeat)) = received.heartbeat {
-                    // Nothing can be forwarded to a node in another subnet, so it counts as having no address.
+                    // Nothing can be forwarded to a node in another subnet, so such a node is treated as if it had no IPv4 address.
                     if self.interface(index).is_some_and(|one| one.is_in_other_subnet(from.ipv4)) {
                         from.ipv4 = Ipv4Addr::UNSPECIFIED;
                     }
@@ -156,7 +156,8 @@ impl Responder {
                 if let Some(Statement { address, mac, holder, proxied_to }) = received.statement {
                     // A switch with ARP suppression may reply on behalf of this node.
                     let is_foreign = is_remote && mac != link.station.mac;
-                    // MetalLB's NDP replies look like those of an NDP proxy, so a node's reply always counts.
+                    // MetalLB's NDP replies look like the replies of an NDP proxy, so an NDP reply from a node always counts as proof that
+                    // the node uses the address.
                     let needs_proof = self.addresses.contains_key(&address)
                         && (address.is_ipv4() || !self.election.is_peer(mac));
                     if holder.is_some() || (is_foreign && !(needs_proof && proxied_to.is_some())) {
@@ -207,7 +208,7 @@ impl Responder {
             }
         }
         if let Some(forwards) = output.forwards {
-            // If the thread has failed, moves proceed without their rules after a timeout.
+            // If the forwarder thread has failed, addresses still move after a timeout, but without their forwarding rules.
             let _ = self.forwarder.send(Request::Install(forwards));
         }
         if !output.election_results.is_empty() {
@@ -218,14 +219,16 @@ impl Responder {
         }
     }
 
-    /// Returns the sender address of ARP requests for `address`. A host may ignore a sender in another subnet, but must answer an ARP
-    /// probe, whose sender is unspecified.
+    /// Returns the sender address to put in ARP requests for `address`.
+    ///
+    /// A host may ignore a request whose sender is in another subnet, but it must answer an ARP probe, whose sender is 0.0.0.0. So this
+    /// returns 0.0.0.0 if the interface has no address in the subnet of `address`.
     fn source_for(&self, index: LinkId, address: IpAddr) -> Ipv4Addr {
         self.interface(index).and_then(|one| one.ipv4_next_to(address)).unwrap_or(Ipv4Addr::UNSPECIFIED)
     }
 
-    /// Sends an ARP or NDP request for the address of a gateway or a node. Like the kernel, it never uses the unspecified address as the
-    /// source.
+    /// Sends an ARP or NDP request for the address of a gateway or a node. Like the kernel, this function never uses the unspecified
+    /// address as the source.
     fn resolve(&self, interface: &Interface, address: IpAddr, host: Option<Mac>) {
         let Some(link) = self.links.get(&interface.index) else { return };
         let station =
@@ -344,7 +347,8 @@ impl Responder {
         self.election.set_address(address, setup, self.now());
     }
 
-    /// Listens on the interfaces of all addresses and of the default routes, so that nodes without an address are heard too.
+    /// Listens on the interfaces that were chosen for any address. Also listens on the interfaces of the default routes, so that nodes that
+    /// serve no address are heard too.
     fn update_links(&mut self) {
         let mut groups: BTreeMap<LinkId, BTreeSet<_>> = BTreeMap::new();
         for (address, entry) in &self.addresses {
@@ -360,7 +364,7 @@ impl Responder {
         for interface in self.interfaces.iter().filter(|interface| interface.has_carrier) {
             let index = interface.index;
             let station = station(self.cluster, interface);
-            // A link stays open without addresses, because opening it again would delay the next election.
+            // A link stays open even if no address uses it any more, because opening it again would delay the next election.
             let is_used =
                 groups.contains_key(&index) || !interface.gateways.is_empty() || before.contains_key(&index);
             let Some(address) = self.bind_addresses.get(&index).filter(|_| is_used) else { continue };

@@ -23,10 +23,10 @@ pub(crate) struct CachedNode {
     pub(crate) is_ready: bool,
 }
 
-/// The best endpoint of a Service on a node.
+/// The state of the best endpoint that a Service has on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Endpoint {
-    /// The endpoint gets no new connections, but may still have established ones.
+    /// The endpoint gets no new connections, but may still have established connections.
     NotServing,
     /// The endpoint is terminating, but still serving.
     Terminating,
@@ -54,7 +54,8 @@ pub(crate) enum Obstacle {
     NodeAddress(String),
     NoAdvertisement,
     NoEligibleNode,
-    /// No eligible node has a serving endpoint. `is_on_ineligible_node` is true if a node that may not announce has one.
+    /// No eligible node has a serving endpoint. `is_on_ineligible_node` is true if there is a serving endpoint on a node that may not
+    /// announce the address.
     NoLocalEndpoint {
         is_on_ineligible_node: bool,
     },
@@ -69,16 +70,17 @@ pub(crate) struct Eligible {
     pub(crate) interfaces: Allowed,
     /// The health check node ports of the `Local` Services that have a ready endpoint on this node.
     pub(crate) health_checks: Vec<SocketAddr>,
-    /// Whether an announcer had held the address when this process first saw it.
+    /// Whether some announcer had already held the address by the time this process first saw the address.
     pub(crate) was_announced: bool,
-    /// Under the `Local` policy, the nodes with an endpoint in any state. If several Services share the address, a node has the worst of
-    /// their states.
+    /// Under the `Local` policy, the nodes that have an endpoint in any state. If several Services share the address, each node is listed
+    /// with the worst endpoint state among those Services.
     pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
     /// The nodes that are not `Ready`, including those that are not candidates.
     pub(crate) unready_nodes: BTreeSet<NodeId>,
 }
 
-/// The candidates for an address. Addresses with the same `seed` have the same order, so they tend to stay together.
+/// Returns the candidates for an address. Addresses with the same `seed` get their candidates in the same order, so those addresses tend to
+/// be announced by the same node.
 pub(crate) fn eligible<'a>(
     users: &[User<'_>],
     advertisements: &[Advertisement],
@@ -122,8 +124,8 @@ pub(crate) fn eligible<'a>(
         };
         selected.push((endpoints.count(), Candidate { node: node.id, placement }));
     }
-    // The candidates are the nodes that can serve the most `Local` Services. A Service without endpoints therefore does not
-    // take a shared address away from the others.
+    // The candidates are the nodes that can serve the most `Local` Services. A Service without endpoints therefore does not take a shared
+    // address away from the other Services that use it.
     let most = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
     if most == 0 && users.iter().all(|user| user.local_endpoints.is_some()) {
         let is_on_ineligible_node = users

@@ -1,7 +1,7 @@
 //! Decides the content of a Service's `Announced` condition, and which process writes it.
 //!
-//! The holder of the Service's first address writes it. If there is no holder, the reporter does, which is the running process with the
-//! lowest ID.
+//! The holder of the Service's first address writes the condition. If that address has no holder, the reporter writes the condition. The
+//! reporter is the running process with the lowest ID.
 
 use std::net::IpAddr;
 
@@ -46,7 +46,7 @@ pub(crate) struct Verdict {
     pub(crate) message: String,
     /// The reason of a warning Event about an address that is announced.
     pub(crate) warning: Option<&'static str>,
-    /// Whether the condition may be wrong, because a process that this one cannot hear may have better information.
+    /// Whether the condition may be wrong, because a process that the writer cannot hear may have better information.
     pub(crate) is_doubtful: bool,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Verdict {
 pub(crate) struct Writer<'a> {
     pub(crate) node_name: &'a str,
     pub(crate) membership: Membership,
-    /// Whether the stored condition is true and was not written by this process.
+    /// Whether the stored condition has the status `True` and was not written by this process.
     pub(crate) is_announced_elsewhere: bool,
     pub(crate) name_of: &'a dyn Fn(NodeId) -> Option<&'a str>,
 }
@@ -69,7 +69,8 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
         ElectionResult::Vacant { has_candidate }
             if first.obstacle.is_none() && writer.is_announced_elsewhere =>
         {
-            // A node that has no link, or that has no suitable interface and hears no peer, would not hear the holder either.
+            // The address may have a holder that this node cannot hear, so the stored condition is left alone if this node has no link, or
+            // if it has no suitable interface and hears no peer.
             is_reporter && (peers > 0 || (has_link && !has_candidate))
         }
         ElectionResult::Vacant { .. } | ElectionResult::Configured(_) | ElectionResult::Conflict(_) => {

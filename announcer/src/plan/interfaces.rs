@@ -14,27 +14,28 @@ pub(crate) struct Interface {
     pub(crate) name: String,
     pub(crate) mac: Mac,
     pub(crate) has_carrier: bool,
-    /// Its addresses, each with its prefix length.
+    /// The interface's addresses, each with its prefix length.
     pub(crate) subnets: Vec<IpNet>,
-    /// The subnets that the kernel routes through the interface. If several interfaces are in one subnet, only one of them lists it here.
+    /// The subnets that the kernel routes through the interface. If several interfaces are in the same subnet, only one of them has that
+    /// subnet in this list.
     pub(crate) routed: Vec<IpNet>,
     /// The next hops of the preferred default routes that use the interface. A route without a next hop has the unspecified address.
     pub(crate) gateways: Vec<IpAddr>,
 }
 
-/// The interfaces that the advertisements of an address allow: the named ones in addition to the automatically chosen ones.
+/// The interfaces that the advertisements of an address allow. Both the named interfaces and the automatically chosen interfaces are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Allowed {
     pub(crate) named: Vec<String>,
-    /// Whether to choose the interfaces whose subnet contains the address, or else the one with a direct route to it, or else that of the
-    /// default route.
+    /// Whether to choose interfaces automatically. The first choice is the interfaces whose subnet contains the address, the second is the
+    /// interface with a direct route to the address, and the last is the interface of the default route.
     pub(crate) automatic: bool,
-    /// Rules out the default route, for an address whose pool is no longer known.
+    /// Whether falling back to the default route is forbidden. This is set for an address whose pool is no longer known.
     pub(crate) needs_subnet: bool,
 }
 
 impl Interface {
-    /// The prefix length of its most specific route to an address.
+    /// The prefix length of the interface's most specific route to an address.
     fn route_to(&self, address: IpAddr) -> Option<u8> {
         self.routed.iter().filter(|subnet| subnet.contains(&address)).map(IpNet::prefix_len).max()
     }
@@ -61,7 +62,7 @@ impl Interface {
         })
     }
 
-    /// Whether an address is the broadcast address of one of its subnets. A /31 has none.
+    /// Whether an address is the broadcast address of one of the interface's subnets. A /31 has no broadcast address.
     pub(crate) fn broadcasts_to(&self, address: IpAddr) -> bool {
         address.is_ipv4()
             && self.subnets.iter().any(|subnet| subnet.prefix_len() < 31 && subnet.broadcast() == address)
@@ -82,7 +83,8 @@ impl Interface {
 }
 
 impl Allowed {
-    /// Whether the interfaces that were chosen for an address only have a direct route to it. None is named, or is in its subnet.
+    /// Whether the interfaces in `chosen` were chosen only for their direct route to the address, which means that none of them is named in
+    /// an advertisement or is in the address's subnet.
     pub(crate) fn is_routed<'a>(&self, address: IpAddr, chosen: impl Iterator<Item = &'a Interface>) -> bool {
         let mut chosen = chosen.peekable();
         chosen.peek().is_some()
@@ -93,7 +95,8 @@ impl Allowed {
             })
     }
 
-    /// The interfaces for an address, with or without carrier. A failed link is not replaced by an unrelated one.
+    /// Chooses the interfaces for an address. Interfaces without carrier are included, so that a failed link is not replaced by an
+    /// unrelated link.
     pub(crate) fn choose(&self, address: IpAddr, all: &[Interface]) -> Vec<(LinkId, Attachment)> {
         // If an interface does not even have a link-local address, IPv6 is disabled on it.
         let usable =
@@ -109,7 +112,7 @@ impl Allowed {
             }
         };
         let allowed: Vec<_> = usable.filter_map(|one| Some((one, attachment(one)?))).collect();
-        // Of several interfaces in the subnet, the reverse path filter accepts packets only on the one with the route.
+        // If several interfaces are in the subnet, the reverse path filter accepts packets only on the interface that has the route.
         let best_route = allowed.iter().filter_map(|(one, _)| one.route_to(address)).max();
         allowed
             .into_iter()
@@ -121,7 +124,8 @@ impl Allowed {
     }
 }
 
-/// Restores what the kernel removes from an interface that goes down, so that the choice of interfaces stays the same.
+/// Restores the addresses and routes that the kernel removes from an interface that goes down, so that the choice of interfaces stays the
+/// same.
 pub(crate) fn remember_failed(interfaces: &mut [Interface], before: &[Interface]) {
     for interface in interfaces.iter_mut().filter(|interface| !interface.has_carrier) {
         if let Some(known) = before.iter().find(|known| known.index == interface.index) {

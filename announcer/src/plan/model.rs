@@ -25,7 +25,7 @@ impl NodeId {
     }
 }
 
-/// One announcer. A node has two during an upgrade.
+/// Identifies one announcer process. A node runs two processes during an upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProcessId {
     pub(crate) node: NodeId,
@@ -46,9 +46,9 @@ impl fmt::Display for Mac {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Neighbour {
     pub(crate) mac: Mac,
-    /// Unspecified if the interface has none.
+    /// The unspecified address if the interface has no IPv4 address.
     pub(crate) ipv4: Ipv4Addr,
-    /// Unspecified if the interface has none, or the announcer is of release 0.2.
+    /// The unspecified address if the interface has no IPv6 address, or if the announcer is of release 0.2.
     pub(crate) ipv6: Ipv6Addr,
 }
 
@@ -60,7 +60,8 @@ impl Neighbour {
     }
 }
 
-/// Where this node sends the packets for an address that arrive on a link and belong to no connection that it knows.
+/// A forwarding rule. It says where this node sends a packet for `address` that arrives on `link` and belongs to no connection that this
+/// node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Forward {
     pub(crate) address: IpAddr,
@@ -89,11 +90,11 @@ impl Families {
     }
 }
 
-/// A process that answers for an address. Of two holders, the greater one keeps it.
+/// A process that answers for an address. If there are two holders, the holder that compares greater keeps the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Holder {
-    /// The term increases with each move. It is 0 if the holder heard no other node and no gateway when it took the address, and so may be
-    /// cut off.
+    /// A number that increases with each move of the address. It is 0 if the holder heard no other node and no gateway when it took the
+    /// address, which means that the holder may be cut off.
     pub(crate) term: u32,
     pub(crate) process: ProcessId,
 }
@@ -102,7 +103,8 @@ pub(crate) struct Holder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     Keep,
-    /// The holder is cordoned, cut off or without a proxy. Only announcers of release 0.2, which have no ranks, act on this.
+    /// The holder is cordoned, cut off or without a proxy, and offers the address to other nodes. Only announcers of release 0.2, which
+    /// have no ranks, act on this offer.
     Offer,
     /// The holder is shutting down or is no longer a candidate, so any candidate should take over.
     Release,
@@ -146,7 +148,7 @@ pub(crate) struct Heartbeat {
     pub(crate) stage: Stage,
     /// `None` from an announcer of release 0.2.
     pub(crate) health: Option<Health>,
-    /// The families in which the sender forwards and returns packets. Releases before 0.4 report none.
+    /// The IP families in which the sender forwards and returns packets. Releases before 0.4 report no family.
     pub(crate) can_forward: Families,
     /// The families in which a forwarded packet has ever reached the sender.
     pub(crate) arrivals: Families,
@@ -154,7 +156,7 @@ pub(crate) struct Heartbeat {
     pub(crate) lifetime: Millis,
     /// The receivers should reply with their claims.
     pub(crate) wants_reply: bool,
-    /// The sender has just lost an address to a second holder, so neighbours may have cached the wrong one.
+    /// The sender has just lost an address to a second holder, so neighbours may have cached the MAC address of the wrong holder.
     pub(crate) has_yielded: bool,
     /// A counter that changes whenever the sender's claims change.
     pub(crate) generation: u32,
@@ -196,9 +198,9 @@ pub(crate) enum Caveat {
     /// The gateway used to answer on the link, and now nothing arrives there.
     Reception,
     Proxy,
-    /// The holder has no interface in the address's subnet, and uses that of its default route.
+    /// The holder has no interface in the address's subnet, and uses the interface of its default route.
     Subnet,
-    /// Only a direct route chose the interface. A broad route may lead elsewhere than to the clients.
+    /// The interface was chosen only because it has a direct route to the address. A broad route may not lead to the clients.
     RoutedSubnet,
     /// The address is the broadcast address of the link's subnet.
     HostAddress,
@@ -218,11 +220,12 @@ pub(crate) enum ElectionResult {
     },
     /// This process held the address, and is exiting without a successor.
     Abandoned,
-    /// Another node answers for the address. The second field is set if its interface may not lead to the clients.
+    /// Another node answers for the address. The second field is set if that node's interface may not lead to the clients.
     HeldBy(NodeId, Option<Caveat>),
-    /// No announcer answers for the address, and it is configured on this node's interface with this name.
+    /// No announcer answers for the address, but the address is configured on an interface of this node. The field is the name of that
+    /// interface.
     Configured(String),
-    /// Another host answers for the address, so no announcer does.
+    /// Another host answers for the address, so no announcer answers for it.
     Conflict(Host),
     /// No host answers for the address. `has_candidate` is true if an announcer runs on one of the candidates.
     Vacant {
@@ -235,12 +238,12 @@ pub(crate) enum ElectionResult {
 pub(crate) struct Membership {
     /// Whether the process has listened for long enough to take addresses, and is not shutting down.
     pub(crate) has_joined: bool,
-    /// The number of other nodes that it hears.
+    /// The number of other nodes that the process hears.
     pub(crate) peers: usize,
-    /// The number of nodes that answer its probes although their heartbeats do not arrive.
+    /// The number of nodes that answer the process's probes although their heartbeats do not arrive.
     pub(crate) blocked_peers: usize,
-    /// Whether it has a link on which it could hear other nodes.
+    /// Whether the process has a link on which it could hear other nodes.
     pub(crate) has_link: bool,
-    /// Whether it writes the conditions of the Services that have no holder.
+    /// Whether the process writes the conditions of the Services that have no holder.
     pub(crate) is_reporter: bool,
 }

@@ -5,11 +5,11 @@ use super::timers::{Millis, Timers};
 /// How a node reaches the network of an address.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Attachment {
-    /// The node falls back to the interface of the other IP family's default route.
+    /// The node falls back to the interface of the default route of the other IP family.
     OtherFamily,
     /// The node falls back to the interface of its default route.
     DefaultRoute,
-    /// The node has an interface in the address's subnet, one with a direct route to it, or one that the pool names.
+    /// The node has an interface that is in the address's subnet, has a direct route to the address, or is named by the pool.
     #[default]
     Attached,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Placement {
     pub(crate) weight: i32,
 }
 
-/// The rank of a node for one address. A node takes the address over from a holder with a lower rank, but never from one with an equal
+/// The rank of a node for one address. A node takes the address over from a holder with a lower rank, but never from a holder with an equal
 /// rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {

@@ -10,7 +10,7 @@ use super::model::{ElectionResult, Host, Mac, Membership, NodeId};
 use super::rank::Attachment;
 use super::timers::{Timers, TimersError};
 
-/// The candidates among nodes 0 to 2, each of which has its number as the label `n`.
+/// Returns the candidates among nodes 0 to 2. Each node has a label `n` whose value is the node's number.
 fn candidates(
     services: &[Option<&[(u64, Endpoint)]>],
     advertisements: &[Advertisement],
@@ -67,7 +67,7 @@ fn advertisements_are_combined_and_order_the_nodes_by_preference() {
     assert_eq!(of(&[json!({"serviceSelectors": [node("1")]})]), Err(Obstacle::NoAdvertisement));
 }
 
-/// An interface through which the kernel routes its subnets.
+/// Returns an interface with these addresses. The kernel routes the subnets of the addresses through this interface.
 fn interface(index: u32, addresses: &[&str], gateways: &[&str]) -> Interface {
     let subnets: Vec<ipnet::IpNet> = addresses.iter().map(|address| address.parse().unwrap()).collect();
     Interface {

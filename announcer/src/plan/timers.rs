@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Milliseconds on a monotonic clock, or a difference of them.
+/// A time on a monotonic clock, or a duration, in milliseconds.
 pub(crate) type Millis = u64;
 
 /// The timers that determine how quickly a failed node is replaced. They may differ between nodes, because each heartbeat specifies its own
@@ -11,7 +11,7 @@ pub(crate) type Millis = u64;
 pub struct Timers {
     /// The time between the heartbeats of a holder, and between the turns of two candidates.
     pub(crate) interval: Millis,
-    /// The silence after which a holder counts as failed.
+    /// How long a holder may send no heartbeat before it counts as failed.
     pub(crate) timeout: Millis,
 }
 
@@ -49,7 +49,8 @@ impl Timers {
         self.interval / 2
     }
 
-    /// The time between complete lists of claims, and between the heartbeats of a node that holds nothing.
+    /// The time between two transmissions of the complete list of claims. It is also the time between the heartbeats of a node that holds
+    /// no address.
     pub(crate) fn idle_interval(self) -> Millis {
         self.interval.max(1000)
     }

@@ -1,7 +1,8 @@
 //! ARP (RFC 826 and 5227), neighbour discovery (RFC 4861), and the UDP broadcasts that carry heartbeats.
 //!
-//! An announcer signs its replies, after the ARP packet or in an NDP option. Other hosts ignore the signature. Peers use it to distinguish
-//! each other from foreign hosts, and to agree on one holder even if heartbeats are blocked.
+//! An announcer appends a signature, which identifies it, to its replies: after the ARP packet, or in an NDP option. Other hosts ignore the
+//! signature. Peers use the signature to distinguish each other from foreign hosts, and to agree on one holder even if heartbeats are
+//! blocked.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -40,7 +41,8 @@ pub(crate) struct Query {
     pub(crate) address: IpAddr,
     requester: IpAddr,
     pub(crate) requester_mac: Mac,
-    /// Whether the host wants the address for itself, and would give it up after a reply.
+    /// Whether the requester is checking the address for conflicts because it wants to use it. A reply would make the requester give the
+    /// address up.
     pub(crate) is_check: bool,
 }
 
@@ -55,7 +57,7 @@ pub(crate) struct Statement {
     pub(crate) proxied_to: Option<IpAddr>,
 }
 
-/// This announcer on one interface.
+/// The identity and the source addresses of this announcer on one interface.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Station {
     pub(crate) cluster: ClusterId,
@@ -92,7 +94,8 @@ impl Station {
             EtherType::IPV4 => received.heartbeat = self.read_heartbeat(received.source, payload)?,
             _ => {}
         }
-        // A switch floods frames for a station that it does not know, such as a failed holder.
+        // A switch floods frames for a MAC address that it does not know, such as the address of a failed holder. So requests that are
+        // addressed to another host are ignored.
         let destination = Mac(ethernet.destination);
         received.query = received.query.filter(|_| destination == self.mac || is_multicast(destination));
         Ok(received)
@@ -186,7 +189,8 @@ impl Station {
         Ok(decoded.map(|(heartbeat, ipv6)| (Neighbour { mac, ipv4, ipv6 }, heartbeat)))
     }
 
-    /// Heartbeats use IPv4 also on a link without IPv4 addresses, because they bypass the kernel's IP stack.
+    /// Builds the frame of a heartbeat. Heartbeats use IPv4 even on a link without IPv4 addresses, which works because they bypass the
+    /// kernel's IP stack.
     pub(crate) fn heartbeat(&self, heartbeat: &Heartbeat) -> Vec<u8> {
         let builder = PacketBuilder::ethernet2(self.mac.0, BROADCAST.0)
             .ipv4(self.ipv4.octets(), Ipv4Addr::BROADCAST.octets(), ON_LINK)
@@ -207,7 +211,7 @@ impl Station {
                 let mut frame =
                     self.arp(ArpOperation::REQUEST, self.ipv4, (host.unwrap_or(BROADCAST), address), None);
                 if self.ipv4.is_unspecified() {
-                    // This distinguishes it from the probe of a host that wants the address.
+                    // The cluster ID distinguishes this probe from the probe of a host that wants the address.
                     frame.extend(self.cluster.0.to_be_bytes());
                 }
                 frame
@@ -215,14 +219,16 @@ impl Station {
             IpAddr::V6(address) => {
                 let group = solicited_node(address);
                 let body = [&address.octets()[..], &[SOURCE_MAC_OPTION, 1], &self.mac.0].concat();
-                // With the address itself as its destination, the host's kernel would try to forward the packet.
+                // Even a unicast probe has the multicast group as its IPv6 destination. If the probed address were the destination, the
+                // host's kernel would try to forward the packet.
                 let to = (host.unwrap_or(multicast_mac(group)), group);
                 self.ndp(Icmpv6Type::NeighborSolicitation, self.ipv6, to, &body)
             }
         }
     }
 
-    /// Builds an announcement that this interface has an address, to one host or to all. Only the Ethernet destination differs.
+    /// Builds an announcement that this interface has an address. Announcements to one host and to all hosts differ only in the Ethernet
+    /// destination.
     pub(crate) fn announcement(&self, address: IpAddr, holder: Holder, host: Option<Mac>) -> Vec<u8> {
         match address {
             IpAddr::V4(address) => {

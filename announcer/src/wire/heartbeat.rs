@@ -9,9 +9,9 @@
 //! signature: cluster:8 node:8 instance:4 term:4
 //! ```
 //!
-//! Unknown flags and trailing bytes are ignored, so that a later release can add to a heartbeat. Release 0.2 thus ignores
-//! the second line, which the flag `RANKED` announces. It has one rank for each held address, and the sender's IPv6 address.
-//! Release 0.3 ignores the predecessors and the arrivals.
+//! Unknown flags and trailing bytes are ignored, so that a later release can extend the heartbeat. The second line of the heartbeat is such
+//! an extension, and is present if the flag `RANKED` is set. That line has one rank for each held address, and the sender's IPv6 address.
+//! Release 0.2 ignores the whole line. Release 0.3 ignores the predecessors and the arrivals.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -27,7 +27,7 @@ const MAGIC: [u8; 4] = *b"SCA1";
 const WANTS_REPLY: u8 = 1;
 const HAS_YIELDED: u8 = 2;
 const RANKED: u8 = 4;
-/// The arrivals use these two flags too.
+/// These two flags appear both in the `flags` byte and in the `arrivals` byte of a heartbeat.
 const FORWARDS_IPV4: u8 = 32;
 const FORWARDS_IPV6: u8 = 64;
 /// These two flags appear both in a heartbeat and in a rank.
@@ -37,7 +37,7 @@ const IS_FRESH: u8 = 16;
 const RECEIVES: u8 = 1;
 const IS_NODE_READY: u8 = 2;
 const IS_SCHEDULABLE: u8 = 4;
-/// No valid timers give a longer lifetime.
+/// The longest lifetime of a heartbeat, in milliseconds. Valid timers never produce a longer lifetime.
 const MAX_LIFETIME: u32 = 60_000;
 
 fn put_sender(out: &mut Vec<u8>, cluster: ClusterId, process: ProcessId) {

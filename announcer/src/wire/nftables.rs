@@ -27,15 +27,16 @@
 //! }
 //! ```
 //!
-//! A stray packet belongs to a connection that this node does not know or cannot route. Its TTL records which previous holders have seen it.
-//! Hosts start at 64, 128 or 255, so no client's packet arrives with 160 to 191 (`MARKED`). Each previous holder has four of these
-//! values, and gets the packet with the highest (`OFFERED`). `dup` subtracts one. A marked TTL only falls, so there is no loop.
-//! A client's packet that a previous holder relays has 193, which the holder treats like any other unmarked value.
+//! A stray packet belongs to a connection that this node does not know or cannot route. The packet's TTL records which previous holders
+//! have seen it. Hosts send packets with a TTL of 64, 128 or 255, so no client's packet arrives with a TTL from 160 to 191 (`MARKED`). Each
+//! previous holder is assigned four TTLs in that range, and is offered the packet with the highest of the four (`OFFERED`). `dup` subtracts
+//! one from the TTL. A marked TTL only ever decreases, so a packet cannot loop. If a previous holder relays a client's packet to the
+//! holder, the packet arrives with the TTL 193, which the holder treats like any other unmarked TTL.
 //!
-//! `dup` follows the routing table. Without a direct route to the node, the copy would go to a router, whose redirect to the
-//! client can make connections hang. The chain `leaving` drops such a copy.
+//! `dup` follows the routing table. Without a direct route to the target node, the copy of the packet would go to a router. The router
+//! would send the client an ICMP redirect, which can make connections hang. The chain `leaving` drops such a copy.
 //!
-//! The numbers are those of the kernel's `linux/netfilter/nf_tables.h`.
+//! The numeric constants come from the kernel's `linux/netfilter/nf_tables.h`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -59,7 +60,7 @@ const COUNTER_OBJECT: u32 = 1;
 const REQUEST: u16 = 1;
 const CREATE: u16 = 0x400;
 const APPEND: u16 = 0x800;
-/// The kernel deletes such a table when the socket that created it closes, and lets no other socket change it.
+/// The kernel deletes a table with this flag when the socket that created the table closes, and lets no other socket change the table.
 const OWNER: u32 = 2;
 const PREROUTING: u32 = 0;
 const POSTROUTING: u32 = 4;
@@ -105,15 +106,17 @@ const CT_ESTABLISHED: u32 = 2;
 const CT_NEW: u32 = 8;
 const CT_UNTRACKED: u32 = 64;
 
-/// Data or an ACK renews the conntrack entry of its connection for at least two minutes. An entry with no more than this many milliseconds
-/// left belongs to a closed connection whose port the client has reused. conntrack does not always mark such a packet as invalid.
+/// A conntrack entry with at most this many milliseconds left belongs to a closed connection, because data or an ACK renews the entry of an
+/// open connection for at least two minutes.
+///
+/// A packet that matches such an entry means that the client has reused the port. conntrack does not always mark that packet as invalid.
 const CLOSED_EXPIRATION: u32 = 119_000;
 
 const RELAYED_TTL: u8 = 193;
 const FIRST_TTL: u8 = 192;
 const LOWEST_TTL: u8 = 160;
 const TTL_STEP: usize = 4;
-/// Sets of TTLs, each as a mask and the value under it.
+/// Sets of TTLs, each as `(mask, value)`. A TTL is in the set if `ttl & mask == value`.
 const MARKED: (u8, u8) = (0b1110_0000, 0b1010_0000);
 const OFFERED: (u8, u8) = (0b1110_0011, 0b1010_0011);
 
@@ -134,7 +137,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A transaction that replaces the table's rules. Without rules, it deletes the table.
+    /// Builds a transaction that replaces the table's rules. If `forwards` is empty, the transaction deletes the table.
     pub(crate) fn replace(&self, forwards: &[Forward], has_ip_forwarding: bool, exists: bool) -> Vec<u8> {
         let mut out = Vec::new();
         message(&mut out, BATCH_BEGIN, 0, [0, 0, 0, SUBSYSTEM], |_| {});
@@ -169,7 +172,7 @@ impl Table {
         out
     }
 
-    /// Every message names its table in attribute 1.
+    /// Appends a message about this table. Every such message has the table's name in attribute 1.
     fn message(&self, out: &mut Vec<u8>, kind: u16, flags: u16, body: impl FnOnce(&mut Attributes)) {
         let family = if self.is_ipv4 { 2 } else { 10 };
         message(out, kind, flags, [family, 0, 0, 0], |attributes| body(attributes.text(1, &self.name)));
@@ -234,7 +237,7 @@ impl Table {
         rule.load_payload(NETWORK_HEADER, self.ttl_offset(), 1)
     }
 
-    /// The kernel computes the header's checksum when it sends the copy.
+    /// Sets the TTL. The header's checksum needs no update here, because the kernel computes it when it sends the copy of the packet.
     fn set_ttl<'a>(&self, rule: &'a mut Attributes, ttl: u8) -> &'a mut Attributes {
         rule.load(REGISTER, &[ttl]).expression("payload", |payload| {
             payload.number(5, REGISTER).number(2, NETWORK_HEADER).number(3, self.ttl_offset()).number(4, 1)
@@ -263,8 +266,9 @@ impl Table {
         if let Some((mac, holder)) = forward.holder {
             self.add_diversion(out, forward, holder, |ttl| ttl.compare_masked(EQUAL, OFFERED));
             if forward.previous.is_empty() {
-                // These come from nodes and clients that have not noticed the move yet. A bridge also shows the frames to the
-                // holder that the switch floods, and previous holders would multiply each other's copies of those.
+                // The next two rules relay packets from nodes and clients that have not noticed the move yet. They skip frames that are
+                // addressed to the holder. A bridge also passes such frames to this node when the switch floods them, and the previous
+                // holders would then multiply each other's copies.
                 self.add_diversion(out, forward, holder, |ttl| {
                     ttl.compare(AT_LEAST, &[LOWEST_TTL + 1])
                         .compare_masked(EQUAL, MARKED)
@@ -290,7 +294,7 @@ impl Table {
         }
     }
 
-    /// Adds a rule that sends stray packets to another node. Their TTL is in the register when the expressions of `condition` run.
+    /// Adds a rule that sends stray packets to another node. The packet's TTL is in the register when the expressions of `condition` run.
     fn add_diversion(
         &self,
         out: &mut Vec<u8>,

@@ -1,6 +1,7 @@
 //! `status.coolingPorts` of a ServicePool.
 //!
-//! The field is in the schema but not in `ServicePoolStatus`, because callers construct that struct with all its fields.
+//! The field is in the schema but not in `ServicePoolStatus`. Callers construct that struct by listing all its fields, so a new field would
+//! break them.
 
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
@@ -29,7 +30,7 @@ pub struct CoolingPort {
     pub protocol: Option<String>,
 }
 
-/// Reads the field from a ServicePool. It is empty if it is missing or invalid.
+/// Reads `status.coolingPorts` from a ServicePool. Returns an empty list if the field is missing or invalid.
 pub fn ports_of(pool: &Value) -> Vec<CoolingPort> {
     Vec::deserialize(&pool["status"][FIELD]).unwrap_or_default()
 }

@@ -1,4 +1,5 @@
-//! The parts of MetalLB's `metallb.io/v1beta1` kinds that are read. Their definitions are MetalLB's to install.
+//! The parts of MetalLB's `metallb.io/v1beta1` kinds that this project reads. This project does not install their CRDs, which come with
+//! MetalLB.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube_derive::CustomResource;
@@ -6,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// MetalLB's API group.
 pub const GROUP: &str = "metallb.io";
-/// The version that is read.
+/// The version of MetalLB's API that this project reads.
 pub const VERSION: &str = "v1beta1";
 
 /// Addresses for LoadBalancer Services.
@@ -36,16 +37,16 @@ pub struct IPAddressPoolSpec {
     pub service_allocation: Option<ServiceAllocation>,
 }
 
-/// The Services of an IPAddressPool.
+/// Selects the Services that may use an IPAddressPool.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct ServiceAllocation {
-    /// 1 is first, and 0 is last.
+    /// The precedence among pools. A lower number is tried first, except that 0 is tried last.
     pub priority: i64,
-    /// Namespaces by name.
+    /// The names of the namespaces whose Services may use the pool.
     pub namespaces: Vec<String>,
-    /// Further namespaces by label.
+    /// Selects further namespaces by their labels.
     pub namespace_selectors: Vec<LabelSelector>,
     /// A Service must match one of these.
     pub service_selectors: Vec<LabelSelector>,
@@ -99,7 +100,8 @@ pub struct L2AdvertisementSpec {
     pub preferred_node_selectors: Vec<NodePreference>,
 }
 
-/// The usual L2Advertisement has no `spec`. serde accepts a missing field if it is read as an `Option`.
+/// An L2Advertisement usually has no `spec`. serde accepts a missing field only if it is read as an `Option`, so this implementation reads
+/// an `Option` and falls back to the default.
 impl<'de> Deserialize<'de> for L2AdvertisementSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
@@ -120,9 +122,9 @@ impl Serialize for L2AdvertisementSpec {
 #[serde(default)]
 #[non_exhaustive]
 pub struct NodePreference {
-    /// The weight.
+    /// The weight that each matching node gets.
     pub weight: i32,
-    /// The nodes.
+    /// Selects the nodes that get the weight.
     pub preference: LabelSelector,
 }
 

@@ -7,8 +7,8 @@
 //! | [`ServicePool`] | The cluster IPs and node ports of the Services that it selects |
 //! | [`LoadBalancerPool`] | The load balancer addresses of the Services that it selects |
 //!
-//! The CustomResourceDefinitions in `manifests/crds` are generated from these types. Their CEL rules also exist as functions, for a
-//! server that does not run CEL.
+//! The CustomResourceDefinitions in `manifests/crds` are generated from these types. The CEL rules of those definitions also exist as Rust
+//! functions, for a server that does not run CEL.
 
 pub mod cooling;
 pub mod loadbalancerpool;
@@ -80,7 +80,7 @@ pub fn definitions() -> [CustomResourceDefinition; 3] {
     [NodePortRange::crd(), NodePort::crd(), ServicePool::crd()]
 }
 
-/// The definition of LoadBalancerPool, which is installed only together with its controller.
+/// The definition of LoadBalancerPool, which is installed only if the load balancer controller is installed.
 pub fn load_balancer_definition() -> CustomResourceDefinition {
     LoadBalancerPool::crd()
 }

@@ -1,7 +1,7 @@
 //! NodePort: an allocated node port and its holder.
 //!
-//! The name is the port. If Services may share a number for different protocols, the protocol follows it, as in `30053-udp`.
-//! Creating the object allocates the port, and deleting it releases the port.
+//! The object's name is the port number. If different Services may use the same number for different protocols, the name also has the
+//! protocol, as in `30053-udp`. Creating the object allocates the port, and deleting it releases the port.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::names;
 use crate::object::Normalize as _;
 use crate::service::{needs_health_check, needs_node_port, ports, protocol, spec_of};
 
-/// The message of the rule for names.
+/// The error message for an invalid name.
 const NAME_RULE: &str =
     "must be a port number between 1 and 65535, optionally followed by -tcp, -udp or -sctp";
 
@@ -61,7 +61,7 @@ impl PortParent {
         }
     }
 
-    /// Whether it refers to a Service.
+    /// Whether the parent is a Service.
     pub fn is_service(&self) -> bool {
         self.group.is_empty() && self.resource == "services"
     }
@@ -118,8 +118,10 @@ pub fn port_of(name: &str) -> Option<u16> {
     (port.to_string() == number).then_some(port)
 }
 
-/// The specs of a Service's NodePorts, by name. If Services may share a number for different protocols, there is one for each
-/// protocol.
+/// Returns the specs of a Service's NodePorts, keyed by object name.
+///
+/// `per_protocol` means that different Services may use the same number for different protocols. A number then has a separate NodePort for
+/// each protocol.
 pub fn of_service(service: &Service, per_protocol: bool) -> BTreeMap<String, NodePortSpec> {
     let spec = spec_of(service);
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
@@ -169,7 +171,7 @@ pub fn prepare_update(new: &mut NodePort, old: &NodePort) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
 }
 
-/// Errors of a NodePort that is being created.
+/// Validates a NodePort that is being created.
 pub fn validate_create(port: &NodePort) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&port.metadata, NAMING);
     errors.extend(validate_spec(&port.spec));
@@ -200,7 +202,7 @@ fn validate_spec(spec: &NodePortSpec) -> FieldErrors {
     errors
 }
 
-/// Errors of an update. The holder is immutable.
+/// Validates an update. `spec.parentRef` is immutable.
 pub fn validate_update(new: &NodePort, old: &NodePort) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     if new.spec.parent_ref != old.spec.parent_ref {

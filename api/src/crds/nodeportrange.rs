@@ -1,7 +1,7 @@
 //! NodePortRange: a range of node ports, and how they are allocated.
 //!
-//! Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and that over `Dynamic`. As with a ServiceCIDR, the
-//! bounds of a range are immutable.
+//! Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and `StaticOnly` takes precedence over `Dynamic`. As with a
+//! ServiceCIDR, the bounds of a range are immutable.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube_derive::{CustomResource, KubeSchema};
@@ -13,7 +13,7 @@ use crate::errors::{FieldErrors, Path, invalid};
 use crate::meta::{self, Naming};
 use crate::object::Normalize as _;
 
-/// The finalizer that keeps a range while ports depend on it.
+/// The finalizer that prevents the deletion of a range while allocated ports depend on it.
 pub const FINALIZER: &str = "service-control-plane.io/node-port-range-protection";
 
 /// What the ports of a range are for.
@@ -107,26 +107,26 @@ pub fn default(range: &mut NodePortRange) {
     range.metadata.normalize();
 }
 
-/// Prepares a defaulted range for a create, which clears the status.
+/// Prepares a defaulted range for a create, and clears its status.
 pub fn prepare_create(range: &mut NodePortRange) {
     meta::prepare_create(&mut range.metadata);
     range.status = None;
 }
 
-/// Prepares an update of the main resource, which keeps the stored status.
+/// Prepares an update of the main resource. The stored status is kept.
 pub fn prepare_update(new: &mut NodePortRange, old: &NodePortRange) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status.clone_from(&old.status);
 }
 
-/// Prepares an update of the status subresource, which keeps everything else.
+/// Prepares an update of the status subresource. The stored spec and metadata are kept.
 pub fn prepare_status_update(new: &mut NodePortRange, old: &NodePortRange) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     meta::reset_for_status(&mut new.metadata, &old.metadata);
     new.spec.clone_from(&old.spec);
 }
 
-/// Errors of a range that is being created.
+/// Validates a range that is being created.
 pub fn validate_create(range: &NodePortRange) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&range.metadata, Naming::CLUSTER_SUBDOMAIN);
     errors.extend(validate_spec(&range.spec));
@@ -160,7 +160,7 @@ pub(super) fn validate_span(path: &Path, first: i32, last: i32) -> FieldErrors {
     errors
 }
 
-/// Errors of an update. The ports are immutable, but the role and the band may change.
+/// Validates an update. The first and last port are immutable, but the role and the size of the lower band may change.
 pub fn validate_update(new: &NodePortRange, old: &NodePortRange) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     let path = Path::root("spec");
@@ -175,7 +175,7 @@ pub fn validate_update(new: &NodePortRange, old: &NodePortRange) -> FieldErrors 
     errors
 }
 
-/// Errors of an update of the status subresource.
+/// Validates an update of the status subresource.
 pub fn validate_status_update(new: &NodePortRange, old: &NodePortRange) -> FieldErrors {
     meta::validate_object_meta_update(&new.metadata, &old.metadata)
 }

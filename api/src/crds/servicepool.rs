@@ -1,7 +1,7 @@
 //! ServicePool: the cluster IPs and node ports of the Services that it selects.
 //!
-//! This module validates one pool by itself. `service-allocators` finds pools that overlap or lie outside the ranges, and the
-//! pool's conditions report that.
+//! This module validates one pool by itself. `service-allocators` finds pools that overlap each other or lie outside the cluster's ranges,
+//! and each pool's conditions report those problems.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube_derive::{CustomResource, KubeSchema};
@@ -21,7 +21,7 @@ use crate::object::Normalize as _;
 pub const MAX_PARTS: usize = 16;
 /// The maximum number of reservations in a pool.
 pub const MAX_RESERVATIONS: usize = 512;
-/// The maximum number of cooling values that a pool's status lists.
+/// The maximum number of values in `status.coolingDown`, which lists released values that are still withheld from other Services.
 pub const MAX_COOLING: usize = 512;
 /// The longest cool-down, in seconds: a week.
 pub const MAX_COOL_DOWN: i64 = 7 * 24 * 60 * 60;
@@ -212,40 +212,40 @@ pub fn default(pool: &mut ServicePool) {
     pool.metadata.normalize();
 }
 
-/// Prepares a defaulted pool for a create, which clears the status.
+/// Prepares a defaulted pool for a create, and clears its status.
 pub fn prepare_create(pool: &mut ServicePool) {
     meta::prepare_create(&mut pool.metadata);
     pool.status = None;
 }
 
-/// Prepares an update of the main resource, which keeps the stored status.
+/// Prepares an update of the main resource. The stored status is kept.
 pub fn prepare_update(new: &mut ServicePool, old: &ServicePool) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status.clone_from(&old.status);
 }
 
-/// Prepares an update of the status subresource, which keeps everything else.
+/// Prepares an update of the status subresource. The stored spec and metadata are kept.
 pub fn prepare_status_update(new: &mut ServicePool, old: &ServicePool) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     meta::reset_for_status(&mut new.metadata, &old.metadata);
     new.spec.clone_from(&old.spec);
 }
 
-/// Errors of a pool that is being created.
+/// Validates a pool that is being created.
 pub fn validate_create(pool: &ServicePool) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&pool.metadata, Naming::CLUSTER_SUBDOMAIN);
     errors.extend(validate_spec(&pool.spec));
     errors
 }
 
-/// Errors of an update: everything but the name may change.
+/// Validates an update. Everything except the name may change.
 pub fn validate_update(new: &ServicePool, old: &ServicePool) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     errors.extend(validate_spec(&new.spec));
     errors
 }
 
-/// Errors of an update of the status subresource.
+/// Validates an update of the status subresource.
 pub fn validate_status_update(new: &ServicePool, old: &ServicePool) -> FieldErrors {
     meta::validate_object_meta_update(&new.metadata, &old.metadata)
 }

@@ -1,13 +1,13 @@
-//! A list of field errors of bounded length. A body of a megabyte could otherwise have a hundred thousand of them.
+//! A list of field errors with a maximum length. Without that limit, a request body of a megabyte could cause a hundred thousand errors.
 
 use std::ops::Deref;
 
 use super::FieldError;
 
-/// The maximum number of errors in a response. One more is kept, to show that the list is truncated.
+/// The maximum number of errors in a response. A list stores one additional error, which shows that the list is truncated.
 pub const MAX_ERRORS: usize = 100;
 
-/// Errors in the order in which upstream finds them. Those beyond [`MAX_ERRORS`] are dropped.
+/// Errors in the order in which upstream finds them. Errors beyond [`MAX_ERRORS`] are dropped.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct FieldErrors(Vec<FieldError>);
 

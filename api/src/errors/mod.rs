@@ -111,7 +111,7 @@ fn new(
     bad: impl Into<BadValue>,
     detail: impl Into<String>,
 ) -> FieldError {
-    // The client controls the length of both, because a path may contain a map key and a detail may contain a list.
+    // The client controls the length of the path and of the detail, because a path may contain a map key and a detail may contain a list.
     FieldError { field: cut_owned(field.into()), kind, bad: bad.into(), detail: cut_owned(detail.into()) }
 }
 
@@ -172,8 +172,8 @@ pub(crate) fn cut_notice() -> String {
     format!("there are more errors, of which only the first {MAX_ERRORS} are listed")
 }
 
-/// All errors as one message, without duplicates. Several are put in brackets. Beyond [`MAX_ERRORS`], the message says that the
-/// list is truncated.
+/// Joins all errors into one message, without duplicates. If there are several errors, they are put in brackets. If there are more than
+/// [`MAX_ERRORS`], the message says that the list is truncated.
 pub fn aggregate(errors: &FieldErrors) -> String {
     let mut seen = HashSet::new();
     let mut messages: Vec<String> = errors.listed().iter().map(ToString::to_string).collect();

@@ -1,4 +1,4 @@
-//! Label selectors: the text form of list and watch requests, and matching.
+//! Parses the label selectors of list and watch requests, and matches labels against them.
 //!
 //! Grammar: <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/>.
 
@@ -21,9 +21,9 @@ pub enum Operator {
     Exists,
     /// The key is absent.
     DoesNotExist,
-    /// The value is an integer greater than this one.
+    /// The label's value is an integer greater than this number.
     GreaterThan(i64),
-    /// The value is an integer less than this one.
+    /// The label's value is an integer less than this number.
     LessThan(i64),
 }
 
@@ -59,7 +59,7 @@ impl Requirement {
 /// Why a `LabelSelector` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectorError {
-    /// The operator is not one of the four supported ones.
+    /// The operator is not one of the four supported operators.
     #[error("{0:?} is not a valid label selector operator: it must be In, NotIn, Exists or DoesNotExist")]
     Operator(String),
     /// `In` or `NotIn` has no values.
@@ -70,10 +70,10 @@ pub enum SelectorError {
     Values(String),
 }
 
-/// Conditions that all have to be met; without any, everything matches.
+/// A list of conditions that must all be met. A selector without conditions matches every object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// The conditions, sorted by key.
+    /// The conditions. They are sorted by key, unless the selector was converted from a `LabelSelector`.
     pub requirements: Vec<Requirement>,
 }
 
@@ -95,7 +95,7 @@ impl Selector {
         Self { requirements }
     }
 
-    /// The selector of an API object: its `matchLabels`, then its `matchExpressions`.
+    /// Converts the `LabelSelector` of an API object. The conditions from `matchLabels` come first, followed by the `matchExpressions`.
     ///
     /// # Errors
     /// Fails if an operator is unknown, or if its values are missing or not allowed.

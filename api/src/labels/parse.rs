@@ -155,7 +155,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The values between the parentheses; a missing one is the empty value.
+    /// Parses the values between the parentheses. An omitted value, as in `(a,)`, counts as the empty string.
     fn value_list(&mut self) -> Result<BTreeSet<String>, ParseError> {
         let mut values = BTreeSet::new();
         loop {

@@ -48,7 +48,7 @@ fn nonstandard(name: &str, path: Path) -> Option<FieldError> {
     (!fits).then(|| invalid(path, name, why))
 }
 
-/// Errors of one name in a kind's own list of finalizers at `path`, such as a namespace's `spec.finalizers`.
+/// Validates one name in a kind's own list of finalizers at `path`, such as a namespace's `spec.finalizers`.
 pub fn validate_finalizer_name(name: &str, path: &Path) -> FieldErrors {
     let mut errors: FieldErrors =
         names::qualified_name(name).into_iter().map(|fault| invalid(path, name, fault)).collect();

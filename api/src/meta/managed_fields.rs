@@ -10,7 +10,7 @@ use crate::errors::{BadValue, FieldErrors, Path, invalid, too_long};
 pub const FIELD_MANAGER_LENGTH: usize = 128;
 const SUBRESOURCE_LENGTH: usize = 256;
 
-/// Errors of a field manager's name.
+/// Validates the name of a field manager.
 pub fn validate_field_manager(manager: &str, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if manager.len() > FIELD_MANAGER_LENGTH {

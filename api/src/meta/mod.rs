@@ -58,8 +58,8 @@ fn text(field: Option<&String>) -> &str {
     field.map_or("", String::as_str)
 }
 
-/// The name for an object with `generateName`: `base`, cut to fit, then `suffix`.
-/// `suffix` should be five random characters of `bcdfghjklmnpqrstvwxz2456789`.
+/// Returns the name for an object with `generateName`: `base`, truncated if necessary, followed by `suffix`. `suffix` should be five random
+/// characters of `bcdfghjklmnpqrstvwxz2456789`.
 pub fn generated_name(base: &str, suffix: &str) -> String {
     let room = MAX_NAME_LENGTH - GENERATED_LENGTH;
     let mut end = base.len().min(room);
@@ -76,7 +76,7 @@ pub fn prepare_create(meta: &mut ObjectMeta) {
     meta.self_link = None;
 }
 
-/// Prepares metadata for an update by copying the fields that a client may omit or may not change from `old`.
+/// Prepares metadata for an update. The fields that a client may omit or may not change are copied from `old`.
 pub fn prepare_update(new: &mut ObjectMeta, old: &ObjectMeta) {
     new.generation = old.generation;
     new.self_link = None;
@@ -97,8 +97,8 @@ pub fn prepare_update(new: &mut ObjectMeta, old: &ObjectMeta) {
     }
 }
 
-/// Keeps the metadata that an update of a status subresource may not change, for the kinds that
-/// protect it (Service, Pod and Node do not).
+/// Restores from `old` the metadata that an update of a status subresource may not change. Service, Pod and Node do not protect their
+/// metadata in this way.
 pub fn reset_for_status(new: &mut ObjectMeta, old: &ObjectMeta) {
     new.deletion_timestamp.clone_from(&old.deletion_timestamp);
     new.generation = old.generation;
@@ -108,14 +108,14 @@ pub fn reset_for_status(new: &mut ObjectMeta, old: &ObjectMeta) {
     new.owner_references.clone_from(&old.owner_references);
 }
 
-/// Errors of the metadata of an object of a built-in kind.
+/// Validates the metadata of an object of a built-in kind.
 pub fn validate_object_meta(meta: &ObjectMeta, naming: Naming) -> FieldErrors {
     let mut errors = validate_any_object_meta(meta, naming);
     errors.extend(validate_finalizer_names(meta, &Path::root("metadata")));
     errors
 }
 
-/// Errors of the metadata of an object of any kind, custom ones included.
+/// Validates the metadata of an object of any kind, including custom resources.
 fn validate_any_object_meta(meta: &ObjectMeta, naming: Naming) -> FieldErrors {
     let path = Path::root("metadata");
     let mut errors = validate_naming(meta, naming, &path);
@@ -168,7 +168,7 @@ fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldError
     errors
 }
 
-/// Errors of labels, or of a selector that has the shape of labels.
+/// Validates labels, or a selector that is a map of labels.
 pub fn validate_labels(labels: Option<&BTreeMap<String, String>>, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     for (key, value) in labels.into_iter().flatten() {
@@ -182,7 +182,7 @@ pub fn validate_labels(labels: Option<&BTreeMap<String, String>>, path: &Path) -
     errors
 }
 
-/// Errors of annotations: the keys' shape, regardless of case, and the total size.
+/// Validates the format of the annotations' keys, ignoring case, and the total size of the annotations.
 pub fn validate_annotations(annotations: Option<&BTreeMap<String, String>>, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let mut size = 0;
@@ -198,7 +198,7 @@ pub fn validate_annotations(annotations: Option<&BTreeMap<String, String>>, path
     errors
 }
 
-/// Errors of an update of any object's metadata. [`prepare_update`] must already have copied the fields that the server sets.
+/// Validates an update of any object's metadata. [`prepare_update`] must already have copied the fields that the server sets.
 pub fn validate_object_meta_update_common(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors {
     let naming = Naming {
         rule: names::path_segment,
@@ -210,10 +210,10 @@ pub fn validate_object_meta_update_common(new: &ObjectMeta, old: &ObjectMeta) ->
     errors
 }
 
-/// Errors of an update of the metadata of a built-in kind.
+/// Validates an update of the metadata of a built-in kind.
 ///
-/// Upstream checks the common rules once for all kinds and again for each kind. One error therefore has several equal causes in
-/// the response, although the message names it once.
+/// Upstream checks the common rules in its generic code, and again in each kind's own validation. One mistake therefore appears as several
+/// identical causes in the response, although the response's message names it only once.
 pub fn validate_object_meta_update(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors {
     let mut errors = validate_object_meta_update_common(new, old);
     errors.extend(validate_object_meta_update_of_kind(new, old));

@@ -1,5 +1,4 @@
-//! Validation of `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` as far as it does not depend on
-//! the cluster's own families (KEP-563).
+//! The checks of `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` that do not depend on which IP families the cluster has (KEP-563).
 
 use std::collections::BTreeSet;
 
@@ -14,10 +13,10 @@ use crate::errors::{BadValue, FieldErrors, Path, duplicate, invalid, not_support
 const FAMILIES: [&str; 2] = ["IPv4", "IPv6"];
 const POLICIES: [&str; 3] = ["PreferDualStack", "RequireDualStack", "SingleStack"];
 
-/// Errors of the linked fields of cluster IPs and families.
+/// Validates `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy`, and checks that they agree with each other.
 ///
-/// Called before addresses are chosen (the create or update stops there if there are errors) and
-/// again by [`super::validate_create`].
+/// This function is called before addresses are allocated, and any error stops the create or update at that point.
+/// [`super::validate_create`] calls it again.
 pub fn validate_cluster_ips(service: &Service) -> FieldErrors {
     let spec = spec_of(service);
     if type_of(spec) == EXTERNAL_NAME {

@@ -44,7 +44,7 @@ pub(crate) fn text(field: Option<&String>) -> &str {
     field.map_or("", String::as_str)
 }
 
-/// The type, `""` before defaulting.
+/// Returns the Service's type, or `""` if it has not been defaulted yet.
 pub fn type_of(spec: &ServiceSpec) -> &str {
     text(spec.type_.as_ref())
 }
@@ -59,7 +59,7 @@ pub fn cluster_ips(spec: &ServiceSpec) -> &[String] {
     spec.cluster_ips.as_deref().unwrap_or_default()
 }
 
-/// `clusterIPs`, or `clusterIP` if only that is set.
+/// Returns `clusterIPs`, or a list with just `clusterIP` if `clusterIPs` is empty.
 ///
 /// A Service that was stored before dual stack has neither `clusterIPs` nor `ipFamilies`. kube-apiserver fills them in for a
 /// get or a list, but not for a watch.
@@ -85,7 +85,7 @@ pub fn ports(spec: &ServiceSpec) -> &[ServicePort] {
     spec.ports.as_deref().unwrap_or_default()
 }
 
-/// A port's protocol, `""` before defaulting.
+/// Returns a port's protocol, or `""` if it has not been defaulted yet.
 pub fn protocol(port: &ServicePort) -> &str {
     text(port.protocol.as_ref())
 }
@@ -107,12 +107,12 @@ pub fn is_headless(spec: &ServiceSpec) -> bool {
     matches!(cluster_ips(spec), [only] if only == CLUSTER_IP_NONE)
 }
 
-/// Whether the type has cluster IPs (`None` counts as one).
+/// Whether a Service of this type has cluster IPs. The `None` of a headless Service counts as a cluster IP.
 pub fn needs_cluster_ip(spec: &ServiceSpec) -> bool {
     type_of(spec) != EXTERNAL_NAME
 }
 
-/// Whether the type has node ports.
+/// Whether a Service of this type has node ports.
 pub fn needs_node_port(spec: &ServiceSpec) -> bool {
     matches!(type_of(spec), NODE_PORT | LOAD_BALANCER)
 }
@@ -131,7 +131,7 @@ pub fn externally_accessible(spec: &ServiceSpec) -> bool {
     }
 }
 
-/// `clusterIP` and `clusterIPs` are both unchanged.
+/// Whether the two specs have the same `clusterIP` and the same `clusterIPs`.
 pub(crate) fn same_cluster_ips(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     cluster_ip(a) == cluster_ip(b) && cluster_ips(a) == cluster_ips(b)
 }

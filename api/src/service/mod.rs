@@ -1,7 +1,7 @@
 //! Defaulting, update rules, validation and warnings for Services.
 //!
-//! `service-allocators` chooses their addresses, IP families and ports. The rules come from the Service v1 reference, KEP-563
-//! (dual-stack), KEP-1864 (load balancer node ports), KEP-2086 (`internalTrafficPolicy`), KEP-1860 (`ipMode`), KEP-4444
+//! `service-allocators` chooses the addresses, IP families and ports of a Service. The rules in this module come from the Service v1
+//! reference, KEP-563 (dual-stack), KEP-1864 (load balancer node ports), KEP-2086 (`internalTrafficPolicy`), KEP-1860 (`ipMode`), KEP-4444
 //! (`trafficDistribution`) and KEP-5311 (names).
 
 mod default;

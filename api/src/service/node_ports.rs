@@ -6,11 +6,12 @@ use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 
 use super::fields::{node_port, ports, protocol, text};
 
-/// Gives each port without a node port the one that it had in the old Service. Ports are matched by name, and then by number and
-/// protocol.
+/// Gives each port that has no node port the node port that it had in the old Service. Old and new ports are matched by name first, and
+/// then by number and protocol.
 ///
-/// A node port that appears anywhere in `new` is never copied, and none is copied twice, except to protocols of one port number
-/// that shared it before. Upstream matches by name alone, so that a renamed port loses its node port.
+/// A node port that appears anywhere in `new` is never copied. No node port is copied to two ports, unless those ports have different
+/// protocols and already shared it in the old Service. Upstream matches ports by name alone, so in upstream a renamed port loses its node
+/// port.
 pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     let Some(new_ports) = new.ports.as_mut() else {
         return;

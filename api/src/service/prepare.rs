@@ -20,7 +20,7 @@ pub fn prepare_create(service: &mut Service) {
     fill_cluster_ips(service.spec.get_or_insert_default());
 }
 
-/// Treats `clusterIP` alone, the usual spelling in manifests, as `clusterIPs` with that address.
+/// If only `clusterIP` is set, as is usual in manifests, sets `clusterIPs` to a list with that address.
 pub fn fill_cluster_ips(spec: &mut ServiceSpec) {
     if !cluster_ip(spec).is_empty() && cluster_ips(spec).is_empty() {
         spec.cluster_ips = Some(vec![cluster_ip(spec).to_owned()]);
@@ -67,14 +67,15 @@ pub fn carry_over(new: &mut Service, old: &Service) {
     }
 }
 
-/// Whether node ports are allocated for ports that specify none. If not, omitting a node port releases it.
+/// Whether a node port is allocated for each port that does not specify a node port. If not, an update that omits a node port releases that
+/// node port.
 fn gets_node_ports(spec: &ServiceSpec) -> bool {
     let switched_off =
         type_of(spec) == LOAD_BALANCER && spec.allocate_load_balancer_node_ports == Some(false);
     needs_node_port(spec) && !switched_off
 }
 
-/// Updates `clusterIPs` to match `clusterIP` if only the latter was changed, because old clients know only `clusterIP`.
+/// Updates `clusterIPs` to match `clusterIP` if the update changed only `clusterIP`, because old clients do not know `clusterIPs`.
 fn match_cluster_ips(new: &mut ServiceSpec, old: &ServiceSpec) {
     if !cluster_ips(old).is_empty() && cluster_ips(new).is_empty() && cluster_ip(old) == cluster_ip(new) {
         new.cluster_ips.clone_from(&old.cluster_ips);

@@ -1,4 +1,4 @@
-//! Rules of a Service's status.
+//! Validation and warnings for a Service's status.
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Service};
 
@@ -10,7 +10,7 @@ use crate::names;
 
 const IP_MODES: [&str; 2] = ["Proxy", "VIP"];
 
-/// Errors of an update of the status subresource.
+/// Validates an update of the status subresource.
 pub fn validate_status_update(new: &Service, old: &Service) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     if let Some(status) = new.status.as_ref().and_then(|s| s.load_balancer.as_ref()) {
@@ -21,7 +21,7 @@ pub fn validate_status_update(new: &Service, old: &Service) -> FieldErrors {
     errors
 }
 
-/// Errors of the addresses of a load balancer.
+/// Validates the ingress addresses in the status of a load balancer.
 pub fn validate_load_balancer_status(
     status: &LoadBalancerStatus,
     is_load_balancer: bool,

@@ -25,7 +25,8 @@ const MAX_AFFINITY_SECONDS: i32 = 86_400;
 pub(super) const ONCE_SET: &str = "may not change once set";
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
 
-/// Errors of a Service that is being created. It must have been defaulted and prepared, and have its addresses and ports.
+/// Validates a Service that is being created. The Service must already be defaulted and prepared, and its addresses and ports must already
+/// be allocated.
 pub fn validate_create(service: &Service) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&service.metadata, Naming::LABEL);
     errors.extend(validate_content(service));

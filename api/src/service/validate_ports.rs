@@ -15,15 +15,15 @@ use crate::names;
 /// The transport protocols, in the order messages list them.
 pub(crate) const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
-/// The maximum number of ports of a Service. Upstream has no such limit, but cannot store many more.
+/// The maximum number of ports of a Service. Upstream has no such limit, but it cannot store a Service with many more ports than this.
 pub const MAX_PORTS: usize = 10_000;
 
-/// Errors of `spec.ports` that do not depend on what is allocated.
+/// Runs the checks of `spec.ports` that do not depend on which ports are allocated.
 pub fn port_faults(service: &Service) -> FieldErrors {
     validate_ports(spec_of(service), &Path::root("spec").child("ports"))
 }
 
-/// Errors of each port on its own, and of repeated names.
+/// Validates each port on its own, and checks that no port name is repeated.
 pub(super) fn validate_ports(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     if ports(spec).len() > MAX_PORTS {
         return too_many(path, ports(spec).len(), MAX_PORTS).into();
@@ -105,7 +105,7 @@ struct PortKey<'a> {
     node_port: i32,
 }
 
-/// Errors of node ports where the type has none, and of ports or node ports that occur twice.
+/// Reports node ports in a Service of type `ClusterIP`, and ports or node ports that occur twice.
 pub(super) fn validate_duplicates(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let ports = ports(spec);

@@ -10,8 +10,8 @@ use super::validate::{ONCE_SET, validate_content, validate_load_balancer_class};
 use crate::errors::{BadValue, FieldErrors, Path, forbidden, invalid};
 use crate::meta;
 
-/// Errors of an update of the main resource. `new` must have been defaulted and prepared, and have its addresses and ports. `old` is the
-/// stored Service.
+/// Validates an update of the main resource. `new` must already be defaulted and prepared, and its addresses and ports must already be
+/// allocated. `old` is the stored Service.
 pub fn validate_update(new: &Service, old: &Service) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     let (spec, old_spec) = (spec_of(new), spec_of(old));
@@ -23,7 +23,7 @@ pub fn validate_update(new: &Service, old: &Service) -> FieldErrors {
     errors
 }
 
-/// A Service that needed a health check node port, and still does, keeps it.
+/// Rejects a change of the health check node port if the Service needs that port both before and after the update.
 fn validate_health_check_port_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErrors {
     let changed = health_check_port(new) != health_check_port(old);
     if changed && needs_health_check(new) && needs_health_check(old) {

@@ -12,7 +12,7 @@ use crate::errors::Path;
 
 /// Warnings of a create or an update, in upstream's order. `old` is the stored Service of an update.
 ///
-/// An update that changes only the status must be one of the status subresource, so only its status is checked.
+/// If an update changes the status but not the spec, it must have been sent to the status subresource, so only the status is checked.
 pub fn warnings(new: &Service, old: Option<&Service>) -> Vec<String> {
     if let Some(old) = old
         && old.spec == new.spec

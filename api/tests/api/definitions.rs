@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use service_api::crds::{self, NodePort, NodePortRange, ServicePool, nodeport, nodeportrange, servicepool};
 
-/// `UPDATE_MANIFESTS=1 cargo test -p service-api --test api definitions` regenerates them.
+/// `UPDATE_MANIFESTS=1 cargo test -p service-api --test api definitions` regenerates the committed CRDs.
 #[test]
 fn the_committed_definitions_are_current() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../manifests/crds");
@@ -104,9 +104,9 @@ fn cel_and_rust_agree_on_node_port_names() {
         "999999999",
     ] {
         let port = nodeport_named(name, "web");
-        let ours = nodeport::validate_create(&port).is_empty();
+        let is_valid = nodeport::validate_create(&port).is_empty();
         let outcome = check_create(&port);
-        assert_eq!(outcome.is_ok(), ours, "{name}: {:?}", messages(outcome));
+        assert_eq!(outcome.is_ok(), is_valid, "{name}: {:?}", messages(outcome));
     }
 }
 
@@ -140,8 +140,8 @@ fn cel_and_rust_agree_on_node_port_ranges() {
             messages(outcome)
         );
         let outcome = check_update(&new, &old);
-        let ours = nodeportrange::validate_update(&new, &old).is_empty();
-        assert_eq!(outcome.is_ok(), ours, "{:?}", messages(outcome));
+        let is_valid = nodeportrange::validate_update(&new, &old).is_empty();
+        assert_eq!(outcome.is_ok(), is_valid, "{:?}", messages(outcome));
     }
 }
 
@@ -165,7 +165,7 @@ fn cel_and_rust_agree_on_service_pools() {
         let pool: ServicePool =
             serde_json::from_value(json!({"metadata": {"name": "gold"}, "spec": spec})).unwrap();
         let outcome = check_create(&pool);
-        let ours = servicepool::validate_create(&pool).is_empty();
-        assert_eq!(outcome.is_ok(), ours, "{spec}: {:?}", messages(outcome));
+        let is_valid = servicepool::validate_create(&pool).is_empty();
+        assert_eq!(outcome.is_ok(), is_valid, "{spec}: {:?}", messages(outcome));
     }
 }

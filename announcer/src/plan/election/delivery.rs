@@ -1,35 +1,37 @@
-//! Detects whether the network delivers forwarded packets. They keep the client's source address, which a switch or hypervisor may forbid.
+//! Detects whether the network delivers forwarded packets. Those packets keep the client's source address, and a switch or hypervisor may
+//! drop packets with a foreign source address.
 
 use crate::plan::timers::Millis;
 
-/// The number of counter readings that must show sent packets before they count as lost. A few packets may arrive before their target
-/// counts them.
-const READINGS: u8 = 3;
-/// How long a target may need to report an arrival.
-const REPORT: Millis = 3000;
+/// How many counter readings must show sent packets before the packets count as lost. One reading is not enough, because a few packets may
+/// arrive before the target node has begun to count arrivals.
+const MIN_READINGS: u8 = 3;
+/// How long a target node may need to report that a forwarded packet has arrived.
+const REPORT_DELAY: Millis = 3000;
 
 /// The delivery state of one IP family.
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
-    /// Whether any node has reported an arrival.
+    /// Whether any node has reported that a forwarded packet arrived.
     pub(super) is_proven: bool,
     readings: u8,
     last_reading: Millis,
 }
 
 impl Delivery {
-    /// Records a reading of the counters, and returns whether the packets are lost.
-    /// `heard` is when all targets were last heard, or `None` if one of them cannot report.
+    /// Records a reading of the counters, and returns whether the network loses the forwarded packets.
+    ///
+    /// Every target node has been heard at the time `heard` or later. `heard` is `None` if one of the targets cannot report arrivals.
     pub(super) fn is_lost(&mut self, has_sent: bool, heard: Option<Millis>, now: Millis) -> bool {
         let Some(heard) = heard.filter(|_| !self.is_proven) else {
             self.readings = 0;
             return false;
         };
-        if has_sent && self.readings < READINGS {
+        if has_sent && self.readings < MIN_READINGS {
             self.readings += 1;
             self.last_reading = now;
         }
-        self.readings == READINGS && heard >= self.last_reading + REPORT
+        self.readings == MIN_READINGS && heard >= self.last_reading + REPORT_DELAY
     }
 }
 

@@ -1,11 +1,11 @@
-//! The hosts whose frames have arrived recently. Unlike the state of a link, this is kept during a loss of carrier.
+//! The hosts whose frames have arrived recently. Unlike the state of a link, this list is kept during a loss of carrier.
 
 use std::collections::BTreeMap;
 
 use crate::plan::model::{LinkId, Mac};
 use crate::plan::timers::Millis;
 
-/// How many hosts are remembered. The one that has been silent for longest is forgotten first.
+/// How many hosts are remembered. The host that has been silent for longest is forgotten first.
 const CAPACITY: usize = 256;
 
 /// When each host was last heard.

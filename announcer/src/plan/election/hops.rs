@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use crate::plan::model::LinkId;
 use crate::plan::timers::Millis;
 
-/// The time to the next request after one that was answered, and after one that was not.
+/// The time until the next request: `INTERVAL` if the last request was answered, and `RETRY` if it was not.
 const INTERVAL: Millis = 1000;
 const RETRY: Millis = 250;
 /// After this many unanswered requests, a node counts as gone.
@@ -20,7 +20,7 @@ pub(super) struct Check {
     is_used: bool,
 }
 
-/// The checks of the nodes' own addresses. All load balancer addresses share them.
+/// The ARP or NDP checks of the other nodes' own addresses. All load balancer addresses share these checks.
 #[derive(Debug, Default)]
 pub(super) struct Hops(BTreeMap<(LinkId, IpAddr), Check>);
 
@@ -28,7 +28,7 @@ pub(super) struct Hops(BTreeMap<(LinkId, IpAddr), Check>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HopState {
     Returns,
-    /// The node's proxy gets the packet, because its announcer is not running or cannot forward.
+    /// The node would pass the packet to its proxy instead of returning it, because the node's announcer is not running or cannot forward.
     Keeps,
     /// The node has not been heard since it failed.
     Unconfirmed,
@@ -51,7 +51,7 @@ impl Hops {
         true
     }
 
-    /// Removes the checks that no address has used since the last call.
+    /// Removes the checks that no load balancer address has used since the last call.
     pub(super) fn forget_unused(&mut self) {
         self.0.retain(|_, check| std::mem::take(&mut check.is_used));
     }
@@ -69,7 +69,7 @@ impl Check {
         self.requested.filter(|requested| *requested >= since).map_or(0, |requested| requested + pause)
     }
 
-    /// Records a request, and whether the previous one counts as missed.
+    /// Records that a request was sent. `has_missed` says whether the previous request counts as unanswered.
     pub(super) fn record_request(&mut self, has_missed: bool, now: Millis) {
         self.misses = self.misses.saturating_add(has_missed.into());
         self.requested = Some(now);

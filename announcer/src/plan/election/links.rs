@@ -12,12 +12,13 @@ const PORT_START: Millis = 60_000;
 struct Link {
     opened: Millis,
     has_gateway: bool,
-    /// When the switch was first seen to forward frames. If the link has a gateway, only its frames and those of other nodes count.
+    /// When the switch was first seen to forward frames. If the link has a gateway, only frames from the gateway and from other nodes
+    /// count.
     first_heard: Option<Millis>,
     last_heard: Option<Millis>,
     /// When another node or the gateway was last heard. Other frames may come from a guest on this node's own bridge.
     last_witnessed: Option<Millis>,
-    /// When the link was opened, a frame arrived, or this process resumed after a stall.
+    /// The latest of these times: when the link was opened, when a frame arrived, and when this process resumed after a stall.
     quiet_since: Millis,
     is_silent: bool,
     has_gateway_answered: bool,
@@ -29,7 +30,7 @@ struct Link {
 pub(super) struct Links(BTreeMap<LinkId, Link>);
 
 impl Links {
-    /// Replaces the links, and returns whether one is new.
+    /// Replaces the links, and returns whether any of them is new. The value in `links` says whether the link has a gateway.
     pub(super) fn set(&mut self, links: &BTreeMap<LinkId, bool>, now: Millis) -> bool {
         self.0.retain(|id, _| links.contains_key(id));
         let has_new = self.0.len() < links.len();
@@ -88,7 +89,7 @@ impl Links {
         has_changed
     }
 
-    /// The links whose gateway should be probed now, to distinguish an idle link from one on which nothing can arrive.
+    /// Returns the links whose gateway should be probed now, to distinguish an idle link from a link on which nothing can arrive.
     pub(super) fn take_quiet(&mut self, timers: Timers, now: Millis) -> Vec<LinkId> {
         let mut quiet = Vec::new();
         for (id, link) in &mut self.0 {
@@ -106,12 +107,12 @@ impl Links {
         ids.iter().filter_map(|id| self.0.get(id))
     }
 
-    /// Whether another host has been heard on one of these links since a time.
+    /// Whether another host has been heard on one of these links since `time`.
     pub(super) fn is_heard_since(&self, ids: &[LinkId], time: Millis) -> bool {
         self.of(ids).any(|link| link.last_heard >= Some(time))
     }
 
-    /// Whether another node or the gateway has been heard on one of these links since a time.
+    /// Whether another node or the gateway has been heard on one of these links since `time`.
     pub(super) fn is_witnessed_since(&self, ids: &[LinkId], time: Millis) -> bool {
         self.of(ids).any(|link| link.last_witnessed >= Some(time))
     }
@@ -126,7 +127,7 @@ impl Links {
         self.of(ids).map(|link| link.opened).min()
     }
 
-    /// The time by which the nodes whose carrier came up together with this node's should have been heard.
+    /// The time by which this node should have heard the nodes whose carrier came up at the same time as its own.
     pub(super) fn settled_at(&self, ids: &[LinkId], timers: Timers) -> Option<Millis> {
         let forwards_at = |link: &Link| link.first_heard.unwrap_or(Millis::MAX).min(link.opened + PORT_START);
         self.of(ids).map(|link| forwards_at(link) + timers.timeout + timers.silence()).min()

@@ -1,7 +1,7 @@
 //! Elects one holder for each address, by heartbeats on the links where the addresses are announced.
 //!
 //! [`Election`] is the state of one process. The caller passes in the frames that arrive, and [`Election::advance`] returns the frames to
-//! send. While nothing changes, it only sends heartbeats and does not process the addresses.
+//! send. While nothing changes, the election only sends heartbeats and does not process the addresses.
 
 mod address;
 mod delivery;
@@ -33,12 +33,13 @@ use super::model::{
 use super::rank::{Health, ProxyState};
 use super::timers::{Millis, Timers};
 
-/// The shortest time between two rounds, and how many addresses may send in one. Larger bursts overflow socket buffers.
+/// The shortest time between two rounds (passes over all addresses), and how many addresses may send frames in one round. Larger bursts
+/// overflow socket buffers.
 const ROUND_GAP: Millis = 4;
 const ROUND_BUDGET: usize = 100;
-/// The time between announcements of an address that does not move. They repair faults that no announcer has noticed.
+/// The time between announcements of an address that does not move. These announcements repair faults that no announcer has noticed.
 const REFRESH: Millis = 60_000;
-/// How much later than this one another node may recover from an outage of the API server, because of its backoff.
+/// How much later than this node another node may recover from an outage of the API server, because of that node's retry backoff.
 const RECOVERY: Millis = 60_000;
 
 /// What a step of the election sends and reports.
@@ -62,7 +63,7 @@ pub(crate) struct Election {
     timers: Timers,
     stage: Stage,
     is_stale: bool,
-    /// Until this time, this node's fresh cache is no reason to replace a holder.
+    /// Until this time, this node does not replace a holder merely because its own cache is fresh and the holder's cache is stale.
     recovers_until: Millis,
     proxy: ProxyState,
     can_forward: Families,
@@ -147,7 +148,7 @@ impl Election {
         self.changed();
     }
 
-    /// Sets the cluster's Nodes. Other senders take no part in the election.
+    /// Sets the cluster's Nodes. A sender that is not one of these Nodes takes no part in the election.
     pub(crate) fn set_nodes(&mut self, mut nodes: BTreeSet<NodeId>) {
         nodes.insert(self.own.node);
         self.peers.retain(&nodes);
@@ -155,7 +156,8 @@ impl Election {
         self.changed();
     }
 
-    /// Whether a sender counts as a Node of the cluster. An outdated cache may lack a new Node, so every sender counts while it is stale.
+    /// Whether a sender counts as a Node of the cluster. A stale cache may lack a new Node, so every sender counts while the cache is
+    /// stale.
     fn is_node(&self, node: NodeId) -> bool {
         self.is_stale || self.nodes.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
@@ -297,8 +299,8 @@ impl Election {
             self.send_list_soon();
         }
         if heartbeat.sender.node != self.own.node && self.peers.connected_since(self.own.node).is_none() {
-            // While this node was isolated, its neighbours may have cached another holder. Before it announces again, it requests the
-            // peers' claims to learn whether that holder remains.
+            // While this node was isolated, its neighbours may have cached another holder. Before this node announces again, it requests
+            // the peers' claims to learn whether that holder still has the address.
             self.sender.wants_reply = true;
             self.send_list_soon();
             self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
@@ -366,7 +368,8 @@ impl Election {
     pub(crate) fn advance(&mut self, now: Millis) -> Output {
         let mut output = Output::default();
         if now > self.next_step + self.timers.interval {
-            // This process was stalled. If the whole machine was, its peers had no chance to be heard.
+            // This process was stalled. If the whole machine was stalled, the heartbeats of the peers could not arrive, so the peers get
+            // more time.
             self.peers.extend_to(now + self.timers.interval);
             self.links.resume(now);
         }
@@ -374,8 +377,8 @@ impl Election {
             self.changed();
         }
         if self.links.update(self.timers, now) {
-            // While a link was silent, its clients may have cached another holder. The delay lets this process hear that holder first, if
-            // it remains.
+            // While a link was silent, its clients may have cached another holder, so announce again. The delay lets this process hear that
+            // holder first, if that holder still has the address.
             self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
             self.changed();
         }
@@ -495,7 +498,8 @@ impl Election {
         self.sender.claims.iter().any(|(_, claim)| matches!(claim, Claim::Holds { .. }))
     }
 
-    /// The time between heartbeats, and their lifetime. They are frequent only if another process could take over.
+    /// Returns the time between heartbeats, and their lifetime. Heartbeats are frequent only if this process holds an address that another
+    /// process could take over.
     fn pace(&self) -> (Millis, Millis) {
         let is_only_node = self.nodes.as_ref().is_some_and(|nodes| nodes.len() == 1);
         if self.holds_any() && (!is_only_node || self.peers.running().next().is_some()) {

@@ -46,12 +46,12 @@ struct Peer {
 pub(super) struct Contact {
     pub(super) neighbour: Neighbour,
     pub(super) heard: Millis,
-    /// When the last heartbeat of a process that forwards expires, for IPv4 and for IPv6.
+    /// For IPv4 and for IPv6: the expiry time of the last heartbeat in which a process on the node reported that it forwards packets.
     forwards_until: [Millis; 2],
 }
 
 impl Contact {
-    /// Whether a process on the node was known to forward and return the packets of an address at a time.
+    /// Whether, at `time`, a process on the node was known to forward and return packets in the IP family of `address`.
     pub(super) fn forwards_at(self, address: IpAddr, time: Millis) -> bool {
         time < self.forwards_until[usize::from(address.is_ipv6())]
     }
@@ -217,7 +217,7 @@ impl Peers {
         Host { mac, node: self.node_of(mac) }
     }
 
-    /// Forgets expired heartbeats, and returns whether there were any.
+    /// Forgets expired heartbeats, and returns whether any heartbeat had expired.
     pub(super) fn expire(&mut self, now: Millis) -> bool {
         let has_expired = self.next_expiry().is_some_and(|expiry| expiry <= now);
         if has_expired {
@@ -240,7 +240,7 @@ impl Peers {
         }
     }
 
-    /// The claims to hold an address, for which this process would answer on `links`.
+    /// Returns the peers' claims to hold an address. `links` are the links on which this process would answer for the address.
     pub(super) fn claims(&self, address: IpAddr, links: &[LinkId]) -> Vec<PeerClaim> {
         let claims = self.alive.iter().filter_map(|(&process, peer)| {
             let Claim::Holds { term, intent, rank } = *peer.claims.get(&address)? else { return None };

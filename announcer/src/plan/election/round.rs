@@ -11,10 +11,11 @@ use crate::plan::model::{Families, Holder, LinkId, Mac, NodeId, ProcessId, Stage
 use crate::plan::rank::{Health, ProxyState};
 use crate::plan::timers::{Millis, Timers};
 
-/// A frame about an address.
+/// An ARP or NDP frame that the election wants to send about an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// An ARP or NDP request for the address, to one host or to all. Wi-Fi and storm control drop broadcasts long before unicast.
+    /// An ARP or NDP request for the address, to one host or to all. Wi-Fi and storm control drop broadcasts much sooner than they drop
+    /// unicast frames.
     Probe(Option<Mac>),
     /// A request to a node's kernel for the node's own address.
     Resolve(Mac),
@@ -34,13 +35,13 @@ pub(super) struct Round<'a> {
     pub(super) stage: Stage,
     pub(super) health: Health,
     pub(super) proxy: ProxyState,
-    /// Whether the watches work, and have worked for long enough that those of the other nodes should have recovered too.
+    /// Whether this node's watches work, and have worked for so long that the other nodes' watches should have recovered too.
     pub(super) trusts_cache: bool,
     pub(super) can_forward: Families,
     /// Whether a new process on this node is about to take over.
     pub(super) awaits_replacement: bool,
     pub(super) connected_since: Option<Millis>,
-    /// How many more addresses may send frames.
+    /// How many more addresses may send frames in this round.
     pub(super) budget: usize,
     pub(super) notices: Vec<(LinkId, IpAddr, Notice)>,
     pub(super) gateway_probes: BTreeSet<LinkId>,
@@ -63,7 +64,7 @@ impl Round<'_> {
         if !self.is_due(time) {
             return false;
         }
-        // Either the budget is spent, or the next step has to be scheduled.
+        // Another round is needed in either case: to retry if the budget is spent, or else to schedule the address's next step.
         self.next = self.now;
         let is_allowed = self.budget > 0;
         self.budget = self.budget.saturating_sub(1);
@@ -74,7 +75,7 @@ impl Round<'_> {
         self.notices.extend(links.iter().map(|link| (*link, address, notice)));
     }
 
-    /// Announces an address by unicast to all known hosts but one.
+    /// Announces an address by unicast to all known hosts except `excluded`.
     pub(super) fn announce_except_to(
         &mut self,
         excluded: Mac,
@@ -87,7 +88,7 @@ impl Round<'_> {
                 self.notices.push((link, address, Notice::Announce(holder, Some(host))));
                 self.budget = self.budget.saturating_sub(1);
             }
-            // If the gateway is not known yet, it gets the next announcement.
+            // If the gateway is not among the known hosts yet, its reply to this probe adds it, so that it gets the next announcement.
             self.gateway_probes.insert(link);
         }
     }
@@ -101,7 +102,8 @@ impl Round<'_> {
         }
     }
 
-    /// The health of a running peer on a node that could succeed `holder`. A peer that reports none counts as equal.
+    /// The best health among the running peers on `node`, other than `holder`. A peer that reports no health counts as being as healthy as
+    /// this process.
     pub(super) fn successor_on(&self, node: NodeId, holder: Option<ProcessId>) -> Option<Health> {
         let others = self.peers.on(node, Stage::Running).filter(|process| Some(*process) != holder);
         others.map(|process| self.peers.health(process).unwrap_or(self.health)).max()

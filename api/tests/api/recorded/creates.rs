@@ -1,5 +1,5 @@
-//! Replays the recorded requests that create one object. A request that upstream rejected must be rejected with the same message, and one
-//! that it accepted must be accepted with the same warnings.
+//! Replays the recorded requests that create one object. A request that upstream rejected must be rejected with the same message. A request
+//! that upstream accepted must be accepted with the same warnings.
 //!
 //! Only the rules of this crate run. Responses that depend on allocation, on decoding or on the server itself are left to the system tests.
 
@@ -111,7 +111,7 @@ fn namespace_of(path: &str) -> Option<&str> {
     rest.split('/').next()
 }
 
-fn check_create(path: &str, mut object: Value, raw_name: bool) -> Option<Validation> {
+fn check_create(path: &str, mut object: Value, generates_name: bool) -> Option<Validation> {
     let resource = path.split('?').next()?.rsplit('/').next()?;
     let meta = object.get_mut("metadata")?.as_object_mut()?;
     if let Some(namespace) = namespace_of(path) {
@@ -122,7 +122,7 @@ fn check_create(path: &str, mut object: Value, raw_name: bool) -> Option<Validat
         meta.insert("namespace".to_owned(), namespace.into());
     }
     let base = meta.get("generateName").and_then(Value::as_str);
-    if let (true, Some(base)) = (raw_name, base) {
+    if let (true, Some(base)) = (generates_name, base) {
         let name = service_api::meta::generated_name(base, "bcdfg");
         meta.insert("name".to_owned(), name.into());
     }

@@ -1,4 +1,4 @@
-//! Tests the rules of this crate against the recorded cases.
+//! Tests the rules of this crate against the recorded cases, which are requests with the responses that kube-apiserver gave.
 
 mod creates;
 mod statuses;

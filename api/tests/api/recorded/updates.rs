@@ -1,7 +1,7 @@
-//! Replays recorded updates (PUT, merge patch, status) of single objects. Each starts from the object that upstream returned last, and must
-//! be rejected or accepted with the same result as upstream.
+//! Replays recorded updates (PUT, merge patch, status) of single objects. Each update starts from the object that upstream returned last,
+//! and must be rejected or accepted with the same result as in upstream.
 //!
-//! Addresses and ports are not allocated here, so updates that need new ones are skipped.
+//! Addresses and ports are not allocated here, so updates that need a new address or port are skipped.
 
 use std::collections::BTreeMap;
 
@@ -111,7 +111,7 @@ fn outcome<T: Serialize>(kind: &str, new: &T, errors: FieldErrors, warnings: Vec
     Ok((value, warnings))
 }
 
-/// Sets the IP families and the IP family policy as the planner would if an update omits them.
+/// If an update omits the IP families or the IP family policy, sets them as the planner in `service-allocators` would.
 fn simulate_planning(new: &mut Service, old: &Service) {
     let old = service::spec_of(old).clone();
     let spec = new.spec.as_mut().unwrap();
@@ -131,10 +131,10 @@ fn simulate_planning(new: &mut Service, old: &Service) {
     }
 }
 
-fn update_service(new: &Value, old: &Value, sub: bool) -> Outcome {
+fn update_service(new: &Value, old: &Value, is_status: bool) -> Outcome {
     let (mut new, old): (Service, Service) = (typed(new), typed(old));
     service::default(&mut new);
-    if sub {
+    if is_status {
         service::prepare_status_update(&mut new, &old);
         return outcome(
             "Service",
@@ -153,9 +153,9 @@ fn update_service(new: &Value, old: &Value, sub: bool) -> Outcome {
     outcome("Service", &new, errors, warnings)
 }
 
-fn update(kind: &str, new: &Value, old: &Value, sub: bool) -> Option<Outcome> {
+fn update(kind: &str, new: &Value, old: &Value, is_status: bool) -> Option<Outcome> {
     Some(match kind {
-        "Service" => update_service(new, old, sub),
+        "Service" => update_service(new, old, is_status),
         "EndpointSlice" => {
             let (mut new, old): (EndpointSlice, EndpointSlice) = (typed(new), typed(old));
             endpointslice::default(&mut new);
@@ -174,7 +174,7 @@ fn update(kind: &str, new: &Value, old: &Value, sub: bool) -> Option<Outcome> {
         "ServiceCIDR" => {
             let (mut new, old): (ServiceCIDR, ServiceCIDR) = (typed(new), typed(old));
             servicecidr::default(&mut new);
-            if sub {
+            if is_status {
                 servicecidr::prepare_status_update(&mut new, &old);
                 return Some(outcome(
                     kind,
@@ -246,10 +246,12 @@ fn planned(old: &Value, theirs: &Value) -> bool {
     allocated(old) != allocated(theirs)
 }
 
-/// The cases in which upstream allocates a new node port for a port that already had one, whereas we keep the old one.
+/// The cases in which upstream allocates a new node port for a port that already had a node port, whereas this crate keeps the old node
+/// port.
 const KEPT_NODE_PORT_CASES: [&str; 2] = ["nodeport-put-renamed-port", "nodeport-put-two-unnamed-ports"];
 
-/// Whether every value that we carry over is also in upstream's response. Missing values are ignored, because the planner adds them.
+/// Whether every allocated value that this crate copies from the old Service is also in upstream's response. Values that are missing from
+/// our result are ignored, because the allocator adds them later.
 fn matches_upstream(ours: &Value, theirs: &Value) -> bool {
     let (ours, theirs) = (&ours["spec"], &theirs["spec"]);
     let list = |v: &Value| v.as_array().cloned().unwrap_or_default();
@@ -275,7 +277,7 @@ impl Replay {
         let mut objects: BTreeMap<String, Value> = BTreeMap::new();
         for (i, step) in case["steps"].as_array().unwrap().iter().enumerate() {
             let path = step["path"].as_str().unwrap_or_default().split('?').next().unwrap();
-            let (path, sub) = path.strip_suffix("/status").map_or((path, false), |p| (p, true));
+            let (path, is_status) = path.strip_suffix("/status").map_or((path, false), |p| (p, true));
             let request = placeholders.fill(&step["body"]);
             let response = placeholders.fill(&step["expect"]["body"]);
             let at = format!("{} step {i}", case["name"].as_str().unwrap());
@@ -292,7 +294,7 @@ impl Replay {
                     _ => None,
                 };
                 if let Some(new) = new {
-                    self.check_update(&at, &new, &old.clone(), &response, sub, &step["expect"]);
+                    self.check_update(&at, &new, &old.clone(), &response, is_status, &step["expect"]);
                 }
             }
             if response["metadata"]["name"].is_string() {
@@ -309,7 +311,7 @@ impl Replay {
         new: &Value,
         old: &Value,
         response: &Value,
-        sub: bool,
+        is_status: bool,
         expect: &Value,
     ) {
         let code = expect["code"].as_i64().unwrap();
@@ -323,7 +325,7 @@ impl Replay {
         if !namespace.is_null() && new["metadata"]["namespace"].is_null() {
             new["metadata"]["namespace"] = namespace;
         }
-        let Some(outcome) = update(kind, &new, old, sub) else { return };
+        let Some(outcome) = update(kind, &new, old, is_status) else { return };
         let group = old["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(g, _)| g);
         let name = old["metadata"]["name"].as_str().unwrap();
         let rejected = outcome.is_err();

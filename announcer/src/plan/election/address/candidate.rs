@@ -1,5 +1,7 @@
-//! The election step of a process that does not hold an address: it fills a vacancy, or replaces a holder that it outranks. The two cases
-//! differ only in what they check first. Both finish with `take`.
+//! The election step of a process that does not hold an address. The process either takes an address that has no holder, or replaces a
+//! holder that it outranks.
+//!
+//! The two cases differ only in the checks that come first. Both cases finish with `take`.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -11,9 +13,10 @@ use crate::plan::model::{Holder, Intent, ProcessId, Stage};
 use crate::plan::rank::{Attachment, Rank};
 use crate::plan::timers::Millis;
 
-/// Later candidates share one turn, so that many nodes without a suitable interface cannot delay a failover further.
+/// Candidates try to take an address in turns. All candidates from this position on share the last turn, so that many nodes without a
+/// suitable interface cannot delay a failover further.
 const LAST_TURN: usize = 10;
-/// How many candidates probe a new address concurrently. The others wait for the outcome.
+/// How many candidates probe a new address concurrently. The remaining candidates wait for the outcome of those probes.
 const EARLY_TURNS: usize = 3;
 
 /// The result of checking whether this process may take an address.
@@ -37,7 +40,7 @@ impl From<Phase> for Progress {
     }
 }
 
-/// The probes that check whether another host uses an address before it is taken.
+/// The probes that check whether another host uses an address, before this process takes the address.
 #[derive(Debug, Clone, Copy)]
 struct Probes {
     count: u8,
@@ -49,7 +52,8 @@ struct Probes {
 impl Probes {
     /// RFC 5227, section 2.1.1.
     const FIRST_USE: Self = Self { count: 3, interval: 1000, wait: 2000 };
-    /// These probes last longer than a short absence of the host that is known to use the address.
+    /// Used if another host is known to use the address. The probes go on for long enough that a short absence of that host does not cost
+    /// it the address.
     const AFTER_CONFLICT: Self = Self { count: 9, ..Self::FIRST_USE };
 
     fn duration(self) -> Millis {
@@ -98,7 +102,7 @@ impl Address {
                 let since =
                     outranked.filter(|(before, _)| *before == holder).map_or(round.now, |(_, since)| since);
                 self.outranks = Some((holder, since));
-                // A stale cache may lack the best candidates, so nodes with a fresh one go first.
+                // A stale cache may lack the best candidates, so nodes with a fresh cache go first.
                 let handicap = if round.health.is_fresh || delay == 0 { 0 } else { round.timers.vacancy() };
                 if round.is_due(since + delay + handicap) {
                     self.check_holder(address, claim, round)
@@ -136,7 +140,7 @@ impl Address {
         is_awaited
     }
 
-    /// Without any heartbeats, only a probe can show that the address has a holder.
+    /// Probes the address if this process receives no heartbeats at all, because then only a probe can show that the address has a holder.
     fn probe_for_unheard_holder(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let is_alone = round.connected_since.is_none();
         if is_alone && !self.setup.eligible.candidates.is_empty() && round.may_send_at(self.next_check) {
@@ -148,13 +152,13 @@ impl Address {
     /// How long this process must outrank a holder before it takes over. `None` if it leaves the address to the holder.
     fn delay_over(&self, address: IpAddr, rank: Rank, claim: PeerClaim, round: &Round<'_>) -> Option<Millis> {
         if claim.intent == Intent::Release {
-            // If its cache is outdated, this node may no longer be a candidate.
+            // If this node's cache is outdated, this node may no longer be a candidate.
             return (round.health.is_fresh || claim.is_leaving).then_some(0);
         }
         let node = claim.holder.process.node;
         let can_forward = round.can_forward_to(address, &self.setup.links, node);
         let compare = |mut held: Rank| {
-            // The holder may be about to recover from the same outage of the API server.
+            // The holder may be about to recover from the same outage of the API server from which this node has just recovered.
             held.health.is_fresh |= rank.health.is_fresh && !round.trusts_cache;
             // A move would reset the connections of a terminating pod that still serves.
             if !can_forward {
@@ -213,7 +217,8 @@ impl Address {
         Progress { phase: Phase::Preparing { since, next_probe }, term: may_proceed.then_some(Term::Next) }
     }
 
-    /// Checks whether an address that no announcer holds on this link may be taken. It may, unless a host answers the probes for it.
+    /// Checks whether this process may take an address that no announcer holds on this link. The address may be taken unless a host answers
+    /// the probes for it.
     fn check_vacancy(
         &mut self,
         address: IpAddr,
@@ -268,7 +273,7 @@ impl Address {
         let has_received = round.links.is_heard_since(&self.setup.links, competing_since);
         let is_held_elsewhere = elsewhere.is_some_and(|claim| !claim.is_less_attached_than(rank.attachment));
         if (is_held_elsewhere && !has_received) || (self.blocked_by.is_some() && !rank.receives) {
-            // The address is in use, so the silence may only mean that this node is cut off.
+            // The address is known to be in use, so the lack of replies may only mean that this node is cut off.
             round.next = round.now;
             return Phase::Waiting { since: round.now + PROBE_AGAIN }.into();
         }
@@ -279,13 +284,15 @@ impl Address {
         Progress { phase: Phase::Probing { sent, next }, term: Some(term) }
     }
 
-    /// Whether the address has never been announced, or was given back to another host. Only then can another host block it.
+    /// Whether the address has never been announced, or was given back to another host. Only in these two cases can another host keep the
+    /// announcers from taking the address.
     pub(super) const fn is_new(&self) -> bool {
         self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.eligible.was_announced)
     }
 
     fn probes(&self, round: &Round<'_>) -> Probes {
-        // If a node stops answering, it was not unplugged: another load balancer was stopped on it. So nodes do not get the longer wait.
+        // The longer probing allows for a host that is briefly unplugged. If the conflicting host is a node and stops answering, the cause
+        // is rather that another load balancer was stopped on it, so nodes do not get the longer probing.
         if self.blocked_by.is_some_and(|mac| round.peers.node_of(mac).is_none()) {
             Probes::AFTER_CONFLICT
         } else if self.is_new() {
@@ -301,13 +308,16 @@ impl Address {
         round.timers.vacancy() + if self.is_new() { 2 * self.probes(round).duration() } else { 0 }
     }
 
-    /// How long this process waits for the better candidates to take an address. `probing` is how long they check a new address.
+    /// How long this process waits for the better candidates to take an address. `probing` is how long those candidates need to probe a new
+    /// address.
     fn turn(&self, holder: Option<ProcessId>, probing: Millis, round: &Round<'_>) -> Millis {
         let interval = round.timers.interval;
-        // Peers do not report how they are attached, so a node with a worse attachment than the last holder lets all others go first.
+        // Peers do not report their attachment. So a node whose attachment is worse than the last holder's lets all other candidates go
+        // first.
         let is_less_attached = self.setup.attachment < self.last_attachment;
         let handicap = if is_less_attached { (LAST_TURN as Millis + 1) * interval } else { 0 };
-        // The node that had the address keeps it if it can, as after an upgrade or a restart of the switch.
+        // The node that last held the address gets the first chance to take it again, for example after an upgrade or a restart of the
+        // switch.
         let head_start = match self.last_holder.filter(|node| self.placement(*node).is_some()) {
             Some(node) if node == round.own.node => return handicap,
             Some(node) if round.successor_on(node, holder).is_some() => round.timers.timeout,

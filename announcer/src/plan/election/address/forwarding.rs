@@ -1,23 +1,24 @@
-//! Which nodes may still have connections of an address, and the rules that bring their packets there.
+//! Tracks which nodes may still have connections to an address, and computes the rules that forward the packets of those connections to
+//! these nodes.
 //!
-//! The holder offers a packet that it does not know to each previous holder in turn. One that does not know it either returns
-//! it, and in the end the holder treats it as it would without forwarding. The holder's heartbeats list the previous holders.
+//! If a packet belongs to no connection that the holder knows, the holder offers the packet to each previous holder in turn. A previous
+//! holder that does not know the connection either sends the packet back. If all of them send it back, the holder handles the packet as it
+//! would without forwarding. The holder's heartbeats list the previous holders.
 //!
-//! A node leaves the list after an hour, about two seconds after its kernel stops answering ARP or NDP, or with its last endpoint
-//! under the `Local` policy.
+//! A node is removed from that list after an hour, or about two seconds after its kernel stops answering ARP or NDP. Under the `Local`
+//! policy, it is also removed when its last endpoint is gone.
 //!
-//! Decision 0032 has the main limits. These cases are rare:
+//! Decision 0032 describes the main limitations. The following limitations apply only in rare cases:
 //!
-//! * A previous holder looks up its route to the client with the load balancer address as the source. With policy routing,
-//!   replies may take another route, whose loss goes unnoticed. So does an IPv4 route through a second interface that has lost
-//!   its carrier. Those connections hang too.
-//! * If that lookup fails even for a moment, active connections are reset. Without forwarding, the move would already have reset
-//!   them.
-//! * A port that a NAT has reused is not recognized on the holder itself, or with `nf_conntrack_tcp_be_liberal=1`. If the address
-//!   moves twice within two minutes, such a connection may be reset, or hang if the closed connection's pod is gone. On the
-//!   holder, the same happens without forwarding.
+//! * A previous holder checks that it has a route to the client, with the load balancer address as the source. With policy routing, replies
+//!   may take another route, and the check does not notice if that route is lost. Nor does it notice if an IPv4 route leads through a
+//!   second interface that has lost its carrier. In both cases, the connections hang.
+//! * If that route check fails even for a moment, active connections are reset. Without forwarding, the move would already have reset them.
+//! * If a NAT reuses the port of a closed connection, the reuse is not recognized on the holder itself, or on a node with
+//!   `nf_conntrack_tcp_be_liberal=1`. If the address moves twice within two minutes, the new connection may be reset, or may hang if the
+//!   closed connection's pod is gone. On the holder, the same happens without forwarding.
 //! * A move may reset the connections of a client whose packets arrive with a TTL from 160 to 193.
-//! * If several previous holders cannot return packets, only the latest keeps its connections.
+//! * If several previous holders cannot send packets back, only the most recent of them keeps its connections.
 //! * An announcer forwards only to nodes whose heartbeats it has heard since it started.
 //! * Until the holder notices that a previous holder's announcer has crashed, which takes up to 4 s, that node may reset
 //!   connections that belong to the nodes after it on the list.
@@ -36,7 +37,7 @@ use crate::plan::timers::Millis;
 /// For how long a node counts as a previous holder.
 const LIFETIME: Millis = 3_600_000;
 /// How long a move waits for its rules while the last holder's node still serves the clients.
-const INSTALLATION: Millis = 2000;
+const INSTALL_TIMEOUT: Millis = 2000;
 /// How long after a move the last holder may still offer packets, because it has not replaced its rules yet.
 const OVERLAP: Millis = 2000;
 
@@ -44,16 +45,17 @@ const OVERLAP: Millis = 2000;
 struct Previous {
     node: NodeId,
     expiry: Millis,
-    /// The node gets packets only after it has been heard at this time or later.
+    /// Packets are forwarded to the node only once it has been heard at this time or later.
     confirm_from: Millis,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Forwarding {
-    /// The previous holders. The oldest comes first, because the newest is the last to install its rule for returning packets.
+    /// The previous holders. The oldest comes first, because the newest previous holder is the last to install its rule for sending packets
+    /// back.
     previous: Vec<Previous>,
-    /// The address's links when it last had any. Rules are kept during a loss of carrier, because packets arrive again before the kernel
-    /// reports that the carrier is back.
+    /// The most recent non-empty list of the address's links. Rules are kept during a loss of carrier, because packets arrive again before
+    /// the kernel reports that the carrier is back.
     pub(super) links: Vec<LinkId>,
     pub(super) rules: Vec<Forward>,
     pub(super) installed: Vec<Forward>,
@@ -64,7 +66,7 @@ impl Forwarding {
         self.previous.iter().map(|previous| previous.node)
     }
 
-    /// Replaces the previous holders by those that the holder lists.
+    /// Replaces the known previous holders with the nodes that the holder lists in its heartbeats.
     pub(super) fn adopt(&mut self, listed: impl Iterator<Item = NodeId>, now: Millis) {
         let adopted = listed.take(Forward::MAX_PREVIOUS).map(|node| {
             let known = self.previous.iter().find(|known| known.node == node);
@@ -107,7 +109,7 @@ impl Address {
         let mut targets = rules.iter().flat_map(|rule| &rule.previous);
         let is_served =
             self.vacant_since.is_none() || targets.any(|(node, _)| Some(*node) == self.last_holder);
-        let timeout = if is_served { INSTALLATION } else { round.timers.probe() };
+        let timeout = if is_served { INSTALL_TIMEOUT } else { round.timers.probe() };
         rules.iter().all(is_installed) || round.is_due(since + timeout)
     }
 
@@ -115,7 +117,7 @@ impl Address {
         let own = round.own.node;
         self.forwarding.previous.retain(|previous| !round.is_due(previous.expiry));
         let mut rules = Vec::new();
-        // A new process has not heard all nodes yet, so its rules would differ from those of the process that it replaces.
+        // A new process has not heard all nodes yet, so its rules would differ from the rules of the process that it replaces.
         let is_new = round.stage == Stage::Starting && self.forwarding.rules.is_empty();
         if (self.last_holder == Some(own) && !is_new) || self.installing_since.is_some() {
             let mut previous = self.previous_after_move(own, round.now);
@@ -134,15 +136,17 @@ impl Address {
             && round.can_forward.includes(address)
             && self.forwarding.previous_holders().any(|node| node == own)
         {
-            // A holder of release 0.3 would forward a returned packet again. In a vacancy the rule stays, because the next
-            // holder offers packets before this node has heard of it.
+            // A holder of release 0.3 would forward a returned packet again, so packets are returned only to a holder that reports that it
+            // forwards. While the address has no holder, the rule stays, because the next holder offers packets before this node has heard
+            // of that holder.
             let is_vacant = self.vacant_since.is_some();
             for (link, contact) in round
                 .peers
                 .contacts(holder)
                 .filter(|(_, contact)| is_vacant || contact.forwards_at(address, contact.heard))
             {
-                // A holder without an address of its own still answers for this one.
+                // A holder that has no address of its own still answers for the load balancer address, so that address serves as the next
+                // hop.
                 let holder =
                     Some((contact.neighbour.mac, contact.neighbour.next_hop(address).unwrap_or(address)));
                 match rules.iter_mut().find(|rule| rule.link == link) {
@@ -198,7 +202,8 @@ impl Address {
             && round.successor_on(node, None).is_none_or(|health| !health.is_fresh)
     }
 
-    /// The best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, every node counts as having a ready one.
+    /// The state of the best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, every node counts as having a ready
+    /// endpoint.
     fn endpoint_behind(&self, node: NodeId) -> Option<Endpoint> {
         let endpoints = self.setup.eligible.local_endpoints.as_ref();
         endpoints.map_or(Some(Endpoint::Ready), |all| all.get(&node).copied())

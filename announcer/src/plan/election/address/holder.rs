@@ -8,7 +8,8 @@ use crate::plan::election::round::{Notice, Round};
 use crate::plan::model::{Holder, Intent, Stage};
 use crate::plan::timers::Millis;
 
-/// When the announcements of a series are sent. RFC 4861 allows three for IPv6, at least a second apart.
+/// The times at which the announcements of a series are sent, counted from its start. For IPv6, RFC 4861 allows three announcements, at
+/// least a second apart.
 const ARP_SERIES: &[Millis] = &[0, 200, 1000, 2000, 3500, 5000];
 const NDP_SERIES: &[Millis] = &[0, 1000, 5000];
 
@@ -34,7 +35,8 @@ impl Address {
             Intent::Keep
         };
         if self.must_yield(&mut hold, claims, round) {
-            // Only after a planned move is it certain that the neighbours have cached the winner. Otherwise it must announce again.
+            // Only after a planned move is it certain that the neighbours have cached the winner's MAC address. In every other case,
+            // `has_yielded` tells the winner to announce the address again.
             round.has_yielded |= hold.intent == Intent::Keep || hold.beaten_by.is_none();
             self.is_overruled = true;
             return None;
@@ -43,8 +45,9 @@ impl Address {
         if hold.releasing_since.is_some_and(|since| round.is_due(since + round.timers.handover())) {
             return None;
         }
-        // A second holder would have been heard by now. Peers from before an isolation take a while to expire.
-        // A peer on another link is no evidence that this node is connected, unless it is a holder that has failed.
+        // A holder with term 0 may be cut off. It takes a regular term once it has been connected for so long that it would have heard a
+        // second holder. The wait starts late, because peers that were heard before this node was isolated take a while to expire. A peer
+        // on another link is no evidence that this node is connected, unless that peer is a holder that has failed.
         let has_other_failed = hold.rank.receives && claims.iter().any(|claim| !claim.seems_to_serve());
         let connected_since = if has_other_failed {
             round.connected_since
@@ -61,8 +64,9 @@ impl Address {
         Some(hold)
     }
 
-    /// Resolves a conflict with other holders, and returns whether this process must give up the address. On one link the higher term wins,
-    /// so a holder with a better attachment raises its term.
+    /// Resolves a conflict with other holders, and returns whether this process must give up the address.
+    ///
+    /// Between holders on the same link, the higher term wins. So if this process has the better attachment, it raises its term.
     fn must_yield(&mut self, hold: &mut Hold, claims: &[PeerClaim], round: &mut Round<'_>) -> bool {
         let is_releasing = hold.intent == Intent::Release;
         let mut is_ignored = false;
@@ -84,7 +88,7 @@ impl Address {
                 is_ignored |= other.is_on_link && receives && other.intent != Intent::Release;
             }
         }
-        // If a weaker holder receives frames and still keeps the address, this node's frames reach neither it nor the clients.
+        // If a weaker holder receives frames and still keeps the address, this node's frames reach neither that holder nor the clients.
         if is_ignored && hold.ignored_since.is_none() {
             hold.must_repeat = hold.series_began + round.timers.timeout < round.now;
         }
@@ -98,8 +102,9 @@ impl Address {
         let next = series.get(hold.series_sent).map(|delay| hold.series_began + delay);
         if next.or(hold.must_repeat.then_some(round.now)).is_some_and(|time| round.may_send_at(time)) {
             let holder = Holder { term: hold.term, process: round.own };
-            // A returning host would treat a multicast as a conflict, even before it has sent anything. Unicast can miss a client, and only
-            // IPv6 guarantees that such a client soon resolves the address again.
+            // If the host that had the address earlier returns, it would treat a multicast announcement as a conflict, even before it has
+            // sent anything itself. Unicast avoids that, but can miss a client. Only IPv6 guarantees that a missed client soon resolves the
+            // address again, so only IPv6 uses unicast.
             match self.absent_host(round.peers).filter(|_| address.is_ipv6()) {
                 Some(host) => round.announce_except_to(host, address, &self.setup.links, holder),
                 None => round.send(address, &self.setup.links, Notice::Announce(holder, None)),

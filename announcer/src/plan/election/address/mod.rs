@@ -1,13 +1,14 @@
-//! The election of one address. `holder` has the step of the process that answers for it, and `candidate` that of the others.
+//! The election for one address. The module `holder` has the election step of the process that answers for the address, and the module
+//! `candidate` has the step of all other processes.
 //!
 //! ```text
 //! Standby -> Waiting (for its turn) -> Probing (it has no holder) ----> `take` -> Holding
 //!                                   `> Preparing (a planned move) --^
 //! ```
 //!
-//! * A node ranks only itself. There is one exception, because a holder may not know yet that its cache is stale. If another
-//!   node's cache shows that the holder should rank below that node, the node takes over after 10 s. The replaced holder does not
-//!   use this exception to take the address back until its own cache has changed.
+//! * Each node computes only its own rank. There is one exception, because a holder may not know yet that its cache is stale. If another
+//!   node's cache shows that the holder should rank below that node, the node takes over after 10 s. The replaced holder does not use this
+//!   exception to take the address back until its own cache has changed.
 //! * Of two holders on one link, the higher term wins. If only one of the two holders has an interface in the address's subnet,
 //!   it raises its term so that it wins.
 //! * Claims are also sent on the link of the default route, so that nodes that are not connected to the address's link know that
@@ -32,11 +33,11 @@ use crate::plan::model::{
 use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
 use crate::plan::timers::{Millis, Timers};
 
-/// The time between two probes of an address for which a host answers without heartbeats.
+/// The time between two probes of an address if a host answers for the address but no heartbeats arrive from that host.
 const PROBE_AGAIN: Millis = 1000;
 /// The time between two probes of a host that answers for a held address. The host is forgotten after three intervals without a reply.
 const RIVAL_PROBE: Millis = 3000;
-/// Real terms stay far below this limit. A higher term is not remembered, because the terms that follow it could soon reach the maximum.
+/// Real terms stay far below this limit. A higher term is not remembered, because the terms that follow it could soon reach `u32::MAX`.
 const PLAUSIBLE_TERM: u32 = u32::MAX / 2;
 
 /// The inputs of an address's election, which come from the cluster's objects and this node's interfaces.
@@ -49,7 +50,7 @@ pub(crate) struct Setup {
     pub(crate) attachment: Attachment,
     /// Whether the address is the broadcast address of one of those links.
     pub(crate) is_broadcast: bool,
-    /// Whether only a direct route chose those links.
+    /// Whether those links were chosen only because they have a direct route to the address.
     pub(crate) is_routed: bool,
     /// The interface of this node on which the address is configured, if any.
     pub(crate) configured_on: Option<String>,
@@ -91,7 +92,7 @@ struct Hold {
     probed: Millis,
     /// A stronger holder whose ARP or NDP message has arrived.
     beaten_by: Option<Holder>,
-    /// Since when a weaker holder has ignored this one.
+    /// The time since which a weaker holder has kept the address although this process claims it.
     ignored_since: Option<Millis>,
 }
 
@@ -117,9 +118,9 @@ pub(super) struct Address {
     phase: Phase,
     highest_term: u32,
     last_holder: Option<NodeId>,
-    /// The last holder with a term above 0, which was therefore not cut off.
+    /// The last holder with a term above 0. Such a term shows that the holder was not cut off from the network.
     last_connected_holder: Option<NodeId>,
-    /// When a heartbeat with a claim to the address last arrived on its links.
+    /// When a heartbeat that claims the address last arrived on one of the address's links.
     last_claim: Option<Millis>,
     last_attachment: Attachment,
     /// The time since which no announcer has held the address.
@@ -137,7 +138,7 @@ pub(super) struct Address {
     /// A peer that answered for the address, and the time until which that peer counts as its holder.
     answered: Option<(Holder, Millis)>,
     last_answer: Option<Millis>,
-    /// When this process may probe again although it does not compete.
+    /// The earliest time for the next probe while this process is not trying to take the address.
     next_check: Millis,
     /// How many conflict checks by other hosts have delayed the first announcement of the address.
     delays: u8,
@@ -151,7 +152,8 @@ pub(super) struct Address {
 
 impl Address {
     pub(super) fn set(&mut self, setup: Setup, now: Millis) {
-        // A vacancy is reported again, and new candidates first get the time to fill it.
+        // If the address was vacant, forget that result so that it is reported again. Restart the timer too, so that new candidates have
+        // time to take the address before it is reported as vacant.
         if self
             .election_result
             .take_if(|election_result| matches!(election_result, ElectionResult::Vacant { .. }))
@@ -215,9 +217,11 @@ impl Address {
         }
     }
 
-    /// Sends one announcement, if this process holds the address and would have heard of a successor.
+    /// Schedules one announcement if this process holds the address and receives frames, so that it would have heard if another node had
+    /// taken over.
     pub(super) fn refresh(&mut self, peers: &Peers) {
-        // A returning host would treat the announcement as a conflict, even before it has sent anything.
+        // If the host that had the address earlier returns, it would treat the announcement as a conflict, even before it has sent anything
+        // itself.
         if self.absent_host(peers).is_none()
             && let Phase::Holding(hold) = &mut self.phase
         {
@@ -231,7 +235,7 @@ impl Address {
         }
     }
 
-    /// A term above every remembered one, and above that of a holder that is being replaced.
+    /// Returns a term that is higher than every remembered term, and higher than the term of the holder that is being replaced.
     fn next_term(&mut self, replaced: Option<Holder>) -> u32 {
         let term = self.highest_term.max(replaced.map_or(0, |holder| holder.term)).saturating_add(1);
         self.remember_term(term);
@@ -354,7 +358,8 @@ impl Address {
             let rank = claim.and_then(|claim| claim.rank);
             let attachment = rank.map_or(self.setup.attachment, |rank| rank.attachment);
             self.electing_since = None;
-            // A holder that fell back to its default route is no evidence that the address is free on its own link.
+            // A holder that fell back to its default route is no evidence that no other host uses the address on the link to which the
+            // address belongs.
             if attachment >= self.setup.attachment {
                 self.set_holder(holder, attachment, round.now);
             }
@@ -383,8 +388,10 @@ impl Address {
         last.unwrap_or(ElectionResult::Electing)
     }
 
-    /// Returns why the interface of a holder with this attachment may not lead to the clients. Heartbeats do not distinguish a direct route
-    /// from a subnet, so this node's routes stand in for those of another holder.
+    /// Returns why the interface of a holder with this attachment may not lead to the clients.
+    ///
+    /// Heartbeats do not say whether a holder is in the address's subnet or only has a direct route to it. If the holder is another node,
+    /// it is therefore assumed to have the same routes as this node.
     fn subnet_caveat(&self, attachment: Attachment) -> Option<Caveat> {
         if attachment == Attachment::Attached {
             self.setup.is_routed.then_some(Caveat::RoutedSubnet)

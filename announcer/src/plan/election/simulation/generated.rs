@@ -1,6 +1,6 @@
-//! Random topologies and faults. If any node could serve an address, its clients must be served within a bound.
+//! Tests random topologies and faults. If any node could serve an address, the clients of that address must be served within `BOUND`.
 //!
-//! `ELECTION_SEEDS=10000` runs more seeds, and `ELECTION_SEEDS=7..8` replays one.
+//! `ELECTION_SEEDS=10000` runs more seeds, and `ELECTION_SEEDS=7..8` replays only seed 7.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -23,12 +23,14 @@ fn seeds() -> Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-/// Every fourth cluster mixes releases. Without ranks, only the faults that release 0.2 could handle apply.
+/// Every fourth cluster includes announcers of release 0.2, which has no ranks. Such a cluster gets only the faults that the older release
+/// could handle.
 const fn is_mixed(seed: u64) -> bool {
     seed % 4 == 3
 }
 
-/// Every fourth cluster has foreign hosts. It has no link faults, because a host behind such a fault cannot be detected.
+/// In every fourth cluster, foreign hosts use some of the addresses. Such a cluster gets no link faults, because a host behind a link fault
+/// cannot be detected.
 const fn has_rivals(seed: u64) -> bool {
     seed % 4 == 1
 }
@@ -153,8 +155,9 @@ fn run(seed: u64) -> Result<(), String> {
         let mute_nodes = |world: &World| world.nodes.values().filter(|node| node.is_mute).count();
         let mute_before = mute_nodes(&world);
         history.push(inject(&mut world, seed));
-        // A sole candidate cannot know that its announcements were dropped: it receives frames throughout, and nothing
-        // acknowledges them. Here only an announcement repairs the clients' entry.
+        // A sole candidate cannot know that its announcements were dropped: it receives frames throughout, and nothing acknowledges an
+        // announcement. In this simulation only an announcement repairs the clients' neighbour entry, so wait for the periodic
+        // announcement.
         let can_send_again = mute_nodes(&world) < mute_before;
         world.run(if can_send_again { REFRESH + BOUND } else { BOUND });
     }

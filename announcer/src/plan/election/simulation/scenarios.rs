@@ -194,7 +194,7 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
     }
 }
 
-/// The nodes to which the holder offers the packets that it does not know.
+/// The nodes to which the holder offers the packets of connections that it does not know.
 fn targets(world: &mut World) -> Vec<u64> {
     let rules = world.on(world.cache[&first_address()]).flat_map(|process| &process.forwards);
     rules.flat_map(|rule| &rule.previous).map(|(node, _)| node.0).collect()
@@ -298,7 +298,8 @@ fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
                 );
             });
         };
-        // The loss of carrier may be reported late, and the ports may forward long after its return, one after the other.
+        // The loss of carrier may be reported late. The switch ports may start to forward frames long after the carrier has returned, and
+        // one port after the other.
         world.edit_nodes(|node| (node.is_deaf, node.is_mute) = (true, true));
         run(&mut world, &[0, 1000]);
         world.edit_nodes(|node| node.lacks_carrier = true);
@@ -366,7 +367,7 @@ fn an_upgrade_moves_nothing_even_if_the_old_process_is_stopped_early() {
         world.run(200);
         world.terminate(0);
         world.run_without_gap(3000);
-        // The new process's second link comes up late, so it still has to listen.
+        // The new process's second link comes up late, so the process has to listen for a while longer before it takes part.
         world.nodes.get_mut(&0).unwrap().has_side_link = true;
         world.update(new);
         world.run_without_gap(1000);
@@ -546,7 +547,7 @@ fn another_host_blocks_a_new_address_but_not_a_working_one() {
     world.run(SETTLE);
     assert!(world.is_consistent());
     assert_eq!(rivals(&world), [Some(host)]);
-    // RFC 5227 allows one defence in 10 s. The other notices are probes, one for each host in 3 s.
+    // RFC 5227 allows one defending announcement every 10 s. The other notices are probes: one for each host every 3 s.
     let notices = world.notices;
     world.run_without_gap(30_000);
     assert!(world.notices - notices <= 2 * 10 + 3 + 1, "{}", world.notices - notices);
@@ -602,7 +603,7 @@ fn a_lone_holder_on_a_silent_link_announces_after_a_client_request() {
     world.edit_node(holder, |node| node.is_cut = true);
     world.run(SETTLE);
     world.edit_node(1 - holder, |node| node.is_mute = false);
-    // Its announcements could take the traffic from a holder that it cannot hear.
+    // The remaining node does not announce, because its announcements could take the traffic from a holder that it cannot hear.
     world.run(2 * REFRESH);
     assert_eq!(world.cache[&first_address()], holder);
     world.clients_send_requests = true;

@@ -18,7 +18,7 @@ use crate::plan::model::{
 use crate::plan::rank::ProxyState;
 use crate::plan::timers::{Millis, Timers};
 
-/// The link of every node's default route, and a second one without a gateway.
+/// `LAN` is the link of every node's default route. `SIDE` is a second link, which has no gateway.
 pub(super) const LAN: LinkId = 1;
 pub(super) const SIDE: LinkId = 2;
 pub(super) const RIVAL: Mac = Mac([2, 0, 0, 0, 1, 0]);
@@ -71,7 +71,8 @@ pub(super) struct Node {
     pub(super) is_mute: bool,
     /// A partition separates the node from the clients and the gateway.
     pub(super) is_cut: bool,
-    /// The node's bridge on the first link has lost its uplink. It keeps its carrier, and a guest on it keeps sending.
+    /// The node's bridge on the first link has lost its uplink. The bridge keeps its carrier, and a guest on the bridge keeps sending
+    /// frames.
     pub(super) lacks_uplink: bool,
     pub(super) lacks_carrier: bool,
     /// The node neither sends nor reads ranks, like release 0.2.
@@ -81,11 +82,11 @@ pub(super) struct Node {
 
 #[derive(Debug, Clone)]
 pub(super) struct Service {
-    /// The link of its clients.
+    /// The link on which the Service's clients are.
     pub(super) link: LinkId,
-    /// The nodes of its endpoints, if it has the `Local` policy.
+    /// The nodes with endpoints of the Service, if it has the `Local` policy.
     pub(super) endpoints: Option<BTreeMap<NodeId, Endpoint>>,
-    /// Whether a foreign host answers for its address.
+    /// Whether a foreign host answers for the Service's address.
     pub(super) has_rival: bool,
 }
 
@@ -123,7 +124,7 @@ pub(super) struct World {
     pub(super) broadcast_loss: f64,
     pub(super) blocks_heartbeats: bool,
     pub(super) has_gateway: bool,
-    /// The switch answers broadcast probes itself, with the node that announced the address last.
+    /// The switch answers broadcast probes itself, on behalf of the node that announced the address last.
     pub(super) suppresses_arp: bool,
     /// Whether the Services record which addresses have been announced.
     pub(super) has_records: bool,
@@ -131,7 +132,7 @@ pub(super) struct World {
     pub(super) rival: Mac,
     /// The node to which the clients send the traffic of each address. Only an announcement changes it.
     pub(super) cache: BTreeMap<IpAddr, u64>,
-    /// Whether clients broadcast requests for an address once its entry has failed. They still ignore the replies.
+    /// Whether clients broadcast requests for an address once their neighbour entry for it has failed. They still ignore the replies.
     pub(super) clients_send_requests: bool,
     /// When the node in each entry of the cache last answered for the address.
     confirmed: BTreeMap<IpAddr, Millis>,
@@ -300,7 +301,7 @@ impl World {
             .collect()
     }
 
-    /// Passes the state of its node and of the cluster to a process.
+    /// Passes the state of the cluster and of the process's node to a process.
     pub(super) fn update(&mut self, id: usize) {
         let number = self.processes[&id].node;
         let node = &self.nodes[&number];
@@ -340,7 +341,7 @@ impl World {
         election.start();
     }
 
-    /// Delivers a frame of a process to all others on a link, or to those that are `addressed`.
+    /// Delivers a frame from one process to all other processes on a link, or only to the processes in `addressed` if that is given.
     fn send(&mut self, from: (usize, u64), link: LinkId, addressed: Option<&BTreeSet<usize>>, frame: &Frame) {
         let sender = &self.nodes[&from.1];
         let loss = if addressed.is_some() { self.loss } else { self.loss.max(self.broadcast_loss) };
