@@ -1,4 +1,4 @@
-//! The kubeconfig that points kubectl at the lab: its text, and which files it may replace.
+//! Renders the kubeconfig that points kubectl at the lab, and decides which existing files that kubeconfig may replace.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,12 +11,13 @@ use serde_json::{Value, json};
 
 use crate::http::auth::Token;
 
-/// The common name of every lab's CA. Unlike a comment, it survives an edit with `kubectl config`.
+/// The common name of every lab's CA. It identifies a lab's kubeconfig, because a YAML comment would not survive an edit with
+/// `kubectl config`.
 const CA_NAME: &[u8] = b"service-lab-ca";
-/// A lab's kubeconfig has about 1 KiB, so a larger file than this is not read.
+/// A lab's kubeconfig has about 1 KiB, so a file that exceeds this limit cannot be a lab's kubeconfig and is not read.
 const MAX_BYTES: u64 = 64 << 10;
 
-/// The text of a kubeconfig for a server, as JSON, which is YAML.
+/// Returns the text of a kubeconfig for a server, as YAML. If that serialization fails, it returns JSON, which is also valid YAML.
 pub fn render(server: &str, ca_pem: &str, token: &Token) -> String {
     let config = json!({
         "apiVersion": "v1",
@@ -52,7 +53,7 @@ pub(crate) fn destination(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::new(io::ErrorKind::AlreadyExists, reason))
 }
 
-/// Whether a kubeconfig has one cluster, which is a lab, and no user or context that was added to the lab's own.
+/// Whether a kubeconfig has exactly one cluster, one user and one context, and that cluster is a lab.
 fn is_only_for_a_lab(text: &str) -> bool {
     let config: Value = serde_saphyr::from_str(text).unwrap_or_default();
     let has_one = |list: &str| config[list].as_array().is_some_and(|entries| entries.len() == 1);

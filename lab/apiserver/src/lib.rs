@@ -1,6 +1,6 @@
 //! The lab's embedded Kubernetes API server.
 //!
-//! Owns the served kinds and their verbs, HTTP, discovery and an API server's background tasks. A Service and its
+//! This crate implements the served kinds and their verbs, HTTP, discovery and an API server's background tasks. A Service and its
 //! allocations are stored in one transaction. The controllers connect over HTTP; the simulator calls [`local`] in process.
 //!
 //! ```text
@@ -13,7 +13,7 @@
 
 #![cfg_attr(doc, doc(hidden))]
 
-// Short aliases for the crates that this one builds on.
+// Short aliases for the crates that this crate builds on.
 use service_lab_machinery::{decode, managed_fields, patch, protobuf, schema};
 use service_lab_store as store;
 

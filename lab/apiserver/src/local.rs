@@ -73,14 +73,14 @@ impl Local {
         WriteOptions { manager: self.manager.to_owned(), ..WriteOptions::default() }
     }
 
-    /// The object, if there is one.
+    /// Returns the object, if it exists.
     pub fn get(&self, kind: GroupResource, namespace: &str, name: &str) -> Option<Value> {
         let target = self.target(kind, namespace, name).ok()?;
         let stored = self.api.store.read(|view| view.get(target.id, namespace, name).cloned())?;
         Some(object::parse(&stored.body))
     }
 
-    /// The objects of one namespace, or of all.
+    /// Returns the objects in one namespace, or in all namespaces if `namespace` is `None`.
     pub fn list(&self, kind: GroupResource, namespace: Option<&str>) -> Vec<Value> {
         let Ok(id) = self.id(kind) else { return Vec::new() };
         let stored: Vec<Arc<Stored>> =
@@ -162,7 +162,7 @@ impl Local {
     /// Binds a pod to a node.
     ///
     /// # Errors
-    /// When it is bound or being deleted.
+    /// If the pod does not exist, is already bound, or is being deleted.
     pub fn bind(&self, namespace: &str, pod: &str, node: &str) -> Result<(), ApiError> {
         let target = self.target(PODS, namespace, pod)?;
         let binding = serde_json::json!({

@@ -1,7 +1,7 @@
 //! The allocator metrics in `/metrics`: the usage of the IP and node port ranges, and the number of allocations.
 //!
-//! The gauges have no state of their own. Each scrape reads the ledger's counters, so they are correct from the first scrape, and
-//! a deleted range has no series. The names and labels are upstream's.
+//! The gauges have no state of their own. Each scrape reads the ledger's counters, so the gauges are correct from the first scrape,
+//! and a deleted range has no series. The names and labels are upstream's.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use crate::registry::LabIndex;
 use crate::registry::ledger_index::Usage;
 use crate::store::Store;
 
-/// All series of the lab in the OpenMetrics text format.
+/// Returns all allocator metrics of the lab in the OpenMetrics text format.
 pub fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
     let mut metrics = Metrics::default();
     let usage = store.read(|view| {

@@ -1,8 +1,8 @@
 //! Creates the default objects of every namespace: the ServiceAccount `default` (like upstream's `serviceaccount-controller`) and
 //! the ConfigMap `kube-root-ca.crt` (like `root-ca-certificate-publisher-controller`).
 //!
-//! Operators and test suites wait for both. Deleted objects are recreated, and an edited certificate is repaired. Terminating
-//! namespaces are skipped. Like upstream, this removes any other data from the ConfigMap.
+//! Operators and test suites wait for both objects. Deleted objects are recreated, and an edited certificate is repaired. Terminating
+//! namespaces are skipped. Like upstream's controller, this module removes any other data from the ConfigMap.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub async fn run(api: Arc<Api>, defaults: Defaults, closing: CancellationToken) 
     }
 }
 
-/// The namespaces whose defaults the events may concern.
+/// Returns the namespaces whose default objects may be affected by these events.
 fn touched(batch: &[Arc<Event>]) -> BTreeSet<String> {
     let place = |event: &Arc<Event>| {
         let (namespace, name) = (&*event.object.namespace, &*event.object.name);

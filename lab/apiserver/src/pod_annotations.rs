@@ -1,4 +1,4 @@
-//! The annotations that control a simulated pod, and the warnings about those that have no effect.
+//! The annotations that control a simulated pod, and the warnings about annotations that have no effect.
 //!
 //! `docs/lab-api.md` describes what each annotation does.
 
@@ -20,12 +20,12 @@ pub fn millis(text: &str) -> Option<i64> {
     i64::try_from(length.as_millis()).ok()
 }
 
-/// Warns of each annotation of a pod or pod template that has an unknown name or an invalid value.
+/// Returns a warning for each lab annotation of a pod or pod template that has an unknown name or an invalid value.
 pub(crate) fn invalid(pod: &Value) -> impl Iterator<Item = String> {
     annotations(pod).filter_map(|(name, value)| Some(warning(name, &value_error(name, value)?)))
 }
 
-/// Warns of each annotation that is on a workload itself, from where it does not reach the pods.
+/// Returns a warning for each lab annotation in a workload's own metadata. Only the annotations of the pod template reach the pods.
 pub(crate) fn misplaced(workload: &Value) -> impl Iterator<Item = String> {
     annotations(workload).map(|(name, _)| warning(name, "move it to spec.template.metadata.annotations"))
 }

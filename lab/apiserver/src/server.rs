@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// How long a client may take to send the header of a request.
-const HEAD: Duration = Duration::from_secs(30);
+const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The built-in controllers that run in the API server's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Controllers {
 }
 
 impl Controllers {
-    /// All of them.
+    /// All controllers.
     pub const ALL: Self = Self { garbage_collector: true, namespaces: true, accounts: true, root_ca: true };
     /// No controllers, so that objects change only on a client's request.
     pub const NONE: Self =
@@ -64,7 +64,7 @@ impl Controllers {
 pub struct LabConfig {
     /// The address to listen on.
     pub bind_address: IpAddr,
-    /// The port; 0 takes any free one.
+    /// The port to listen on. 0 selects any free port.
     pub port: u16,
     /// One range of cluster IPs, or two of different families.
     pub service_cidrs: Vec<IpNet>,
@@ -84,12 +84,13 @@ pub struct LabConfig {
     pub controllers: Controllers,
     /// How long an Event is kept after its last write. Zero keeps Events forever.
     pub event_ttl: Duration,
-    /// Where a kubeconfig is written, if anywhere.
+    /// The path at which to write a kubeconfig. If it is `None`, no kubeconfig is written.
     pub kubeconfig: Option<PathBuf>,
 }
 
 impl LabConfig {
-    /// On any free port of 127.0.0.1, in memory, with upstream's default ranges and all controllers.
+    /// Returns the configuration of an in-memory lab that listens on any free port of 127.0.0.1, with upstream's default ranges and
+    /// all controllers.
     pub fn local() -> Self {
         let range = IpNet::V4(ipnet::Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 12));
         Self {
@@ -178,9 +179,9 @@ fn bootstrap_settings(config: &LabConfig, bound: SocketAddr) -> bootstrap::Setti
     }
 }
 
-/// Opens the store, binds the port and writes the kubeconfig.
+/// Binds the port, opens the store and writes the kubeconfig.
 pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
-    // A start that is going to fail must not change the data directory first.
+    // Check the kubeconfig path first, so that a start that fails because of it does not change the data directory.
     if let Some(path) = &config.kubeconfig {
         kubeconfig::destination(path)
             .map_err(|source| BuildError::Kubeconfig { path: path.clone(), source })?;
@@ -329,8 +330,8 @@ impl Bound {
         format!("https://{}", advertised(self.address))
     }
 
-    /// Returns the known addresses at which other machines reach a server that listens on all addresses. The list is empty if it
-    /// listens on a single address.
+    /// Returns the known addresses at which other machines reach a server that listens on all addresses. The list is empty if the
+    /// server listens on a single address.
     pub fn addresses_of_machine(&self) -> Vec<SocketAddr> {
         address::of_machine(self.address)
     }
@@ -366,7 +367,7 @@ impl Bound {
         let _ = self.app.beside.set(Beside { root, router });
     }
 
-    /// Returns the server as a tower service. It requires the token, as the port does.
+    /// Returns the server as a tower service. The service requires the token, just as network connections do.
     pub fn router(&self) -> Router {
         router(Arc::clone(&self.app))
     }
@@ -398,7 +399,7 @@ impl Bound {
         tasks.spawn(unallocated::run(self.api(), app.shared.closing.clone()));
         app.health.set_ready(true);
         tracing::info!(address = %self.address, "serving");
-        let options = Options { idle_timeout: HEAD, ..Options::default() };
+        let options = Options { idle_timeout: REQUEST_HEADER_TIMEOUT, ..Options::default() };
         let (tls, closing) = (self.tls, app.shared.closing.clone());
         let serving =
             serve(self.listener, move || Arc::clone(&tls), router(Arc::clone(&app)), options, closing);

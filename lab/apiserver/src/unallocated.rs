@@ -1,7 +1,7 @@
-//! Warns when Services wait for their values because no allocation controller is running.
+//! Warns when Services wait for their cluster IPs and node ports because no allocation controller is running.
 //!
 //! With `--allocation=reconcile`, this server stores a Service without its cluster IP and node ports. The controller usually runs in
-//! another process, so the only evidence of it is the IPAddress and NodePort objects that it creates.
+//! another process, so the only evidence that it is running is the IPAddress and NodePort objects that it creates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem::{replace, take};
@@ -30,7 +30,8 @@ const PERIOD: Duration = Duration::from_secs(3);
 /// Stored Services by namespace and name.
 type Services = HashMap<(Arc<str>, Arc<str>), Arc<Stored>>;
 
-/// Warns once, and again only after an allocator has been at work. Returns at `closing`.
+/// Logs a warning when a Service is overdue. The warning is repeated only after a controller has allocated another value. Returns
+/// when `closing` is cancelled.
 pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
     if api.store.read(|view| view.index().services.allocation) != Allocation::Reconcile {
         return;
@@ -45,7 +46,7 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
     let mut periods = tokio::time::interval(PERIOD);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-    // The Services that changed in this period, and those that changed earlier and have not been examined yet.
+    // The Services that changed in this period, and the Services that changed earlier and have not been examined yet.
     let (mut recent, mut older) = (Services::new(), Services::new());
     // The Services that were examined, and are waiting for a free value.
     let mut blocked = Services::new();
@@ -72,7 +73,7 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
                 }
             },
             Some(events) = records.next() => {
-                // An allocator is at work, although it may have a backlog.
+                // A new IPAddress or NodePort object shows that an allocator is running, although the allocator may have a backlog.
                 if events.iter().any(|event| event.ty == EventType::Added) {
                     recent.extend(older.drain());
                     has_warned = false;
@@ -89,7 +90,7 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
                         State::Allocatable | State::Settled => {}
                     }
                 }
-                // When a value becomes free, an allocator gets the same time as for a new Service.
+                // When a value becomes free, give the allocator as much time for the unblocked Service as for a new Service.
                 recent.extend(blocked.extract_if(|_, service| state_of(&api, service) != State::Blocked));
             }
         }
@@ -100,7 +101,8 @@ fn key(service: &Stored) -> (Arc<str>, Arc<str>) {
     (Arc::clone(&service.namespace), Arc::clone(&service.name))
 }
 
-/// Suggests a restart too, because a second `run` only stands by while the first holds the Lease.
+/// Logs the warning. It also suggests restarting `run`, because a second `run` process would only stand by while the first process
+/// holds the Lease.
 fn warn(service: &Stored) {
     tracing::warn!(
         namespace = &*service.namespace,
@@ -113,11 +115,11 @@ fn warn(service: &Stored) {
 /// What an allocator would do for a Service.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Nothing, unless the Service changes.
+    /// The allocator would do nothing until the Service changes.
     Settled,
-    /// It would find no free value, and report that itself.
+    /// The allocator would find no free value, and would report that failure itself.
     Blocked,
-    /// It would give the Service another value.
+    /// The allocator would give the Service a value that the Service still lacks.
     Allocatable,
 }
 

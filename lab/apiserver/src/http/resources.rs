@@ -1,4 +1,4 @@
-//! Handles resource requests: maps the method, path, query and body to a verb, and its result to a response.
+//! Handles resource requests: maps the method, path, query and body to a verb, and converts the verb's result into a response.
 //!
 //! This module decides the order in which the parts of a request are validated. The registry implements the verbs.
 
@@ -65,7 +65,7 @@ pub struct RequestInfo {
     pub verb: &'static str,
     /// The resource's index in the registry.
     pub resource: Option<crate::store::ResourceId>,
-    /// The subresource, empty for none.
+    /// The name of the subresource. It is empty if the request addresses no subresource.
     pub subresource: &'static str,
 }
 
@@ -153,11 +153,11 @@ struct Request<'a> {
     query: Query<'a>,
     target: Target,
     info: &'a ResourceInfo,
-    /// The representation that clients read and write here, if it differs from the stored one.
+    /// The representation that clients read and write at this path, if it differs from the stored representation.
     form: Option<&'static Representation>,
     /// The schema of the request body.
     schema: &'static KindSchema,
-    /// The `apiVersion` in which a custom resource is stored. Its versions differ in nothing else.
+    /// The `apiVersion` in which a custom resource is stored. The versions of a custom resource differ only in their `apiVersion`.
     storage_version: Option<&'static str>,
     rendering: Rendering,
     now: Timestamp,
@@ -256,7 +256,7 @@ impl Request<'_> {
         watch::watch(api, &self.target, &options, selection, self.view()?, self.shared.closing.clone())
     }
 
-    /// The object in a body, decoded and defaulted.
+    /// Decodes the object in a request body and applies its defaults.
     fn decode(&self, bytes: &Bytes, options: &WriteOptions) -> Result<Decoded, ApiError> {
         let media = body::media(&self.parts.headers)?;
         let mut decoded = decode::decode(self.schema, bytes, media, options.field_validation)?;
@@ -274,7 +274,7 @@ impl Request<'_> {
         }
         let mut object = (form.take)(live, value);
         self.info.strategy.default(&mut object);
-        // The namespace defaults to that of the request.
+        // The namespace of the object defaults to the namespace of the request.
         if meta(&object, "namespace").is_empty() {
             verbs::match_namespace(&mut object, &self.target.namespace)?;
         }
@@ -353,7 +353,7 @@ impl Request<'_> {
         }
         let uid = meta(&value, "uid").to_owned();
         let rules = Rules {
-            // As upstream, an update of `…/status` can also create the object.
+            // As in kube-apiserver, an update of `…/status` can also create the object.
             create: matches!(self.target.part(), Subresource::None | Subresource::Status)
                 && self.info.strategy.create_on_update(),
             uid: (!uid.is_empty()).then_some(uid.as_str()),
@@ -442,7 +442,7 @@ impl Request<'_> {
         self.show_list(page)
     }
 
-    /// Options of a delete: those of the body if there is one, else those of the query.
+    /// Reads the options of a delete from the body, or from the query if the body is empty.
     fn delete_options(&self, bytes: &Bytes) -> Result<DeleteOptions, ApiError> {
         let raw = if bytes.is_empty() {
             RawDelete::from_query(&self.query)?
@@ -473,7 +473,7 @@ fn list_at(options: &ListOptions) -> Result<ListAt, ApiError> {
     Ok(match (options.resource_version_match.as_str(), version) {
         (_, 0) => ListAt::Latest,
         ("Exact", version) => ListAt::Exactly(version),
-        // Without `resourceVersionMatch`, upstream reads a limited list at exactly this version.
+        // Without `resourceVersionMatch`, upstream reads a list that has a `limit` at exactly this version.
         ("", version) if options.limit > 0 => ListAt::Exactly(version),
         (_, version) => ListAt::NotOlderThan(version),
     })

@@ -24,7 +24,7 @@ use super::negotiate::{Format, Rendering, Shape};
 use super::table::{self, Include};
 
 /// Lists larger than this many bytes are sent in chunks of about this size.
-const PIECE: usize = 128 * 1024;
+const CHUNK_BYTES: usize = 128 * 1024;
 
 /// The options for rendering an object or a list.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub(crate) struct View {
     pub(crate) api_version: Option<&'static str>,
 }
 
-/// Converts a custom resource as the strategy `None` does.
+/// Converts a custom resource to another version by replacing its `apiVersion`, as the CRD conversion strategy `None` does.
 pub(crate) fn in_version(mut object: Value, api_version: Option<&str>) -> Value {
     if let Some(api_version) = api_version {
         object["apiVersion"] = api_version.into();
@@ -72,7 +72,7 @@ pub(crate) fn text(code: StatusCode, content_type: &'static str, body: impl Into
     response
 }
 
-/// A document that has one shape only.
+/// Returns the response for a document, such as `/version`, that cannot be requested as a table or as metadata only.
 pub(crate) fn document(value: &Value, rendering: Rendering) -> Response<Body> {
     let body = value_text(value, rendering.format, rendering.pretty);
     text(StatusCode::OK, rendering.format.content_type(), body)
@@ -124,7 +124,7 @@ pub(crate) fn list(info: &ResourceInfo, prefix: &str, page: Page, view: View) ->
     text(StatusCode::OK, format.content_type(), value_text(&head, format, pretty))
 }
 
-/// A list without its items, and the name of the member they belong in.
+/// Returns a list without its items, and the name of the JSON field that the items belong in.
 fn envelope(info: &ResourceInfo, rendering: Rendering, meta: &ListMeta) -> (Value, &'static str) {
     let meta = meta.value();
     let version = rendering.meta_version();
@@ -193,9 +193,9 @@ fn bare(mut object: Value) -> Value {
 /// Writes a list item by item, and streams it if it is long.
 fn streamed(head: &str, items: Items, objects: Vec<Arc<Stored>>) -> Response<Body> {
     let size: usize = objects.iter().map(|stored| stored.body.len() + 1).sum();
-    let mut writer = ListWriter::new(head, size.min(PIECE) + head.len() + 16);
+    let mut writer = ListWriter::new(head, size.min(CHUNK_BYTES) + head.len() + 16);
     let content_type = Format::Json.content_type();
-    if size <= PIECE {
+    if size <= CHUNK_BYTES {
         for stored in &objects {
             items.put(stored, writer.item());
         }
@@ -207,7 +207,7 @@ fn streamed(head: &str, items: Items, objects: Vec<Arc<Stored>>) -> Response<Bod
         let current = writer.as_mut()?;
         for stored in rest.by_ref() {
             items.put(&stored, current.item());
-            if current.pending() >= PIECE {
+            if current.pending() >= CHUNK_BYTES {
                 return Some(current.take());
             }
         }

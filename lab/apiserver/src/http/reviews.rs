@@ -69,7 +69,8 @@ pub(crate) fn answer(
     }
 }
 
-/// Returns an object with only `kind` and `apiVersion`, for the reviews where upstream responds with a new object.
+/// Returns an object with only `kind` and `apiVersion`. For some reviews, upstream responds with such a new object instead of the
+/// submitted review.
 fn bare(submitted: &Value) -> Value {
     json!({ "kind": submitted["kind"], "apiVersion": submitted["apiVersion"], "metadata": {} })
 }
@@ -194,14 +195,15 @@ fn spec_faults(submitted: &Value, named: bool) -> FieldErrors {
     faults
 }
 
-/// The attributes as upstream prints them: its type for them has no JSON names.
+/// Formats non-resource attributes as upstream prints them in errors. Upstream's internal type has no JSON tags, so the Go field
+/// names appear.
 fn internal_form(value: &Value) -> BadValue {
     let NonResourceAttributes { path, verb } = NonResourceAttributes::deserialize(value).unwrap_or_default();
     let quoted = |text: Option<String>| Value::String(text.unwrap_or_default()).to_string();
     BadValue::Json(format!("{{\"Path\":{},\"Verb\":{}}}", quoted(path), quoted(verb)))
 }
 
-/// Returns the non-empty metadata fields, except `managedFields` and those in `kept`.
+/// Returns the non-empty metadata fields, except `managedFields` and the fields named in `kept`.
 fn metadata_except(submitted: &Value, kept: &[&str]) -> Map<String, Value> {
     let mut rest = submitted["metadata"].as_object().cloned().unwrap_or_default();
     rest.retain(|name, value| name != "managedFields" && !kept.contains(&name.as_str()) && !is_empty(value));

@@ -1,4 +1,4 @@
-//! The router: all paths, their authentication and authorization, and request metrics.
+//! Routes all paths, authenticates and authorizes the requests, and records the request metrics.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -32,15 +32,15 @@ use super::{body, errors, respond, warning, weight};
 pub struct App {
     /// The registry, the store, the token and the shutdown signal.
     pub shared: ServerState,
-    /// Readiness.
+    /// Whether the server is ready, for the health endpoints.
     pub health: Health,
-    /// Discovery.
+    /// The discovery documents.
     pub discovery: Discovery,
     /// The counts and durations of requests.
     pub metrics: RequestMetrics,
     /// Runs expensive requests.
     pub heavy: Heavy,
-    /// Serves the pods' subresources, if the pods run.
+    /// Serves subresources such as `pods/log` and `pods/exec`. It is set only if the lab really runs its pods.
     pub pods: OnceLock<Arc<dyn PodServer>>,
     /// An additional router that is served alongside the API.
     pub beside: OnceLock<Beside>,
@@ -71,7 +71,7 @@ pub fn trusting(app: Arc<App>) -> Router {
     Router::new()
         .route("/", get(root))
         .route("/version", get(version))
-        // Kubernetes' OpenAPI documents have these three paths with a trailing slash, and so do the clients generated from them.
+        // Kubernetes' OpenAPI documents list these three paths with a trailing slash, so generated clients request them that way.
         .route("/version/", get(version))
         .route("/api/", get(core))
         .route("/apis/", get(groups))
@@ -92,7 +92,8 @@ pub fn trusting(app: Arc<App>) -> Router {
 
 type AppState = State<Arc<App>>;
 
-/// Authenticates and authorizes a request, and marks the response as not cacheable. The additional router does both itself.
+/// Authenticates and authorizes a request, and marks the response as not cacheable. Requests for the additional router are passed on
+/// unchecked, because that router authenticates and authorizes them itself.
 async fn guard(State(app): AppState, mut request: Request, next: axum::middleware::Next) -> Response {
     if let Some(beside) = app.beside.get().filter(|beside| beside.serves(request.uri().path())) {
         return beside.router.clone().oneshot(request).await.into_response();
@@ -110,8 +111,8 @@ async fn guard(State(app): AppState, mut request: Request, next: axum::middlewar
     response
 }
 
-/// Authenticates a request, applies impersonation and authorizes it. A caller other than the token's user is stored in the
-/// request's extensions.
+/// Authenticates a request, applies impersonation and authorizes it. If the caller is not the user that the token belongs to, the
+/// caller is stored in the request's extensions.
 fn admit(token: &Token, request: &mut Request) -> Result<(), ApiError> {
     let identity = authenticate(token, request.headers(), request.uri().path())?;
     let wanted = Caller::impersonated(request.headers())?;
@@ -186,7 +187,7 @@ async fn core(State(app): AppState, request: Request) -> Response {
 async fn groups(State(app): AppState, request: Request) -> Response {
     let parts = request.into_parts().0;
     let api = &app.shared.api;
-    // The garbage collector deletes definitions without a request.
+    // Reload the CRDs, because the garbage collector can delete a CRD without an HTTP request.
     api.registry.load_definitions(&api.store);
     let extended = (!api.registry.custom.served().is_empty()).then(|| Discovery::new(&api.registry, ""));
     to_response(&parts, extended.as_ref().unwrap_or(&app.discovery).roots(&parts, false))
@@ -227,7 +228,7 @@ async fn resource(State(app): AppState, request: Request) -> Response {
     done.await.unwrap_or_else(|error| errors::respond(&error, Rendering::default()))
 }
 
-/// Passes a request to the pod server if the pod or the Service exists.
+/// Passes a request to the pod server if the pod or Service that the request names exists.
 async fn forward_to_pod(
     app: &App,
     server: &dyn PodServer,

@@ -14,12 +14,12 @@ use super::encode::partial;
 /// How much of the object a row includes (`includeObject`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Include {
-    /// Nothing.
+    /// The row includes no part of the object.
     None,
-    /// Its metadata.
+    /// The row includes the object's metadata.
     #[default]
     Metadata,
-    /// All of it.
+    /// The row includes the whole object.
     Object,
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn columns(table: &Table) -> Value {
     json!((table.columns)())
 }
 
-/// A table with these rows. `headers`: with the columns (they are left out of all but the first event of a watch).
+/// Returns a table with these rows. `headers` is whether to include the column definitions, which a watch sends only in its first event.
 pub(crate) fn table(
     info: &ResourceInfo,
     metadata: &Value,
@@ -76,7 +76,7 @@ pub(crate) fn row(table: &Table, object: Value, now: Timestamp, include: Include
     Value::Object(out)
 }
 
-/// The table of one object, under its own resource version.
+/// Returns a table with one row for `object`. The table has the object's resource version.
 pub(crate) fn single(
     info: &ResourceInfo,
     object: Value,

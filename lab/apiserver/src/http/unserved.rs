@@ -1,6 +1,7 @@
-//! The errors for resources that Kubernetes serves and the lab does not.
+//! The errors for resources that Kubernetes serves but the lab does not serve.
 //!
-//! These functions are pure. The tables follow the API reference of v1.36. Remove a resource from them when the lab starts to serve it.
+//! These functions are pure. The tables follow the API reference of v1.36. Remove a resource from the tables when the lab starts to
+//! serve it.
 
 use http::Method;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusDetails;
@@ -14,7 +15,7 @@ use super::path::Place;
 /// The documentation page that lists the served resources.
 const PAGE: &str = "docs/lab-api.md";
 
-/// Group, version and path segments of resources.
+/// The unserved resources. Each entry has a group, a version, and plural resource names separated by spaces.
 const RESOURCES: &[(&str, &str, &str)] = &[
     ("", "v1", "bindings componentstatuses podtemplates"),
     ("admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies mutatingadmissionpolicybindings"),
@@ -25,7 +26,7 @@ const RESOURCES: &[(&str, &str, &str)] = &[
     ("storage.k8s.io", "v1", "csinodes csistoragecapacities volumeattachments volumeattributesclasses"),
 ];
 
-/// The unserved subresources of served resources, each with the reason.
+/// The unserved subresources of served resources, each with the reason why it is not served.
 const PARTS: &[(&str, &str, &str)] = &[
     ("pods", "log", "simulated pods have no logs without --network"),
     ("pods", "exec", "simulated pods run no commands without --network"),

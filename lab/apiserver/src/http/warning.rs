@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use http::header::{HeaderMap, HeaderValue, WARNING};
 
-/// The text of one header.
+/// Formats a warning as the value of one header.
 fn value(text: &str) -> Option<HeaderValue> {
     let mut out = String::with_capacity(text.len() + 10);
     out.push_str("299 - \"");
@@ -25,9 +25,10 @@ fn value(text: &str) -> Option<HeaderValue> {
 /// The maximum number of characters in all warnings together, which is the same as upstream's.
 const MAX_TOTAL: usize = 4096;
 /// The number of characters to which each warning is truncated if the total is too long.
-const MAX_ONE: usize = 256;
+const TRUNCATED_LENGTH: usize = 256;
 
-/// Adds a header for each distinct warning. Like upstream, if the total is too long, truncates each warning and omits the last ones.
+/// Adds a header for each distinct warning. As in kube-apiserver, if the warnings together are too long, each warning is truncated
+/// and the last warnings are omitted.
 pub(crate) fn append(headers: &mut HeaderMap, texts: &[String]) {
     let mut seen = HashSet::new();
     let distinct = || texts.iter().filter(|text| !text.is_empty());
@@ -45,7 +46,7 @@ pub(crate) fn append(headers: &mut HeaderMap, texts: &[String]) {
         if !seen.insert(text) {
             continue;
         }
-        let text: String = text.chars().take(if whole { MAX_TOTAL } else { MAX_ONE }).collect();
+        let text: String = text.chars().take(if whole { MAX_TOTAL } else { TRUNCATED_LENGTH }).collect();
         written += text.chars().count();
         if let Some(value) = value(&text) {
             headers.append(WARNING, value);

@@ -35,14 +35,15 @@ use super::table;
 
 /// The interval between bookmarks.
 const BOOKMARK_EVERY: Duration = Duration::from_mins(1);
-/// The minimum duration in seconds of a watch without `timeoutSeconds`. A random duration of up to the same length is added.
+/// The minimum duration in seconds of a watch without `timeoutSeconds`. Each such watch lasts a random time between this minimum and
+/// twice the minimum.
 const MIN_DURATION_SECONDS: u64 = 1800;
 /// The maximum duration of a watch. A client could otherwise request a timeout that overflows the clock.
 const MAX_DURATION: Duration = Duration::from_hours(24 * 365);
-/// The number of comparisons of an event with a selector term after which a watch yields to other connections.
-const COMPARED: usize = 4096;
+/// A watch yields to other connections after this many comparisons. Matching one event against one selector term is one comparison.
+const COMPARISONS_PER_YIELD: usize = 4096;
 /// Events are sent in chunks of about this many bytes.
-const PIECE: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The starting point of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +59,7 @@ enum Start {
 /// Starts a watch.
 ///
 /// # Errors
-/// 500 for an invalid resource version, as upstream. A version that is too old is reported as an event in the stream.
+/// 500 for an invalid resource version, as in kube-apiserver. A version that is too old is reported as an event in the stream.
 pub(crate) fn watch(
     api: Arc<Api>,
     target: &Target,
@@ -149,7 +150,7 @@ impl State {
         for stored in &objects {
             if self.selected(stored) {
                 self.frame(&mut buffer, "ADDED", stored);
-                self.flush(&mut buffer, PIECE);
+                self.flush(&mut buffer, CHUNK_BYTES);
             }
         }
         if end_mark {
@@ -189,7 +190,7 @@ impl State {
             let mut buffer = BytesMut::new();
             match batch {
                 Some(Ok(events)) => {
-                    let at_a_time = (COMPARED / self.selection.terms().max(1)).max(1);
+                    let at_a_time = (COMPARISONS_PER_YIELD / self.selection.terms().max(1)).max(1);
                     for (at, event) in events.iter().enumerate() {
                         if at > 0 && at % at_a_time == 0 {
                             tokio::task::yield_now().await;
@@ -216,7 +217,8 @@ impl State {
                 || self.selection.matches(self.api.registry.info(self.target.id), stored))
     }
 
-    /// Writes an event. An object that starts to match the selectors is sent as `ADDED`, and one that stops matching as `DELETED`.
+    /// Writes an event. An object that starts to match the selectors is sent as `ADDED`, and an object that stops matching is sent as
+    /// `DELETED`.
     fn event(&mut self, buffer: &mut BytesMut, event: &Event) {
         let before = event.previous.as_deref().is_some_and(|previous| self.selected(previous));
         let after = event.ty != EventType::Deleted && self.selected(&event.object);

@@ -26,7 +26,7 @@ pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
             .read(|view| view.get(id, &target.namespace, &target.name).map_or(0, |stored| stored.body.len()));
         // The `copy` operations of a JSON patch can make the result larger than the object and the patch together.
         let copies = matches!(body::patch_kind(&parts.headers), Ok(PatchKind::Change(PatchForm::Json)));
-        let factor = if copies && parts.method == Method::PATCH { COPYING } else { 1 };
+        let factor = if copies && parts.method == Method::PATCH { JSON_PATCH_GROWTH } else { 1 };
         return body.len() * factor + if parts.method == Method::GET { stored / 4 } else { stored };
     }
     let stats = api.store.read(|view| view.stats(id));
@@ -34,22 +34,22 @@ pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
     // Each object is compared with each selector term, and a term has about 16 bytes.
     let compared = if query.len() > LONG_QUERY { stats.objects * query.len() / 16 } else { 0 };
     let in_one_piece = parts.method == Method::DELETE || reads_objects(query) || is_sent_whole(parts, query);
-    let passed = match parts.method {
-        Method::GET if may_request_old_revision(query) => stats.objects * SORTED,
+    let scan_cost = match parts.method {
+        Method::GET if may_request_old_revision(query) => stats.objects * REVISION_COST,
         Method::GET => stats.objects * SCAN_COST,
         _ => 0,
     };
-    body.len() + compared + passed + if in_one_piece { stats.object_bytes } else { 0 }
+    body.len() + compared + scan_cost + if in_one_piece { stats.object_bytes } else { 0 }
 }
 
 /// A query longer than this many bytes may contain an expensive selector.
 const LONG_QUERY: usize = 512;
 /// The cost of scanning one object of a collection, in equivalent bytes.
 const SCAN_COST: usize = 8;
-/// The cost per object if an older revision of the collection must be reconstructed.
-const SORTED: usize = 64;
-/// The factor by which a JSON patch may add more bytes to the object than it has itself.
-const COPYING: usize = 32;
+/// The cost of each object, in equivalent bytes, if an older revision of the collection must be reconstructed.
+const REVISION_COST: usize = 64;
+/// A JSON patch is assumed to add up to this many times its own size to the object.
+const JSON_PATCH_GROWTH: usize = 32;
 
 /// Whether the selector needs the objects' bodies, which is the case for fields other than the name and the namespace.
 fn reads_objects(query: &str) -> bool {
@@ -61,7 +61,7 @@ fn may_request_old_revision(query: &str) -> bool {
     query.contains("continue=") || query.contains("resourceVersion=")
 }
 
-/// Whether the list is built in one piece, as YAML and pretty-printed lists are. Other lists are streamed.
+/// Whether the list is built in one piece, as is the case for YAML and for pretty-printed JSON. Other lists are streamed.
 fn is_sent_whole(parts: &Parts, query: &str) -> bool {
     let query = Query::parse(query);
     let rendering = negotiate(

@@ -10,7 +10,7 @@ use crate::registry::object::{meta_list, time_text};
 /// The remaining content of a namespace.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// The number of remaining objects of each resource, which is named like `pods.` or `deployments.apps`.
+    /// The number of remaining objects of each resource. Resources have names such as `pods.` or `deployments.apps`.
     pub remaining: Vec<(String, usize)>,
     /// The number of objects that have each finalizer.
     pub finalizers: BTreeMap<String, usize>,

@@ -1,8 +1,8 @@
 //! Deletes the content of terminating namespaces, like upstream's `namespace-controller`.
 //!
-//! When a namespace is empty, its `kubernetes` finalizer is removed, which deletes the namespace. The controller uses the
-//! ordinary verbs and forces nothing. An object with finalizers or a grace period blocks the namespace until it is gone, and the
-//! namespace's conditions report that.
+//! When a namespace is empty, its `kubernetes` finalizer is removed, which deletes the namespace. The controller uses the ordinary
+//! verbs and forces nothing. An object with finalizers or a grace period blocks the deletion of the namespace until the object is
+//! gone, and the namespace's conditions report what remains.
 
 mod conditions;
 
@@ -26,7 +26,7 @@ use crate::store::{ListWatch, ResourceId, View};
 const FINALIZER: &str = "kubernetes";
 /// The delay before a namespace that is not yet empty is checked again.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
-/// The field manager of its writes.
+/// The field manager of this controller's writes.
 const MANAGER: &str = "kube-controller-manager";
 
 /// Empties terminating namespaces until `closing` is cancelled.

@@ -1,4 +1,4 @@
-//! The OpenAPI schemas: those of `k8s-openapi`, with the `x-kubernetes-*` extensions that they lack.
+//! Builds the OpenAPI schemas from the schemas of `k8s-openapi`, and adds the `x-kubernetes-*` extensions that `k8s-openapi` omits.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ pub(super) fn all(dialect: Dialect) -> Map<String, Value> {
     all
 }
 
-/// Those of `schemas` that `value` refers to, directly or not.
+/// Returns the entries of `schemas` that `value` refers to, directly or through other schemas.
 pub(super) fn reachable(value: &Value, schemas: &Map<String, Value>) -> Map<String, Value> {
     fn visit(value: &Value, schemas: &Map<String, Value>, out: &mut Map<String, Value>) {
         match value {
@@ -93,7 +93,8 @@ pub(super) fn group_version_kind(kind: &KindSchema, name: &str) -> Value {
     json!({"group": kind.group, "version": kind.version, "kind": name})
 }
 
-/// Rewrites references to point into the document. OpenAPI 3.0 allows no siblings of `$ref`, so such a reference is wrapped in `allOf`.
+/// Rewrites references to point into the document. OpenAPI 3.0 allows no siblings of `$ref`, so a reference that has sibling fields
+/// is wrapped in `allOf`.
 fn rewrite(value: &mut Value, dialect: Dialect) {
     match value {
         Value::Object(map) => {
@@ -138,7 +139,7 @@ fn list_schema(kind: &'static KindSchema, dialect: Dialect) -> Value {
     })
 }
 
-/// Adds the extensions to a struct and to all structs nested in it.
+/// Adds the `x-kubernetes-*` extensions to a struct and to all structs nested in it.
 fn mark(
     strukt: &'static StructType,
     all: &mut Map<String, Value>,
@@ -208,7 +209,8 @@ fn mark_field(field: &Field, property: &mut Value, dialect: Dialect) {
     }
 }
 
-/// Returns the documented default of a field: that of a list key, or in v3 the value that is printed for a missing field.
+/// Returns the default to document for a field. A list key has its own default. In OpenAPI v3, a field that is never omitted defaults
+/// to its zero value.
 fn default_of(field: &Field, dialect: Dialect) -> Option<Value> {
     if let Some(text) = field.key_default {
         return Some(text.into());

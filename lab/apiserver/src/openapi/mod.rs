@@ -1,8 +1,8 @@
 //! The OpenAPI documents of the served kinds, built on first use. There is one v3 document for each group, and one v2 document.
 //!
 //! They contain what `kubectl` needs: fields and descriptions (`explain`), merge keys (`apply`), and the `fieldValidation` and
-//! `dryRun` parameters of writes (`create`). Clients that request v2 as protobuf (`kubectl` up to 1.28) fetch it first but look
-//! up schemas in v3, so they get only its header.
+//! `dryRun` parameters of writes (`create`). Clients that request v2 as protobuf (`kubectl` up to 1.28) fetch the v2 document first,
+//! but look up schemas in the v3 documents. Those clients therefore get only the header of the v2 document.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -24,11 +24,12 @@ pub struct Document {
     pub body: Bytes,
     /// Hash of the text, for the `ETag` header and the `?hash=` of the index.
     pub hash: String,
-    /// Its media type.
+    /// The document's media type.
     pub media: &'static str,
 }
 
-/// The `Accept` value of a client that requests [`v2_protobuf`]. It is not a valid media type, so the response has a different one.
+/// The `Accept` value of a client that requests [`v2_protobuf`]. The value is not a valid media type, so the response uses a
+/// different `Content-Type`.
 pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
 impl Document {
@@ -85,7 +86,7 @@ pub fn v3_index() -> Document {
     documents().index.clone()
 }
 
-/// The document at `/openapi/v3/{path}`, where `path` is such as `api/v1` or `apis/apps/v1`.
+/// The document at `/openapi/v3/{path}`, where `path` is, for example, `api/v1` or `apis/apps/v1`.
 pub fn v3(path: &str) -> Option<Document> {
     documents().v3.get(path).cloned()
 }
@@ -110,7 +111,7 @@ pub fn v2() -> Document {
         .clone()
 }
 
-/// The groups by the paths of their documents.
+/// Maps the path of each v3 document to the API group that the document describes.
 fn groups(entries: &[ResourceInfo]) -> BTreeMap<String, &'static str> {
     entries.iter().map(|info| (document_path(info), info.group)).collect()
 }
@@ -226,7 +227,7 @@ mod tests {
     #[rstest]
     #[case(true)]
     #[case(false)]
-    fn every_reference_resolves(#[case] third: bool) {
+    fn every_reference_resolves(#[case] is_v3: bool) {
         fn references<'a>(value: &'a Value, out: &mut Vec<&'a str>) {
             match value {
                 Value::Object(map) => {
@@ -238,7 +239,7 @@ mod tests {
             }
         }
         let documents: Vec<Value> =
-            if third { documents().v3.values().map(parsed).collect() } else { vec![parsed(&v2())] };
+            if is_v3 { documents().v3.values().map(parsed).collect() } else { vec![parsed(&v2())] };
         for document in documents {
             let mut found = Vec::new();
             references(&document, &mut found);

@@ -6,7 +6,7 @@ use super::definitions::{Dialect, group_version_kind, list_id};
 use crate::registry::resource_info::{ResourceInfo, Scope, Verb};
 use crate::schema::{self, KindSchema};
 
-/// The paths of the resources of `entries` that belong to a group.
+/// Returns the OpenAPI paths of the resources in `entries` that belong to `group`.
 pub(super) fn paths(group: &str, entries: &[ResourceInfo], dialect: Dialect) -> Map<String, Value> {
     let mut paths = Map::new();
     for info in entries.iter().filter(|info| info.group == group) {

@@ -1,4 +1,4 @@
-//! Upstream's counters of successful and failed allocations of cluster IPs and node ports, with its names and labels.
+//! Counts successful and failed allocations of cluster IPs and node ports, with the same metric names and labels as kube-apiserver.
 //!
 //! This module derives the attempts from the values that a Service requested and from the result. It has no effect on allocation.
 
@@ -107,7 +107,7 @@ impl ExplicitValues {
     }
 }
 
-/// Wraps a source and records which kind of value it failed to choose.
+/// Wraps a source of free addresses and ports, and records which kind of value the source failed to choose.
 #[derive(Debug)]
 pub(crate) struct TrackingSource<S> {
     source: S,
@@ -128,7 +128,7 @@ impl<S> TrackingSource<S> {
         Self { source, exhausted: None }
     }
 
-    /// Returns the kind of value of the last choice, if that choice failed.
+    /// If the last attempt to choose a value failed, returns which kind of value was needed.
     pub(crate) fn exhausted(&self) -> Option<Exhausted> {
         self.exhausted
     }
@@ -312,7 +312,7 @@ mod tests {
             [
                 format!("{range}_errors_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 1"),
                 format!("{range}_total{{cidr=\"10.96.0.0/29\",scope=\"dynamic\"}} 1"),
-                // One of the two is the address of the `kubernetes` Service.
+                // One of the two static allocations is the address of the `kubernetes` Service.
                 format!("{range}_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 2"),
                 format!("{port}_errors_total{{scope=\"static\"}} 1"),
                 format!("{port}_total{{scope=\"dynamic\"}} 1"),

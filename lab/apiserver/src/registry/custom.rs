@@ -1,7 +1,8 @@
 //! The resources that CustomResourceDefinitions add at run time.
 //!
-//! The store's tables are fixed when it opens, so some are reserved and each definition is assigned one. The assignment
-//! is not stored: after a restart, the objects in a table show which definition it belongs to.
+//! The set of tables is fixed when the store opens, so some tables are reserved for custom resources, and each definition is assigned
+//! one reserved table. The assignment is not stored: after a restart, the objects in a table show which definition the table belongs
+//! to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use super::{View, object};
 use crate::schema::{self, KindSchema};
 use crate::store::{ResourceId, Stored};
 
-/// Reserved tables. A table keeps its definition's name until restart, so an open watch never sees another kind.
+/// The number of reserved tables. A table stays assigned to the same definition name until the lab restarts, so an open watch never
+/// sees objects of another kind.
 pub(super) const TABLES: u16 = 512;
 
 /// One version of a custom resource. It is never freed, because requests and metrics hold static references to it.
@@ -29,7 +31,7 @@ pub(crate) struct Served {
 
 struct Assignment {
     name: String,
-    /// The revision of the definition; `None` once it is deleted.
+    /// The revision of the definition; `None` once the definition is deleted.
     revision: Option<u64>,
     spec: Spec,
     storage: &'static Served,
@@ -41,7 +43,7 @@ struct Assignment {
 pub(crate) struct CustomResources {
     /// The first reserved table.
     first: u16,
-    /// Locked after the store, never before it.
+    /// Lock order: code that needs both locks must lock the store first, and these tables second.
     tables: RwLock<BTreeMap<u16, Assignment>>,
 }
 
@@ -55,12 +57,13 @@ impl CustomResources {
         (self.first..self.first.saturating_add(TABLES)).map(ResourceId)
     }
 
-    /// The storage version of a table's resource; `None` for a built-in one.
+    /// Returns the storage version of the custom resource in a table, or `None` for a built-in resource.
     pub(crate) fn storage(&self, id: ResourceId) -> Option<&'static Served> {
         if id.0 < self.first { None } else { Some(self.tables.read().get(&id.0)?.storage) }
     }
 
-    /// A served version of a table's resource; `None` for a built-in one.
+    /// Returns the named version of the custom resource in a table. Returns `None` if that version is not served or the resource is
+    /// built in.
     pub(crate) fn version(&self, id: ResourceId, version: &str) -> Option<&'static Served> {
         self.tables.read().get(&id.0)?.versions.iter().copied().find(|served| served.info.version == version)
     }
@@ -73,7 +76,8 @@ impl CustomResources {
             .map(|(id, _)| ResourceId(*id))
     }
 
-    /// The assigned tables. Those of deleted definitions come last, so that their dependents are still collected.
+    /// Returns the assigned tables. The tables of deleted definitions come last. They are included so that the garbage collector
+    /// still deletes the dependents of their objects.
     pub(super) fn ids(&self) -> Vec<(ResourceId, &ResourceInfo)> {
         let tables = self.tables.read();
         let mut tables: Vec<_> = tables.iter().collect();
@@ -88,7 +92,7 @@ impl CustomResources {
         defined.flat_map(|table| table.versions.iter().copied()).map(|served| &served.info).collect()
     }
 
-    /// Checks that a new definition can be served; the error says why not.
+    /// Checks that a new definition can be served. If it cannot be served, the error gives the reason.
     pub(crate) fn admit(&self, name: &str, group: &str, kind: &str) -> Result<(), String> {
         let tables = self.tables.read();
         let mut others = tables.values().filter(|table| table.name != name);
@@ -105,7 +109,7 @@ impl CustomResources {
         }
     }
 
-    /// Serves exactly these definitions. Only those that changed are parsed.
+    /// Serves exactly these definitions. Only the definitions that changed are parsed.
     pub(super) fn sync(&self, view: &View<'_>, mut definitions: BTreeMap<&str, &Stored>) {
         let mut tables = self.tables.write();
         for table in tables.values_mut() {
@@ -175,7 +179,7 @@ struct Version {
     served: bool,
     storage: bool,
     subresources: Value,
-    /// The top-level fields, and whether each is an object.
+    /// The top-level fields, and whether each field is an object.
     #[serde(rename = "schema", deserialize_with = "top_level_fields")]
     fields: Vec<(String, bool)>,
 }

@@ -1,4 +1,4 @@
-//! The error type below the HTTP layer: the `metav1.Status` of a rejected request.
+//! The error type of the code below the HTTP layer. It holds the `metav1.Status` of a rejected request.
 //!
 //! The messages come from `service_api::status`, and `resource_info` builds the errors that name a kind. Only `http::errors`
 //! converts an error into a response.

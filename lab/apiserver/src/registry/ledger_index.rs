@@ -1,8 +1,8 @@
 //! The indexes of the store: the allocated cluster IPs and node ports, and the owners of objects.
 //!
-//! An address is allocated while a stored Service has it or an IPAddress of that name exists, and the same holds for a port and
-//! its NodePort. The ranges are those of the stored ServiceCIDRs and NodePortRanges. The index is derived only from stored
-//! objects, so it cannot disagree with the store, and is complete as soon as the store is loaded.
+//! An address is allocated while a stored Service has it or an IPAddress of that name exists. Likewise, a port is allocated while a
+//! Service has it or its NodePort object exists. The ranges come from the stored ServiceCIDRs and NodePortRanges. The index is
+//! derived only from stored objects, so it cannot disagree with the store, and is complete as soon as the store is loaded.
 
 use std::net::IpAddr;
 
@@ -22,10 +22,10 @@ use super::attempts::Attempts;
 use super::owner_index::OwnerIndex;
 use crate::store::{Index, ObjectChange, ResourceId};
 
-/// The condition of a default range that is false while the server's flags specify another range.
+/// The type of a condition on the default ServiceCIDR and NodePortRange. It is false while the server's flags specify a different range.
 pub(crate) const CONSISTENT: &str = "Consistent";
 
-/// The annotation of the IPAddress and NodePort objects that the allocation controller creates and deletes.
+/// The annotation that marks the IPAddress and NodePort objects that the allocation controller creates and deletes.
 const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 
 /// All indexes that the lab derives from its objects.
@@ -50,13 +50,14 @@ impl Index for LabIndex {
     }
 }
 
-/// The allocators' ledger as an index of Services, IPAddresses, NodePorts, the ranges of both, and ServicePools.
+/// The allocators' ledger, maintained as an index of the stored Services, IPAddresses, NodePorts, ServiceCIDRs, NodePortRanges and
+/// ServicePools.
 pub struct ServiceIndex {
-    /// The allocated values, and those that pools hold back.
+    /// The allocated values, and the values that pools hold back from allocation.
     pub live: LiveLedger,
-    /// The message that describes how the default ServiceCIDR differs from the flag, if it does.
+    /// If the default ServiceCIDR differs from the server's flag, the message that describes the difference.
     difference: Option<String>,
-    /// The same message for the default NodePortRange.
+    /// If the default NodePortRange differs from the server's flag, the message that describes the difference.
     pub(crate) port_difference: Option<String>,
     services: Option<ResourceId>,
     addresses: Option<ResourceId>,
@@ -104,7 +105,7 @@ impl ServiceIndex {
         self.live.services_with(address)
     }
 
-    /// Returns the message that describes how the default ServiceCIDR differs from the flag, if it does.
+    /// If the default ServiceCIDR differs from the server's flag, returns the message that describes the difference.
     pub fn difference(&self) -> Option<&str> {
         self.difference.as_deref()
     }
@@ -142,9 +143,10 @@ impl ServiceIndex {
 
     /// Whether an IPAddress or NodePort object makes its value unavailable to requests.
     ///
-    /// Those of the allocation controller do not; only the Services count. The controller creates such an object before it
-    /// writes the value to the Service, and that write must pass. It deletes the object after the Service has released the
-    /// value, and another Service may request the value in between.
+    /// The objects that the allocation controller manages do not block requests; their values are unavailable only while a Service
+    /// has them. The controller creates such an object before it writes the value to the Service, and that write must be accepted.
+    /// The controller deletes the object only after the Service has released the value, and another Service may request the value in
+    /// between.
     fn blocks_requests(&self, object: &Value) -> bool {
         !self.is_left_to_controller(object)
     }
@@ -249,7 +251,7 @@ pub(crate) fn is_controller_managed(object: &Value) -> bool {
     !object["metadata"]["annotations"][SERVICE_UID].is_null()
 }
 
-/// Deserializes the new version of an object. Returns `None` for a deletion, and after logging a decoding error.
+/// Deserializes the new version of an object. Returns `None` for a deletion. If decoding fails, logs the error and returns `None`.
 fn read<T: DeserializeOwned>(change: &ObjectChange<'_>) -> Option<T> {
     let read = T::deserialize(change.new?);
     read.inspect_err(|error| tracing::error!(%error, "failed to decode a stored object")).ok()
@@ -321,7 +323,7 @@ pub struct Usage {
     pub available_ports: u64,
 }
 
-/// A quick check of stored JSON: a Service can have a node port only if its text contains one of the field names.
+/// A quick check of stored JSON: a Service can have a node port only if its text contains `nodePort` or `healthCheckNodePort`.
 fn may_hold_ports(body: &[u8]) -> bool {
     const NAMES: [&[u8]; 2] = [b"\"nodePort\"", b"\"healthCheckNodePort\""];
     NAMES.iter().any(|name| body.windows(name.len()).any(|window| window == *name))

@@ -58,17 +58,17 @@ struct Derived {
     schema: &'static KindSchema,
     /// The prefix of each stored body.
     prefix: String,
-    /// The resource that stores the objects: this one, or the one that it is a view of.
+    /// The resource that stores the objects: this resource itself, unless it is a view of another resource.
     stored: ResourceId,
 }
 
 impl Registry {
-    /// Warns each client that creates an object of this resource, because this lab is not going to act on it.
+    /// Registers a warning for each client that creates an object of this resource, because this lab is not going to act on the object.
     pub fn warn_on_create(&self, group: &'static str, resource: &'static str, warning: &'static str) {
         self.create_warnings.write().push(((group, resource), warning));
     }
 
-    /// Warns each client that gives a Service the type LoadBalancer. Only the first call has an effect.
+    /// Registers a warning for each client that gives a Service the type LoadBalancer. Only the first call has an effect.
     pub fn warn_of_load_balancers(&self, warning: &'static str) {
         self.load_balancer_warning.get_or_init(|| warning);
     }
@@ -116,7 +116,7 @@ impl Registry {
         self.id(kinds::crd::GROUP, kinds::crd::RESOURCE)
     }
 
-    /// Serves the custom resources that the store defines. A built-in resource hides a definition of the same name.
+    /// Serves the custom resources of the stored CustomResourceDefinitions. A built-in resource hides a definition of the same name.
     pub(crate) fn load_definitions(&self, store: &Store) {
         let Some(id) = self.definitions() else { return };
         let is_built_in = |name: &str| {
@@ -152,12 +152,12 @@ impl Registry {
         self.custom.storage(id).map_or_else(|| &self.entries[usize::from(id.0)], |served| &served.info)
     }
 
-    /// The schema of that kind.
+    /// Returns the schema of the kind with this ID.
     pub fn schema(&self, id: ResourceId) -> &'static KindSchema {
         self.custom.storage(id).map_or_else(|| self.derived[usize::from(id.0)].schema, |served| served.schema)
     }
 
-    /// Returns the resource that stores the objects of `id`. It differs from `id` if that is a view of another resource.
+    /// Returns the resource that stores the objects of `id`. The result differs from `id` if `id` is a view of another resource.
     pub fn stored(&self, id: ResourceId) -> ResourceId {
         self.derived.get(usize::from(id.0)).map_or(id, |derived| derived.stored)
     }

@@ -27,7 +27,7 @@ pub enum Propagation {
 }
 
 impl Propagation {
-    /// The policy of that name.
+    /// Returns the policy with this name.
     pub fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "Background" => Self::Background,

@@ -20,7 +20,7 @@ pub struct ObjectKey {
     pub name: Arc<str>,
 }
 
-/// Owners and dependents.
+/// Maps each owner UID to its dependents, and each dependent to its owner UIDs.
 #[derive(Debug, Default)]
 pub struct OwnerIndex {
     dependents: HashMap<Arc<str>, BTreeSet<ObjectKey>>,
@@ -38,7 +38,7 @@ impl OwnerIndex {
         self.dependents.contains_key(uid)
     }
 
-    /// Returns every UID that an object references as its owner, with the keys of all its dependents.
+    /// Returns every UID that an object references as its owner, with the keys of all dependents of that owner.
     pub fn owner_uids(&self) -> impl Iterator<Item = (&str, &BTreeSet<ObjectKey>)> {
         self.dependents.iter().map(|(uid, keys)| (&**uid, keys))
     }

@@ -19,7 +19,7 @@ pub enum Scope {
     Cluster,
 }
 
-/// The verbs of a resource, in the order of discovery.
+/// The verbs of a resource, in the order in which API discovery lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// POST.
@@ -53,7 +53,8 @@ impl Verb {
         Self::Watch,
     ];
 
-    /// All verbs except `deletecollection`, as for namespaces, and for Services before v1.23.
+    /// All verbs except `deletecollection`, which Kubernetes does not support for namespaces, and did not support for Services before
+    /// v1.23.
     pub const NO_DELETE_COLLECTION: &[Self] =
         &[Self::Create, Self::Delete, Self::Get, Self::List, Self::Patch, Self::Update, Self::Watch];
 
@@ -91,11 +92,11 @@ pub struct Sub {
     pub name: &'static str,
     /// The part of the object that it addresses.
     pub part: Subresource,
-    /// Group, version and kind of its body where that is not the object itself (`Scale`, `Binding`).
+    /// The group, version and kind of the request body, if the body is not the object itself (`Scale`, `Binding`).
     pub kind: Option<(&'static str, &'static str, &'static str)>,
     /// The supported verbs.
     pub verbs: &'static [Verb],
-    /// The form in which clients read and write it, if that is not the object itself.
+    /// The form in which clients read and write the subresource, if that form is not the object itself.
     pub form: Option<&'static Representation>,
 }
 
@@ -113,9 +114,9 @@ impl Sub {
 /// A field that field selectors support for a kind, in addition to `metadata.name` and `metadata.namespace`.
 #[derive(Clone, Copy)]
 pub struct SelectableField {
-    /// Its name in the selector, such as `spec.nodeName`.
+    /// The field's name in the selector, such as `spec.nodeName`.
     pub label: &'static str,
-    /// Returns its value. A missing field has Go's zero value (`""`, `"false"` or `"0"`).
+    /// Returns the field's value in an object. A missing field has Go's zero value (`""`, `"false"` or `"0"`).
     pub value: fn(&Value) -> String,
 }
 
@@ -152,19 +153,19 @@ pub struct ResourceInfo {
     pub short_names: &'static [&'static str],
     /// Categories for kubectl (`all`).
     pub categories: &'static [&'static str],
-    /// Namespaced or not.
+    /// Whether the kind is namespaced or cluster-scoped.
     pub scope: Scope,
     /// The supported verbs.
     pub verbs: &'static [Verb],
-    /// Its subresources.
+    /// The kind's subresources.
     pub subresources: &'static [Sub],
     /// The fields that field selectors support.
     pub fields: &'static [SelectableField],
-    /// Its table.
+    /// The columns and rows that `kubectl get` shows for the kind.
     pub table: &'static Table,
-    /// Its rules.
+    /// The kind's rules for defaulting, validation and deletion.
     pub strategy: Arc<dyn Strategy>,
-    /// For a view of another resource: that resource's group and plural name, and the form in which this one serves its objects.
+    /// For a view of another resource: that resource's group and plural name, and the form in which the view serves the objects.
     /// `None` for a resource that stores its own objects.
     pub view_of: Option<(&'static str, &'static str, &'static Representation)>,
     /// The review that a create evaluates. `None` for a resource that stores objects.
@@ -172,7 +173,7 @@ pub struct ResourceInfo {
 }
 
 impl ResourceInfo {
-    /// `v1` or `discovery.k8s.io/v1`.
+    /// Returns the `apiVersion`, such as `v1` or `discovery.k8s.io/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
             self.version.to_owned()
@@ -181,7 +182,7 @@ impl ResourceInfo {
         }
     }
 
-    /// `services` or `ipaddresses.networking.k8s.io`, as error messages name a resource.
+    /// Returns the name that error messages use for the resource, such as `services` or `ipaddresses.networking.k8s.io`.
     pub fn qualified_resource(&self) -> String {
         qualified(self.resource, self.group)
     }
@@ -191,7 +192,7 @@ impl ResourceInfo {
         self.scope == Scope::Namespaced
     }
 
-    /// The subresource of that path segment.
+    /// Returns the subresource whose path segment is `name`.
     pub fn subresource(&self, name: &str) -> Option<&'static Sub> {
         self.subresources.iter().find(|sub| sub.name == name)
     }
@@ -223,7 +224,7 @@ impl ApiError {
         status::conflict(info.group, info.kind, name, why).into()
     }
 
-    /// 403: a rule of the server forbids it.
+    /// 403: a rule of the server forbids the request.
     pub fn forbidden(info: &ResourceInfo, name: &str, why: &str) -> Self {
         status::forbidden(info.group, info.resource, name, why).into()
     }

@@ -14,7 +14,7 @@ use super::error::ApiError;
 use super::object;
 use super::resource_info::ResourceInfo;
 
-/// Both selectors of a request.
+/// The label selector and the field selector of a request.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     labels: labels::Selector,
@@ -46,7 +46,7 @@ impl Selection {
         self.labels.requirements.len() + self.fields.terms.len()
     }
 
-    /// Returns the name if the selector requires an exact one, so that a single read can replace a scan.
+    /// Returns the object name if the field selector requires an exact name, so that a single read can replace a scan.
     pub fn single_name(&self) -> Option<&str> {
         self.fields.exact("metadata.name")
     }

@@ -1,8 +1,8 @@
 //! The steps that are specific to a kind: defaulting, preparation, validation, allocation and cleanup after a delete.
 //!
-//! The generic verbs call these steps in upstream's order. Steps that take no transaction are pure. The others read and stage
-//! writes in the transaction that stores the object, and are rolled back with it if a later step rejects the request or if it is
-//! a dry run.
+//! The generic verbs call these steps in upstream's order. Steps that take no transaction are pure. The other steps read and stage
+//! writes in the transaction that stores the object, and are rolled back with it if a later step rejects the request or if it is a
+//! dry run.
 //!
 //! ```text
 //! create:  default -> managed fields -> check_create -> [tx: begin_create -> exists? -> put]
@@ -13,10 +13,10 @@
 //! check_create = prepare_create -> validate_create -> warnings, and likewise check_update
 //! ```
 //!
-//! A kind that allocates nothing is validated before the transaction, against the current version, and the transaction checks
-//! that this version is still current. A kind that allocates uses `allocate_create` and `allocate_update` inside the transaction
-//! instead. A kind whose rules are written for a Rust type overrides these combined steps, so that it deserializes each version
-//! only once.
+//! For a kind that allocates nothing, an object is validated before the transaction, against its current version, and the transaction
+//! checks that this version is still current. A kind that allocates uses `allocate_create` and `allocate_update` inside the
+//! transaction instead. A kind whose rules are written for a Rust type overrides these combined steps, so that it deserializes each
+//! version only once.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -80,7 +80,7 @@ impl Findings {
 ///
 /// The default implementations suit a kind without rules of its own.
 pub trait Strategy: Send + Sync {
-    /// Static defaults of the API version; applied to every decoded body and to every patched object.
+    /// Applies the static defaults of the API version. They are applied to every decoded body and to every patched object.
     fn default(&self, _obj: &mut Value) {}
 
     /// Whether objects are validated during allocation, by [`Strategy::allocate_create`] and [`Strategy::allocate_update`].
@@ -100,7 +100,7 @@ pub trait Strategy: Send + Sync {
         FieldErrors::new()
     }
 
-    /// Prepares and checks a new object; `metadata` is complete by then (name, uid, creation time).
+    /// Prepares and checks a new object; its name, UID and creation time are already set.
     fn check_create(&self, obj: &mut Value) -> Findings {
         self.prepare_create(obj);
         Findings::new(self.validate_create(obj), || self.warnings(obj, None, Subresource::None))
@@ -114,8 +114,8 @@ pub trait Strategy: Send + Sync {
         Findings::new(self.validate_update(new, old, sub), || self.warnings(new, Some(old), sub))
     }
 
-    /// Allocates the values of a new object, stages the related writes, and validates it. As upstream, nothing is allocated for
-    /// an object that is created through a subresource.
+    /// Allocates the values of a new object, stages the related writes, and validates the object. As in upstream, nothing is
+    /// allocated for an object that is created through a subresource.
     ///
     /// # Errors
     /// If the allocation fails.
@@ -129,7 +129,7 @@ pub trait Strategy: Send + Sync {
         Ok(self.check_create(obj))
     }
 
-    /// Allocates the values that an update through `sub` needs, stages the related writes, and validates it.
+    /// Allocates the values that an update through `sub` needs, stages the related writes, and validates the update.
     ///
     /// # Errors
     /// If the allocation fails.
@@ -149,12 +149,12 @@ pub trait Strategy: Send + Sync {
         Ok(())
     }
 
-    /// The name for an object that has a `generateName` only; `suffix` is five random characters.
+    /// Returns the name for an object that has a `generateName` but no name. `suffix` is five random characters.
     fn generate_name(&self, base: &str, suffix: &str) -> String {
         service_api::meta::generated_name(base, suffix)
     }
 
-    /// Resets the fields that a client may not set on create: the status, and the generation if the kind has one.
+    /// Resets the fields that a client may not set on create: the status, and the generation if the kind has a generation.
     fn prepare_create(&self, _obj: &mut Value) {}
 
     /// Returns all validation errors of a new object, including those of its metadata, in upstream's order.
@@ -162,12 +162,13 @@ pub trait Strategy: Send + Sync {
         FieldErrors::new()
     }
 
-    /// Texts of `Warning` headers for a create (`old` is `None`) or an update, as the strategy's `WarningsOn*`.
+    /// Returns the texts of `Warning` headers for a create (`old` is `None`) or an update, like upstream's `WarningsOnCreate` and
+    /// `WarningsOnUpdate`.
     fn warnings(&self, _new: &Value, _old: Option<&Value>, _sub: Subresource) -> Vec<String> {
         Vec::new()
     }
 
-    /// A warning that every use of the kind carries (a deprecated kind: reads and deletes too), if there is one.
+    /// Returns the warning for a deprecated kind. It is added to every response for the kind, including reads and deletes.
     fn deprecation(&self) -> Option<&'static str> {
         None
     }
@@ -191,13 +192,13 @@ pub trait Strategy: Send + Sync {
         false
     }
 
-    /// The field manager of a controller that fills in what kube-apiserver would fill in itself. No manager owns such fields, so
-    /// its updates are not recorded in `managedFields`.
+    /// The field manager of a controller that sets fields which kube-apiserver normally sets itself. No manager owns such fields, so
+    /// this controller's updates are not recorded in `managedFields`.
     fn untracked_manager(&self) -> Option<&'static str> {
         None
     }
 
-    /// Whether a PUT may create the object, and likewise an apply patch of its status.
+    /// Whether a PUT, or an apply patch of the status subresource, may create an object that does not exist.
     fn create_on_update(&self) -> bool {
         false
     }
@@ -207,8 +208,8 @@ pub trait Strategy: Send + Sync {
         true
     }
 
-    /// Returns the grace period of a delete in seconds. `asked` is the request's `gracePeriodSeconds`. `None` means that the kind
-    /// has no graceful deletion, and `Some(0)` that the object is deleted immediately.
+    /// Returns the grace period of a delete in seconds. `asked` is the request's `gracePeriodSeconds`. `None` means that the kind has
+    /// no graceful deletion, and `Some(0)` means that the object is deleted immediately.
     fn grace_seconds(&self, _obj: &Value, _asked: Option<i64>) -> Option<i64> {
         None
     }
@@ -223,7 +224,7 @@ pub trait Strategy: Send + Sync {
         false
     }
 
-    /// Called when a delete marks the object instead of removing it (a namespace's phase).
+    /// Called when a delete marks the object instead of removing it. For example, a namespace sets its phase to `Terminating` here.
     fn mark_deleted(&self, _obj: &mut Value) {}
 
     /// Releases and deletes everything that belongs to the object, in the transaction that removes it. If an update removes the
@@ -237,7 +238,8 @@ pub trait Strategy: Send + Sync {
         Ok(())
     }
 
-    /// The prefix of `namespace/name` in upstream's storage key, which some errors show, if it is not the resource's name.
+    /// The part of upstream's etcd key that precedes `namespace/name`, or `None` if that part is the resource's name. Some error
+    /// messages show the key.
     fn storage_prefix(&self) -> Option<&'static str> {
         None
     }

@@ -34,7 +34,7 @@ impl Target {
         self.sub.map(|sub| sub.name)
     }
 
-    /// The namespace to list; `None` for all.
+    /// The namespace to list, or `None` to list all namespaces.
     pub fn namespace_filter(&self) -> Option<&str> {
         (!self.namespace.is_empty()).then_some(self.namespace.as_str())
     }

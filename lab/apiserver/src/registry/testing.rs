@@ -48,7 +48,7 @@ impl Lab {
         Context { registry: &self.registry, now: Timestamp::UNIX_EPOCH, dry_run }
     }
 
-    // The method alone is not general enough over the view's lifetime.
+    // The closure is needed: passing the method directly does not compile, because it is not generic over the view's lifetime.
     #[allow(clippy::redundant_closure_for_method_calls)]
     pub(crate) fn revision(&self) -> u64 {
         self.store.read(|view| view.revision())

@@ -1,8 +1,8 @@
 //! Finds and repairs inconsistencies between IPAddress objects and Services.
 //!
-//! The lab's own allocation cannot cause them, but manual edits of IPAddress objects and data directories of older servers can.
-//! [`service_allocators::audit()`] finds them. [`apply`] repairs those that have an unambiguous fix, and reports the others in
-//! Events.
+//! The lab's own allocation cannot cause such inconsistencies. They come from manual edits of IPAddress objects, or from the data
+//! directories of older servers. [`service_allocators::audit()`] finds the inconsistencies. [`apply`] repairs each inconsistency that
+//! has an unambiguous fix, and reports the other inconsistencies in Events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +22,14 @@ use crate::store::{Event, EventType, ListWatch, ResourceId, Store, Stored, Updat
 
 /// The interval between repair passes, which is the same as upstream's.
 const INTERVAL: Duration = Duration::from_mins(3);
-/// How long an IPAddress without a Service is kept, which is the same as upstream.
+/// The delay between seeing a leaked IPAddress and the repair pass that this triggers. Upstream keeps a leaked IPAddress for the same time.
 const GRACE: Duration = Duration::from_mins(1);
 
 /// Runs a repair pass at the start and every few minutes, until `closing` is cancelled.
 ///
 /// Deleting the IPAddress of a Service that still has the address triggers a pass immediately, to restore the record of the
-/// allocation. Creating one for a Service that does not have the address triggers a pass after a minute, as upstream. If a
-/// controller allocates the addresses, it also repairs them, and this function returns immediately.
+/// allocation. Creating an IPAddress for a Service that does not have the address triggers a pass after a minute, as in upstream. If
+/// a controller allocates the addresses, that controller also repairs them, and this function returns immediately.
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     if api.store.read(|view| view.index().services.allocation) == Allocation::Reconcile {
         return;
@@ -155,7 +155,8 @@ struct Objects {
 }
 
 impl Objects {
-    /// Reduces each parsed object to the compared fields and drops it, so that tens of thousands are never in memory together.
+    /// Runs the audit. It keeps only the compared fields of each object, so that tens of thousands of parsed objects are never in
+    /// memory together.
     fn audit_objects(&self, limits: &Limits) -> Vec<Finding> {
         let claim = |stored: &Arc<Stored>| Some(Claim::of(&serde_json::from_slice(&stored.body).ok()?));
         let claims: Vec<Claim> = self.services.iter().filter_map(claim).collect();
@@ -210,7 +211,7 @@ fn repair(tx: &mut Tx<'_>, registry: &Registry, finding: &Finding, now: Timestam
     Ok(())
 }
 
-/// Emits one Event for each Service and reason. A repeated finding increments its count.
+/// Emits one Event for each Service and reason. A repeated finding increments the count of the existing Event.
 fn emit_events(
     tx: &mut Tx<'_>,
     registry: &Registry,

@@ -18,7 +18,7 @@ const SCHEMA_IS_IGNORED: &str = "the lab does not apply the schema of a CRD, so 
     validation, pruning, list keys or conversion; test those on a real cluster";
 const GENERIC: Generic = Generic { namespaced: false, has_status: true };
 
-/// A definition is established as soon as it is stored.
+/// The rules of CustomResourceDefinition. A definition gets the `Established` condition as soon as it is stored.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Crd;
 
@@ -128,7 +128,7 @@ fn check_spec(crd: &Value, faults: &mut FieldErrors) {
     }
 }
 
-/// The generic rules, as long as the definition exists.
+/// The rules of a custom resource. It follows the generic rules, and its objects can be created only while its definition exists.
 #[derive(Clone, Debug)]
 pub(crate) struct CustomResource {
     pub(crate) definition: String,
@@ -156,7 +156,7 @@ impl Strategy for CustomResource {
         findings
     }
 
-    /// The definition may have been deleted since the request was routed.
+    /// Checks that the definition still exists, because it may have been deleted since the request was routed.
     fn begin_create(&self, _obj: &mut Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
         let definition = ctx.registry.id(GROUP, RESOURCE).and_then(|id| tx.get(id, "", &self.definition));
         definition.map(|_| ()).ok_or_else(|| status::no_such_resource().into())

@@ -1,7 +1,8 @@
 //! Validates Services with `--allocation=reconcile`, where a controller allocates their values after they are stored.
 //!
-//! The usual validation expects a Service to have all of its values. These functions apply it to a pending Service, so that
-//! a request gets the same response whether or not the controller has already run.
+//! The usual validation expects a Service to have all of its cluster IPs and node ports. A Service is pending while it still lacks
+//! some of them. These functions adapt the validation to pending Services, so that a request gets the same response whether or not
+//! the controller has already run.
 
 use k8s_openapi::api::core::v1::Service;
 use service_api::errors::{ErrorKind, FieldError, FieldErrors};
@@ -10,12 +11,12 @@ use service_api::service::{self, families, is_headless, needs_cluster_ip, spec_o
 /// The fields that allocation fills in.
 const ALLOCATED_FIELDS: [&str; 3] = ["spec.clusterIP", "spec.clusterIPs", "spec.healthCheckNodePort"];
 
-/// The errors of a new Service.
+/// Returns the validation errors of a new Service.
 pub(super) fn validate_create(new: &Service) -> FieldErrors {
     ignore_missing_values(service::validate_create(new))
 }
 
-/// The errors of an update.
+/// Returns the validation errors of an update.
 pub(super) fn validate_update(new: &Service, old: &Service) -> FieldErrors {
     ignore_missing_values(service::validate_update(new, &as_if_allocated(old, new)))
 }
@@ -35,16 +36,17 @@ pub(super) fn ignore_missing_values(errors: FieldErrors) -> FieldErrors {
 pub(super) fn as_if_allocated(old: &Service, new: &Service) -> Service {
     let mut adjusted = old.clone();
     let (old, new) = (adjusted.spec.get_or_insert_default(), spec_of(new));
-    // The health check node port is immutable, but it must be set once.
+    // The health check node port is immutable, but the update that first sets it must be accepted.
     if old.health_check_node_port.is_none_or(|port| port == 0) {
         old.health_check_node_port = new.health_check_node_port;
     }
     if needs_cluster_ip(old) && stored_cluster_ips(old).is_empty() {
         if is_headless(new) {
-            // A pending Service is not headless. Any value other than `None` makes this a change of its cluster IP.
+            // A pending Service is not headless. With any placeholder other than `None`, validation sees a change of the cluster IP.
             old.cluster_ips = Some(vec![String::new()]);
         } else if families(new).len() == 1 {
-            // Validation takes a downgrade to single-stack that leaves no address for a removal of the primary family.
+            // If a downgrade to single-stack leaves no address, validation mistakes it for a removal of the primary family. Make the
+            // old Service single-stack to avoid that error.
             old.ip_families.iter_mut().for_each(|families| families.truncate(1));
         }
     }

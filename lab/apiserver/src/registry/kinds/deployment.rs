@@ -1,4 +1,4 @@
-//! The defaults, validation and update rules of Deployment. The `workloads` module has its controller.
+//! The defaults, validation and update rules of Deployment. The Deployment controller is in the `workloads` module.
 
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldErrors, Path};

@@ -1,4 +1,4 @@
-//! The table of kinds, in the order of discovery.
+//! The table of kinds, in the order in which API discovery lists them.
 
 use std::sync::{Arc, LazyLock};
 

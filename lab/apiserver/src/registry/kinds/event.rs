@@ -1,6 +1,6 @@
 //! Events, which are stored once and served by two APIs (`v1` and `events.k8s.io/v1`).
 //!
-//! They are stored as core/v1. The newer API renames some fields, and gives the obsolete ones a `deprecated` prefix.
+//! They are stored as core/v1. The newer API renames some fields, and gives the obsolete fields a `deprecated` prefix.
 
 use serde_json::{Map, Value};
 use service_api::errors::FieldErrors;

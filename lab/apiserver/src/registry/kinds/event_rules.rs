@@ -1,7 +1,7 @@
-//! Validates Events. core/v1 checks few fields, and events.k8s.io/v1 checks all of them. These functions are pure.
+//! Validates Events. core/v1 checks few fields, and events.k8s.io/v1 checks all fields. These functions are pure.
 //!
-//! Events are passed in their stored core/v1 form, and errors name the fields of that form, as upstream's do. The rules follow
-//! the responses of Kubernetes 1.36.2 and the API reference of `events.k8s.io/v1`.
+//! Events are passed in their stored core/v1 form, and errors use the core/v1 field names, as in kube-apiserver. The rules follow the
+//! responses of Kubernetes 1.36.2 and the API reference of `events.k8s.io/v1`.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -12,9 +12,9 @@ use service_api::names;
 use super::fields::{is_unset, text};
 
 /// The maximum length of `reason`, `action` and `reportingInstance`, in bytes.
-const SHORT: usize = 128;
+const MAX_FIELD_BYTES: usize = 128;
 /// The maximum length of a message, in bytes.
-const LONG: usize = 1024;
+const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Validates an Event of either API. `component` is that API's name for the field with the reporting controller.
 pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
@@ -52,9 +52,9 @@ pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
     for field in ["reportingInstance", "action", "reason"] {
         let value = text(event, &format!("/{field}"));
         required(&mut faults, field, value);
-        limited(&mut faults, field, value, SHORT);
+        limited(&mut faults, field, value, MAX_FIELD_BYTES);
     }
-    limited(&mut faults, "message", text(event, "/message"), LONG);
+    limited(&mut faults, "message", text(event, "/message"), MAX_MESSAGE_BYTES);
     faults
 }
 
@@ -136,7 +136,7 @@ fn is_empty(value: Option<&Value>) -> bool {
     }
 }
 
-/// Formats a value as upstream does, which prints structs with their Go field names.
+/// Formats a value for an error message. Like upstream, it prints structs with their Go field names.
 fn printed(field: &str, value: &Value) -> BadValue {
     let part = |name: &str| text(value, &format!("/{name}")).to_owned();
     match (field, value) {

@@ -88,7 +88,7 @@ pub(crate) fn set_generation(object: &mut Value, generation: i64) {
     }
 }
 
-/// Sets the generation to that of `old`, plus one if `changed` is set.
+/// Sets the generation of `new` to the generation of `old`, plus one if `changed` is set.
 pub(crate) fn bump_generation(new: &mut Value, old: &Value, changed: bool) {
     let before = old.pointer("/metadata/generation").and_then(Value::as_i64).unwrap_or_default();
     set_generation(new, before + i64::from(changed));

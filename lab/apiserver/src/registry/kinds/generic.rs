@@ -1,4 +1,4 @@
-//! The rules of every kind that the lab stores but does not act on, built in or custom.
+//! The rules of every built-in or custom kind that the lab stores but does not act on.
 
 use serde_json::{Value, json};
 use service_api::errors::FieldErrors;
@@ -11,7 +11,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
-/// Validates metadata, counts generations and keeps `status` apart from the rest.
+/// Validates the metadata, increments the generation, and keeps updates of `status` separate from updates of the other fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Generic {
     pub(crate) namespaced: bool,
@@ -26,7 +26,7 @@ impl Strategy for Generic {
             keep(obj, &json!({}), "status");
         }
         if group_kind(obj) == ("", "PersistentVolumeClaim") {
-            // `helm install --wait` waits for this.
+            // `helm install --wait` waits until the claim is bound.
             obj["status"] = json!({"phase": "Bound"});
         }
     }

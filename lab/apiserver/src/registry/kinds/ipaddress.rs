@@ -1,7 +1,7 @@
 //! IPAddress objects, which record that an address is allocated and to which object.
 //!
-//! Creating one allocates the address, and deleting it releases the address. The ledger is derived from these objects. See
-//! KEP-1880 and the API reference of IPAddress.
+//! Creating an IPAddress allocates the address, and deleting the IPAddress releases the address. The ledger is derived from these
+//! objects. See KEP-1880 and the API reference of IPAddress.
 
 use std::net::IpAddr;
 
@@ -120,7 +120,7 @@ pub(crate) fn has_service_parent(address: &Value) -> bool {
         && text(address, "/spec/parentRef/resource") == "services"
 }
 
-/// Whether the allocator created the IPAddress for a Service, as opposed to a user.
+/// Whether the IPAddress was created by the allocator for a Service, and not by a user.
 pub(crate) fn is_managed(address: &Value) -> bool {
     address
         .pointer("/metadata/labels")

@@ -1,4 +1,4 @@
-//! LoadBalancerPool: the limits that its CustomResourceDefinition sets on a real server.
+//! Validates a LoadBalancerPool against the limits that its CustomResourceDefinition enforces on a real server.
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +11,8 @@ use super::own;
 /// The name of the CustomResourceDefinition.
 pub(super) const DEFINITION: &str = "loadbalancerpools.service-control-plane.io";
 
-/// The errors in a pool's spec. As on a real server, an address that only looks valid is left to the controller.
+/// Returns the errors in a pool's spec. As on a real server, addresses are only matched against a pattern, so the controller must
+/// detect a malformed address that matches the pattern.
 pub(super) fn validate(pool: &Value) -> FieldErrors {
     if pool["spec"]["addresses"].as_array().is_none_or(Vec::is_empty) {
         return required("spec.addresses", "").into();

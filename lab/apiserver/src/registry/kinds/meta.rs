@@ -23,7 +23,8 @@ pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
     }
 }
 
-/// Validates the metadata of an update for the kinds that have no metadata validation of their own, so each error is reported once.
+/// Validates the metadata of an update with only the checks that all kinds share, so each error is reported once. It is for kinds
+/// that have no metadata validation of their own.
 pub(super) fn common_update_faults(new: &Value, old: &Value) -> FieldErrors {
     match (of(new), of(old)) {
         (Ok(new), Ok(old)) => validate_object_meta_update_common(&new, &old),

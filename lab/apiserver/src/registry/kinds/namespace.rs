@@ -1,4 +1,4 @@
-//! The rules of Namespace: its phase, and the finalizer that keeps it until its content is deleted.
+//! The rules of Namespace: its phase, and the finalizer that keeps a namespace until its content is deleted.
 
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldError, FieldErrors, Path};
@@ -46,7 +46,7 @@ impl Strategy for Namespace {
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
         let mut faults = meta::faults(obj, Naming::CLUSTER_LABEL);
-        // Upstream's error names the list on a create, and the item on an update of `finalize`.
+        // On a create, upstream's error has the path of the whole list. On an update of `finalize`, it has the path of the item.
         faults.extend(finalizer_faults(obj, |path, _| path));
         faults
     }

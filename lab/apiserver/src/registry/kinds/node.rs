@@ -13,7 +13,7 @@ use super::meta;
 use super::pod_validate::effect_faults;
 use crate::registry::strategy::{Strategy, Subresource};
 
-/// The rules of Node. Unlike most kinds a Node may be created with a status.
+/// The rules of Node. Unlike most kinds, a Node may be created with a status.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Node;
 
@@ -64,7 +64,7 @@ impl Strategy for Node {
     }
 }
 
-/// Validates the taints. Upstream's errors name them as if they were in the metadata.
+/// Validates the taints. Upstream's errors use the path `metadata.taints`, although the taints are in the spec.
 fn taint_faults(node: &Value) -> FieldErrors {
     let path = Path::root("metadata").child("taints");
     let mut faults = FieldErrors::new();
@@ -107,7 +107,7 @@ struct Printed<'a> {
     time_added: Value,
 }
 
-/// Validates the pod CIDRs. A node has at most one for each IP family.
+/// Validates the pod CIDRs. A node has at most one pod CIDR for each IP family.
 fn pod_range_faults(node: &Value) -> FieldErrors {
     let path = Path::root("spec").child("podCIDRs");
     let ranges: Vec<&str> = list(node, "/spec/podCIDRs").iter().filter_map(Value::as_str).collect();

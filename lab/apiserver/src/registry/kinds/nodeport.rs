@@ -1,7 +1,7 @@
 //! NodePort objects, which record that a node port is allocated and to which object.
 //!
-//! Creating one allocates the port, and deleting it releases the port. The ledger is derived from these objects. A Service's
-//! NodePort objects are written in the same transaction as the Service.
+//! Creating a NodePort object allocates the port, and deleting the object releases the port. The ledger is derived from these
+//! objects. A Service's NodePort objects are written in the same transaction as the Service.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ impl Strategy for NodePort {
     }
 }
 
-/// Returns the NodePort with this name and spec. `held` is the stored object to update, if there is one.
+/// Returns the NodePort with this name and spec. `held` is the stored object to update, if such an object exists.
 pub(crate) fn object(name: &str, spec: &NodePortSpec, held: Option<Value>, now: Timestamp) -> Value {
     let mut object = held.unwrap_or_else(|| {
         json!({

@@ -1,5 +1,5 @@
-//! Helpers that validate the project's CRDs. Decoding checks them less strictly than Kubernetes' kinds, so an unknown enum value
-//! is first detected here.
+//! Helpers that validate the project's CRDs. Decoding checks these kinds less strictly than it checks the built-in kinds, so an
+//! unknown enum value is first detected here.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! The rules of Pod: the fields that a client may set, and the grace period of a deletion.
 //!
-//! They cover what the controllers, kubectl and the simulated nodes need. `pod_validate` lists the validated parts of the spec.
+//! These rules cover what the controllers, kubectl and the simulated nodes need. `pod_validate` lists the validated parts of the spec.
 
 use std::collections::HashSet;
 
@@ -93,7 +93,7 @@ impl Strategy for Pod {
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
         let mut faults = meta::update_faults(new, old);
-        if text(new, COST) != text(old, COST) {
+        if text(new, DELETION_COST_POINTER) != text(old, DELETION_COST_POINTER) {
             faults.extend(cost_faults(new));
         }
         match sub {
@@ -149,7 +149,7 @@ fn admit(pod: &mut Value) {
     add_default_tolerations(spec);
 }
 
-/// Applies the same defaults to an update, because a client that replaces a pod from its manifest omits them.
+/// Applies the admission defaults to an update too, because a client that replaces a pod from its manifest omits the defaulted fields.
 fn admit_update(new: &mut Value, old: &Value) {
     let Some(spec) = new.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     let fields = ["serviceAccountName", "serviceAccount", "priority", "preemptionPolicy"];
@@ -178,7 +178,8 @@ fn add_default_tolerations(spec: &mut Value) {
     }
 }
 
-/// Keeps a single address field and its list consistent. If both are set and differ, the single field takes precedence.
+/// Keeps a single address field, such as `podIP`, consistent with its list, such as `podIPs`. If both are set and differ, the single
+/// field takes precedence.
 fn sync_addresses(pod: &mut Value, single: &str, plural: &str) {
     let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) else { return };
     let one = status.get(single).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -286,11 +287,11 @@ fn deadline_change(spec: &Value, before: &Value) -> Option<FieldError> {
 }
 
 /// The JSON pointer of the annotation that tells a ReplicaSet the cost of deleting the pod.
-const COST: &str = "/metadata/annotations/controller.kubernetes.io~1pod-deletion-cost";
+const DELETION_COST_POINTER: &str = "/metadata/annotations/controller.kubernetes.io~1pod-deletion-cost";
 
 /// Validates that the deletion cost is a 32-bit integer in canonical form.
 fn cost_faults(pod: &Value) -> FieldErrors {
-    let cost = text(pod, COST);
+    let cost = text(pod, DELETION_COST_POINTER);
     let canonical = cost.parse::<i32>().is_ok_and(|number| number.to_string() == cost);
     if cost.is_empty() || canonical {
         return FieldErrors::new();

@@ -20,7 +20,8 @@ pub(super) enum PodOwner {
 }
 
 impl PodOwner {
-    /// The object with its pods' effective template, in the shape that the checks of a ReplicaSet expect.
+    /// Returns a copy of the object that the ReplicaSet validation can check. The copy has a volume for each claim template, and
+    /// omits the pod settings that only a Job may have.
     fn as_replica_set(self, obj: &Value) -> Value {
         let mut set = obj.clone();
         let pod = &mut set["spec"]["template"]["spec"];

@@ -1,4 +1,4 @@
-//! Defaults of a pod's spec, also inside the templates of Deployments and ReplicaSets.
+//! Applies the defaults of a pod spec, both in pods and in the templates of workloads such as Deployments and ReplicaSets.
 //!
 //! Source: the API reference of Pod v1 and `kubectl explain pod.spec`.
 
@@ -84,7 +84,7 @@ fn names_a_version(image: &str) -> bool {
     }
 }
 
-/// A missing request defaults to the limit.
+/// A missing resource request defaults to the limit of that resource.
 fn default_requests(container: &mut Value) {
     let Some(limits) = container.pointer("/resources/limits").and_then(Value::as_object).cloned() else {
         return;
@@ -135,7 +135,8 @@ fn default_volume(volume: &mut Value) {
     }
 }
 
-/// The quality of service class: `Guaranteed`, `Burstable` or `BestEffort`, from CPU and memory of all containers.
+/// The quality of service class: `Guaranteed`, `Burstable` or `BestEffort`. It is computed from the CPU and memory requests and
+/// limits of all containers.
 pub(super) fn qos_class(pod: &Value) -> &'static str {
     let mut any = false;
     let mut guaranteed = true;

@@ -44,7 +44,7 @@ fn generation_faults(generation: Option<&Value>, path: &Path, faults: &mut Field
     }
 }
 
-/// Validates that each entry is an IP address, and that there is at most one of each family.
+/// Validates that each entry is an IP address, and that there is at most one address of each family.
 fn address_faults(pod: &Value, field: &str, faults: &mut FieldErrors) {
     let pointer = format!("/status/{field}");
     let path = Path::root("status").child(field);

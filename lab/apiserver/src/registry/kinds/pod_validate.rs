@@ -1,8 +1,8 @@
-//! Validates the spec of pods and pod templates: the fields that are copied into endpoints, and those with common mistakes.
+//! Validates the spec of pods and pod templates: the fields that are copied into endpoints, and the fields in which mistakes are common.
 //!
 //! Names, ports, environment variables, mounts, host names, policies, tolerations and gates are validated in upstream's order.
-//! Security contexts, affinities, resources, probes and volume sources are not, as `docs/lab-api.md` documents. The rules follow
-//! the API reference of Pod v1.
+//! Security contexts, affinities, resources, probes and volume sources are not validated, as `docs/lab-api.md` documents. The rules
+//! follow the API reference of Pod v1.
 
 use std::collections::HashSet;
 
@@ -108,7 +108,7 @@ fn one_of(spec: &Value, path: &Path, field: &str, allowed: &[&str], faults: &mut
     }
 }
 
-/// Validates the volume names, and returns the valid ones.
+/// Validates the volume names, and returns the valid names.
 fn volume_names<'a>(spec: &'a Value, path: &Path, faults: &mut FieldErrors) -> HashSet<&'a str> {
     let mut names = HashSet::new();
     for (at, volume) in list(spec, "/volumes").iter().enumerate() {
@@ -273,7 +273,7 @@ fn restart_faults(container: &Value, path: &Path, faults: &mut FieldErrors) {
     }
 }
 
-/// Validates that no host port is used twice. `first` is the index of the first container in its list.
+/// Validates that no host port is used twice. `first` is the index of `containers[0]` in the pod's list, for the field paths of errors.
 fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, faults: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for (at, container) in containers.iter().enumerate() {

@@ -24,7 +24,8 @@ pub(super) fn spec_warnings(spec: &Value, path: &Path) -> Vec<String> {
     warnings
 }
 
-/// Only the lab warns of these fields. Where pods run decides their topology hints.
+/// Warns about scheduling fields that the lab ignores. Upstream has no such warnings. They matter because the node of a pod
+/// determines the pod's topology hints.
 fn ignored_placement(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
     for field in [
         "topologySpreadConstraints",
@@ -70,7 +71,7 @@ fn hidden_variables(container: &Value, path: &Path, warnings: &mut Vec<String>) 
         if seen.insert(name) {
             continue;
         }
-        // A new value may build on the old one.
+        // A repeated variable gets no warning if its value extends the earlier value through `$(NAME)`.
         let reference = format!("$({name})");
         let elsewhere = variable.get("valueFrom").is_some_and(|from| !from.is_null());
         if elsewhere || value == reference || !value.contains(&reference) {
@@ -92,7 +93,7 @@ fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
             let number = |field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
             let (host_port, host_ip) = (number("hostPort"), text(port, "/hostIP"));
             let others = seen.entry((number("containerPort"), text(port, "/protocol"))).or_default();
-            // Compare with only a few, because thousands of equal ports would otherwise produce a useless number of warnings.
+            // Compare with only a few earlier ports, because thousands of equal ports would otherwise produce a useless number of warnings.
             for (other, their_port, their_ip) in others.iter().take(MAX_COMPARED_PORTS) {
                 let what = if (host_ip, host_port) == (*their_ip, *their_port) {
                     "duplicate"
@@ -110,7 +111,7 @@ fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
     }
 }
 
-/// The maximum number of ports with the same number and protocol that a port is compared with.
+/// Each port is compared with at most this many earlier ports that have the same number and protocol.
 const MAX_COMPARED_PORTS: usize = 8;
 
 fn port_name_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {

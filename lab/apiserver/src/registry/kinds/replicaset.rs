@@ -1,4 +1,4 @@
-//! The defaults, validation and update rules of ReplicaSet. The `workloads` module has its controller.
+//! The defaults, validation and update rules of ReplicaSet. The ReplicaSet controller is in the `workloads` module.
 
 use serde_json::{Value, json};
 use service_api::errors::FieldErrors;

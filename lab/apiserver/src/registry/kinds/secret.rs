@@ -1,6 +1,6 @@
 //! Validates the keys, size and immutability of Secrets, and the keys that each type requires.
 //!
-//! Values are base64-encoded. `stringData` is a write-only field that sets them as plain text. The rules follow the API reference
+//! Values are base64-encoded. `stringData` is a write-only field that sets values as plain text. The rules follow the API reference
 //! of Secret v1.
 
 use serde_json::{Map, Value, json};

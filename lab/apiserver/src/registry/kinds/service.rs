@@ -1,7 +1,9 @@
-//! Creates, updates and deletes Services. `service_api` defaults and validates them, and `service_allocators` plans their values.
+//! Creates, updates and deletes Services. `service_api` defaults and validates them, and `service_allocators` plans their values,
+//! which are their cluster IPs and node ports.
 //!
 //! The plan is made while the transaction holds the write lock, and its IPAddress and NodePort objects are staged with the Service,
-//! so either all are stored or none. With `--allocation=reconcile`, the same planner only checks the requested values.
+//! so either all of these objects are stored or none of them is. With `--allocation=reconcile`, the same planner only checks the
+//! requested values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -133,7 +135,7 @@ impl Strategy for Service {
                 let faults = if is_deferred {
                     deferred::validate_update(new, old)
                 } else {
-                    // A Service that was stored in the other mode may still be pending.
+                    // A Service that was stored with `--allocation=reconcile` may still be waiting for its values.
                     service::validate_update(new, &deferred::as_if_allocated(old, new))
                 };
                 Findings::new(faults, || service::warnings(new, Some(old)))
@@ -191,8 +193,8 @@ fn allocate(
         drop_internal_policy(new);
         return Ok(());
     }
-    // A duplicate name gets placeholders, which are enough to validate it. A client's dry run gets a real plan, and its
-    // transaction is discarded.
+    // A Service whose name is already in use gets placeholder values, which are enough to validate the Service. A client's dry run
+    // gets a real plan, and the dry run's transaction is discarded.
     let options = PlanOptions { dry_run: exists };
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
@@ -217,7 +219,7 @@ fn allocate(
     Ok(())
 }
 
-/// Allocates the values that an update adds, and releases those that the Service no longer needs.
+/// Allocates the values that an update adds, and releases the values that the Service no longer needs.
 fn reallocate(
     new: &mut ServiceObject,
     old: &ServiceObject,
@@ -246,10 +248,10 @@ fn reallocate(
     Ok(released)
 }
 
-/// Releases the values that `old` has and `new` does not.
+/// Releases the values that `old` has but `new` does not have.
 ///
-/// This is needed with `--allocation=reconcile` too. The controller deletes only its own IPAddress and NodePort objects, and
-/// a data directory may have others from a run in the default mode.
+/// This is needed with `--allocation=reconcile` too. The controller deletes only its own IPAddress and NodePort objects, and a data
+/// directory may also contain such objects from a run in the default mode.
 fn release(
     old: &ServiceObject,
     new: Option<&ServiceObject>,
@@ -264,8 +266,8 @@ fn release(
     Ok(released)
 }
 
-/// Updates the metrics of allocations and their errors. As in upstream, they count even if the request fails later, but not
-/// for a dry run.
+/// Updates the metrics of allocations and their errors. As in upstream, an allocation is counted even if the request fails later. A
+/// dry run is not counted.
 fn count(
     services: &ServiceIndex,
     explicit: &ExplicitValues,
@@ -282,7 +284,8 @@ fn count(
     }
 }
 
-/// The allocations to log if the Service turns out to be valid. The allocation controller logs its own.
+/// Returns the allocations to log if the Service turns out to be valid. With `--allocation=reconcile` the list is empty, because the
+/// allocation controller logs the allocations.
 fn to_log(
     new: &ServiceObject,
     old: Option<&ServiceObject>,
@@ -297,7 +300,8 @@ fn to_log(
     service_log::allocations(&services.live, new, old, requested, &namespace_labels(new, tx, ctx))
 }
 
-/// The warning for a LoadBalancer Service that is going to stay pending. One with a class has its own controller.
+/// Returns the warning for a LoadBalancer Service that is going to stay pending. A Service with a `loadBalancerClass` gets no
+/// warning, because another controller handles it.
 fn load_balancer_warning(service: &Value, ctx: &Context<'_>) -> Option<String> {
     let warning = *ctx.registry.load_balancer_warning.get()?;
     let spec = &service["spec"];
@@ -318,7 +322,7 @@ fn exists(obj: &Value, tx: &Tx<'_>, ctx: &Context<'_>) -> bool {
     id.is_some_and(|id| tx.get(id, text(obj, "/metadata/namespace"), text(obj, "/metadata/name")).is_some())
 }
 
-/// Removes the `internalTrafficPolicy` of an ExternalName. An invalid one stays, so that validation rejects it.
+/// Removes the `internalTrafficPolicy` of an ExternalName Service. An invalid policy is kept, so that validation rejects it.
 fn drop_internal_policy(service: &mut ServiceObject) {
     let Some(spec) = &mut service.spec else { return };
     let valid = matches!(spec.internal_traffic_policy.as_deref(), Some("Cluster" | "Local"));
@@ -327,7 +331,7 @@ fn drop_internal_policy(service: &mut ServiceObject) {
     }
 }
 
-/// The labels of a Service's namespace, if there are pools that could select by them.
+/// Returns the labels of a Service's namespace. Only ServicePools select by these labels, so the result is empty if there are no pools.
 pub(super) fn namespace_labels(
     service: &ServiceObject,
     tx: &Tx<'_>,
@@ -340,7 +344,8 @@ pub(super) fn namespace_labels(
     labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// The warnings about the rules that a create or update breaks, and the reservations that it does not use or uses by position.
+/// Returns the ServicePool warnings for a create or update: the pool rules that it breaks, the reservations that it does not use, and
+/// the ambiguous reservations that are matched to a port by position.
 fn pool_warnings(
     new: &ServiceObject,
     old: Option<&ServiceObject>,
@@ -362,7 +367,7 @@ fn pool_warnings(
     violations.iter().map(ToString::to_string).chain(unused).chain(ambiguous).collect()
 }
 
-/// Checks the requested values, and fills in the IP families, of a Service whose other values a controller allocates later.
+/// Checks the values that a Service requests, and fills in its IP families. The allocation controller allocates the remaining values later.
 fn check_requests(
     old: Option<&ServiceObject>,
     new: &mut ServiceObject,
@@ -399,7 +404,7 @@ pub(super) fn stage_ports(
             released.extend(crds::nodeport::port_of(name).map(pools::Value::Port));
         }
     }
-    // A port that is shared by protocol has one object for each.
+    // If ports are shared by protocol, a port has one object for each protocol, so deleting one object may not release the port.
     for kept in new.into_iter().flat_map(values_of) {
         released.remove(&kept);
     }
@@ -422,7 +427,8 @@ pub(super) fn stage_ports(
     Ok(released)
 }
 
-/// Creates the missing NodePort objects of a stored Service. A release without that kind stored none.
+/// Creates the missing NodePort objects of a stored Service. Older releases had no NodePort kind, so they stored Services without
+/// these objects.
 pub(crate) fn adopt_ports(service: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     stage_ports(None, Some(&read(service)?), tx, ctx).map(drop)
 }
@@ -451,7 +457,8 @@ pub(super) fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -
     Ok(released)
 }
 
-/// Deletes the Endpoints of the Service's name, whichever client created them. The garbage collector deletes its slices.
+/// Deletes the Endpoints object that has the Service's name, whichever client created it. The garbage collector deletes the Service's
+/// slices.
 fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let (namespace, name) = (text(old, "/metadata/namespace"), text(old, "/metadata/name"));
     let Some(id) = ctx.registry.id("", "endpoints") else { return Ok(()) };
@@ -461,8 +468,8 @@ fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(
     Ok(())
 }
 
-/// The response to a failed plan. A Service's validation errors are reported instead of a full range, because the user can
-/// correct them.
+/// Returns the error for a failed plan. If the range is full and the Service is also invalid, the validation errors are reported,
+/// because the user can correct them.
 fn rejection(name: &str, error: PlanError, validate: impl FnOnce() -> FieldErrors) -> ApiError {
     match error {
         PlanError::Invalid(faults) => status::invalid("", "Service", name, faults).into(),

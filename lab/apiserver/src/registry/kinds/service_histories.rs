@@ -139,7 +139,8 @@ fn used(lab: &Lab) -> (Vec<String>, Vec<i64>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// No address or port is allocated twice or leaked, a reloaded ledger is the same, and a repair pass finds nothing.
+    /// No address or port is allocated twice or leaked, a ledger that is rebuilt from the stored objects shows the same usage, and a
+    /// repair pass finds nothing.
     #[test]
     fn services_and_their_allocations_agree(steps in proptest::collection::vec(step(), 1..40)) {
         let lab = lab(&RANGES);

@@ -1,4 +1,5 @@
-//! Logs the cluster IPs and node ports that a Service gets, releases or is denied, with the same fields as the webhook.
+//! Logs the cluster IPs and node ports that a Service gets, releases or is denied. The log fields are the same as in the admission
+//! webhook's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ pub(super) struct Allocated {
     description: pools::Allocated,
 }
 
-/// The values that `new` has and `old` did not. `requested` are those that the client specified.
+/// Returns the values that `new` has but `old` did not have. `requested` lists the values that the client specified.
 pub(super) fn allocations(
     tracker: &AllocationTracker,
     new: &Service,
@@ -75,7 +76,7 @@ pub(super) fn log_releases(service: &serde_json::Value, values: &BTreeSet<Value>
     }
 }
 
-/// Logs that the values of a Service could not be allocated. `requested` are those that the client specified.
+/// Logs that the values of a Service could not be allocated. `requested` lists the values that the client specified.
 pub(super) fn log_rejection(service: &Service, requested: &[Value], error: &ApiError) {
     let objects: Vec<String> = requested.iter().copied().map(object_name).collect();
     tracing::info!(

@@ -1,7 +1,7 @@
 //! The size limits of a Service, and the validation of large Services before allocation.
 //!
-//! A Service is validated while its transaction holds the write lock, because its errors are reported together with those of the
-//! allocation. Fields that would take too long to validate there are limited here, or validated in advance.
+//! A Service is validated while its transaction holds the write lock, because its errors are reported together with the allocation
+//! errors. Fields that would take too long to validate there are limited here, or validated in advance.
 
 use serde_json::Value;
 use service_api::errors::{self, FieldErrors, Path};
@@ -12,7 +12,7 @@ use super::fields::list;
 use super::{meta, typed};
 
 /// A Service with more ports or metadata entries than this is validated before allocation.
-const MANY: usize = 500;
+const EARLY_VALIDATION_THRESHOLD: usize = 500;
 
 /// The lists and maps, other than the ports, that are expensive to validate.
 const BOUNDED: [&str; 7] = [
@@ -54,13 +54,13 @@ pub(super) fn faults(obj: &Value) -> FieldErrors {
     }
     let metadata: usize =
         METADATA.iter().map(|field| members(obj.pointer(&format!("/metadata/{field}")))).sum();
-    if metadata > MANY {
+    if metadata > EARLY_VALIDATION_THRESHOLD {
         let faults = meta::faults(obj, Naming::LABEL);
         if faults.is_cut() {
             return faults;
         }
     }
-    if ports > MANY {
+    if ports > EARLY_VALIDATION_THRESHOLD {
         let faults = typed::validate_as(obj, service::port_faults);
         if faults.is_cut() {
             return faults;

@@ -16,7 +16,8 @@ use crate::registry::strategy::Context;
 use crate::registry::{Tx, object};
 use crate::store::Stored;
 
-/// Deletes the controller's IPAddress and NodePort objects whose Service is gone or does not have the value.
+/// Deletes the controller's IPAddress and NodePort objects whose Service is gone, or whose Service does not have the recorded address
+/// or port.
 pub(crate) fn release_unused_records(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let kinds = [(ipaddress::GROUP, ipaddress::RESOURCE), (crds::GROUP, nodeport::RESOURCE)];
     for id in kinds.into_iter().filter_map(|(group, resource)| ctx.registry.id(group, resource)) {
@@ -31,7 +32,7 @@ pub(crate) fn release_unused_records(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Resu
     Ok(())
 }
 
-/// Whether the Service that an IPAddress or NodePort object names has its value.
+/// Whether the parent Service of an IPAddress or NodePort object has the address or port that the object records.
 fn is_in_use(record: &serde_json::Value, tx: &Tx<'_>, ctx: &Context<'_>) -> Result<bool, ApiError> {
     let parent = ctx.registry.id("", "services").and_then(|id| {
         tx.get(id, text(record, "/spec/parentRef/namespace"), text(record, "/spec/parentRef/name"))

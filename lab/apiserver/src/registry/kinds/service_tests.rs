@@ -90,8 +90,8 @@ fn an_address_in_use_is_never_free() {
     lab.create("", "services", requested()).unwrap();
 }
 
-/// An older server may have stored two Services with the same address. A third Service cannot get it, and when one of the two is
-/// deleted, the IPAddress passes to the other.
+/// An older server may have stored two Services with the same address. A third Service cannot get that address. When one of the two
+/// Services is deleted, the IPAddress passes to the other Service.
 #[test]
 fn an_address_of_two_services_stays_allocated() {
     let lab = lab(&["10.96.0.0/12"]);

@@ -1,6 +1,6 @@
 //! ServicePool objects, which assign a part of the ranges to the Services that match a selector.
 //!
-//! The ledger rebuilds its pools whenever one is stored or deleted.
+//! The ledger rebuilds its pools whenever a ServicePool is stored or deleted.
 
 use serde_json::Value;
 use service_api::crds::{cooling, servicepool};
@@ -13,7 +13,8 @@ use crate::registry::strategy::{Strategy, Subresource};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ServicePool;
 
-/// The Rust type lacks this field, so an edit through the type drops it.
+/// Returns the status field that lists the released ports that are still cooling down. The Rust type lacks this field, so callers
+/// must save and restore it around an edit through the type.
 fn cooling_ports(pool: &Value) -> Option<Value> {
     pool["status"].get(cooling::FIELD).cloned()
 }

@@ -8,7 +8,7 @@ use crate::registry::{Registry, Tx};
 /// The node labels that are copied.
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
-/// Copies the topology labels of `node` to the pod, overwriting its own values. Does nothing if the node does not exist.
+/// Copies the topology labels of `node` to the pod, overwriting the pod's own values. Does nothing if the node does not exist.
 pub(in crate::registry) fn copy_labels(pod: &mut Value, node: &str, tx: &Tx<'_>, registry: &Registry) {
     let Some(id) = registry.id("", "nodes") else { return };
     let Some(node) = tx.get(id, "", node).and_then(|stored| stored.parse().ok()) else { return };

@@ -1,7 +1,7 @@
 //! Converts between JSON and the `k8s-openapi` types, for the kinds whose rules are written for those types.
 //!
-//! A condition without a transition time is printed with `null`, which the types do not accept. While an object is typed, that
-//! time is represented as in Go: as the first instant of year 1.
+//! A condition without a transition time has `null` in JSON, which the Rust types do not accept. While an object is held in its Rust
+//! type, the missing time is represented as in Go: as the first instant of year 1.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -42,12 +42,13 @@ fn deserialize<T: DeserializeOwned>(object: &Value) -> Result<T, serde_json::Err
 /// Deserializes the object into its type.
 ///
 /// # Errors
-/// An internal error if that fails, because decoding should already have rejected the object.
+/// An internal error if deserialization fails, because decoding should already have rejected the object.
 pub(super) fn read<T: DeserializeOwned>(object: &Value) -> Result<T, FieldErrors> {
     deserialize(object).map_err(|error| errors::internal("", error.to_string()).into())
 }
 
-/// Edits the object through its type. An object that cannot be deserialized is left unchanged for validation to reject.
+/// Deserializes the object into its Rust type, edits it, and serializes it again. An object that cannot be deserialized is left
+/// unchanged for validation to reject.
 pub(super) fn edit<T: DeserializeOwned + Serialize>(object: &mut Value, change: impl FnOnce(&mut T)) {
     let Ok(mut typed) = deserialize(object) else { return };
     change(&mut typed);
@@ -79,7 +80,7 @@ pub(super) fn write<T: Serialize>(object: &mut Value, typed: &T) {
     *object = value;
 }
 
-/// Prepares and validates a new object, with one conversion in each direction for both steps.
+/// Prepares and validates a new object, and deserializes and serializes it only once for both steps.
 pub(super) fn check_create<T: DeserializeOwned + Serialize>(
     object: &mut Value,
     prepare: impl FnOnce(&mut T),
@@ -98,7 +99,7 @@ pub(super) fn check_create<T: DeserializeOwned + Serialize>(
 /// Like [`check_create`], but the preparation can fail.
 ///
 /// # Errors
-/// Those of `allocate`.
+/// Any error that `allocate` returns.
 pub(super) fn allocate_create<T: DeserializeOwned + Serialize, E>(
     object: &mut Value,
     allocate: impl FnOnce(&mut T) -> Result<(), E>,
@@ -114,7 +115,7 @@ pub(super) fn allocate_create<T: DeserializeOwned + Serialize, E>(
 }
 
 /// Copies the system fields from `old`, then prepares and validates the update. Each version is deserialized once, and the new
-/// one is serialized once.
+/// version is serialized once.
 pub(super) fn check_update<T: DeserializeOwned + Serialize>(
     new: &mut Value,
     old: &Value,
@@ -134,7 +135,7 @@ pub(super) fn check_update<T: DeserializeOwned + Serialize>(
 /// Like [`check_update`], but the preparation can fail.
 ///
 /// # Errors
-/// Those of `allocate`.
+/// Any error that `allocate` returns.
 pub(super) fn allocate_update<T: DeserializeOwned + Serialize, E>(
     new: &mut Value,
     old: &Value,

@@ -15,7 +15,7 @@ use super::pod_warnings::spec_warnings;
 use crate::pod_annotations;
 use crate::registry::strategy::Subresource;
 
-/// Defaults of the fields that both kinds have.
+/// Applies the defaults of the fields that both Deployment and ReplicaSet have.
 pub(super) fn default_common(obj: &mut Value) {
     if let Some(spec) = obj.get_mut("spec") {
         default_fields(spec, [("replicas", json!(1))]);
@@ -38,7 +38,8 @@ pub(super) fn warnings(obj: &Value, sub: Subresource) -> Vec<String> {
     warnings
 }
 
-/// Warns of the `fields` of the spec that the lab's controllers ignore, unless they are absent or have the given default.
+/// Returns a warning for each of `fields`, which are spec fields that the lab's controllers ignore. A field that is absent or has the
+/// given default gets no warning.
 pub(super) fn ignored_fields(obj: &Value, sub: Subresource, fields: &[(&str, Value)]) -> Vec<String> {
     if sub != Subresource::None {
         return Vec::new();
@@ -60,7 +61,7 @@ pub(super) fn create_faults(obj: &Value) -> FieldErrors {
     faults
 }
 
-/// Validates an update. `numbers` are the numeric status fields, and `counts` are those that count a subset of `replicas`.
+/// Validates an update. `numbers` are the numeric status fields, and `counts` are the status fields that count a subset of `replicas`.
 pub(super) fn update_faults(
     new: &Value,
     old: &Value,

@@ -1,4 +1,4 @@
-//! Rows of Node, Namespace, Event, ConfigMap, ServiceAccount, Lease and of kinds without a printer.
+//! Rows of Node, Namespace, Event, ConfigMap, ServiceAccount, Secret and Lease, and of kinds that have no printer of their own.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -112,7 +112,7 @@ static EVENT_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
     ]
 });
 
-/// The object is in its core/v1 form. An events.k8s.io Event is converted back before it is printed.
+/// Returns the row of an Event. It reads the core/v1 field names.
 fn event(object: &Value, now: Timestamp) -> Row {
     let at = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
     let first = since(at("/firstTimestamp").or_else(|| at("/eventTime")), now);

@@ -31,7 +31,8 @@ impl Column {
         Self::text(name, &description::<T>(field))
     }
 
-    /// Like `field`, but the description starts with the field's Go name, as it did in v1.36. That name is also the heading.
+    /// Like `field`, but the description starts with the field's Go name, as it did in Kubernetes v1.36. `name` is both that Go name
+    /// and the heading.
     pub(super) fn field_of_v136<T: JsonSchema>(name: &'static str, field: &str) -> Self {
         let text = description::<T>(field);
         match text.strip_prefix(field) {

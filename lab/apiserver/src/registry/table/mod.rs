@@ -22,7 +22,7 @@ pub use workload::selector;
 /// One object in a table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Row {
-    /// One cell for each column. As upstream, IPAddress rows have one extra cell.
+    /// One cell for each column. As in kube-apiserver, IPAddress rows have one extra cell.
     pub cells: Vec<Value>,
     /// The row conditions, which completed pods have. They are omitted from the response if empty.
     pub conditions: Vec<Value>,
@@ -42,7 +42,7 @@ pub struct Table {
     pub row: fn(&Value, Timestamp) -> Row,
 }
 
-/// The printer of a kind by its `kind` name; kinds without one show name and creation time.
+/// Returns the printer of a kind. A kind without its own printer gets a printer that shows the name and the creation time.
 pub fn table_of(kind: &str) -> &'static Table {
     match kind {
         "Service" => &network::SERVICE,
@@ -103,7 +103,7 @@ fn labels(object: &Value, pointer: &str) -> String {
     if pairs.is_empty() { "<none>".into() } else { pairs.join(",") }
 }
 
-/// Joins the first three items, and appends the number of the remaining ones.
+/// Joins the first three items, and appends the number of remaining items.
 fn first_three(items: &[String]) -> String {
     let shown = items.iter().take(3).map(String::as_str).collect::<Vec<_>>().join(",");
     if items.len() > 3 { format!("{shown} + {} more...", items.len() - 3) } else { shown }
@@ -113,7 +113,7 @@ fn first_three(items: &[String]) -> String {
 mod tests {
     use super::*;
 
-    /// All but IPAddress, whose rows have one cell more than columns, as upstream's.
+    /// The kinds to test. IPAddress is left out because, as in kube-apiserver, its rows have one more cell than it has columns.
     const KINDS: [&str; 17] = [
         "Service",
         "Endpoints",

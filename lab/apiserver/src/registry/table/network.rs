@@ -161,7 +161,7 @@ fn service_cidr(object: &Value, now: Timestamp) -> Row {
 static IP_ADDRESS_COLUMNS: LazyLock<Vec<Column>> =
     LazyLock::new(|| vec![Column::name(), Column::field_of_v136::<IPAddressSpec>("ParentRef", "parentRef")]);
 
-/// Upstream sends an age that has no column, and clients that parse its rows rely on three cells.
+/// Upstream's row has a third cell, the age, for which there is no column. Clients that parse these rows rely on all three cells.
 fn ip_address(object: &Value, now: Timestamp) -> Row {
     let resource = match (text(object, "/spec/parentRef/resource"), text(object, "/spec/parentRef/group")) {
         (resource, "") => resource.to_owned(),

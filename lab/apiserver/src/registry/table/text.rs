@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use super::table_of;
 
-/// What `kubectl get` shows of these objects, header and final line break included; with `wide` also the columns of
-/// `-o wide`. Empty when there are no objects.
+/// Returns the text that `kubectl get` prints for these objects, including the header and the final line break. `wide` adds the
+/// columns of `-o wide`. The text is empty if there are no objects.
 pub fn text(kind: &str, objects: &[Value], wide: bool, now: Timestamp) -> String {
     if objects.is_empty() {
         return String::new();

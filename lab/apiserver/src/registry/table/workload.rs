@@ -108,7 +108,7 @@ impl<'a> Summary<'a> {
         summary
     }
 
-    /// Counts the init containers up to the first unfinished one, and returns whether there is one.
+    /// Adds the init containers to the summary, up to the first unfinished container. Returns whether any init container is unfinished.
     fn count_init(&mut self, object: &'a Value, sidecars: &[&str]) -> bool {
         let total = list(object, "/spec/initContainers").len();
         for (position, status) in list(object, "/status/initContainerStatuses").iter().enumerate() {
@@ -132,7 +132,7 @@ impl<'a> Summary<'a> {
         false
     }
 
-    /// Once initialised, only sidecars' restarts count.
+    /// Recounts the restarts of init containers. Once the pod is initialized, only the restarts of sidecars count.
     fn count_init_restarts(&mut self, object: &'a Value, sidecars: &[&str]) {
         (self.restarts, self.last_restart) = (0, None);
         for status in list(object, "/status/initContainerStatuses") {

@@ -16,7 +16,7 @@ use super::{Answer, Api, WriteOutcome};
 /// Assigns the pod to the node that a `Binding` names.
 ///
 /// # Errors
-/// 404 when there is no such pod, 409 when it is bound or being deleted, 422 for a binding without a target.
+/// 404 when there is no such pod, 409 when the pod is already bound or is being deleted, and 422 for a binding without a target.
 pub fn bind(
     api: &Api,
     target: &Target,

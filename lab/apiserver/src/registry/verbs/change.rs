@@ -1,4 +1,4 @@
-//! Updates by PUT and by all patch types, including those that create an object or complete its deletion.
+//! Implements updates by PUT and by all patch types, including updates that create an object or complete its deletion.
 
 use std::sync::Arc;
 
@@ -61,14 +61,15 @@ pub fn change(
 }
 
 /// The maximum number of attempts if other clients update the object concurrently. Upstream uses the same limit for patches.
-const ATTEMPTS: usize = 5;
+const MAX_UPDATE_ATTEMPTS: usize = 5;
 
-/// Like [`change`], but does nearly all the work before the transaction. The update is computed against the current version, and
-/// the transaction checks that this version is still current. If it is not, the update is retried, so `compute` may be called
-/// several times.
+/// Like [`change`], but does nearly all the work before the transaction.
+///
+/// The update is computed against the current version, and the transaction checks that this version is still current. If the
+/// version has changed, the update is retried, so `compute` may be called several times.
 ///
 /// # Errors
-/// Those of [`change`], and 409 if every attempt conflicts with another write.
+/// The same errors as [`change`], and 409 if every attempt conflicts with another write.
 pub fn change_apart(
     api: &Api,
     target: &Target,
@@ -78,7 +79,7 @@ pub fn change_apart(
     mut compute: impl FnMut(Option<&Value>) -> Result<Computed, ApiError>,
 ) -> Result<WriteOutcome, ApiError> {
     let request = UpdateRequest { api, target, options, now, info: api.info(target) };
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_UPDATE_ATTEMPTS {
         let seen = api.store.read(|view| view.get(target.id, &target.namespace, &target.name).cloned());
         let prepared = request.prepare(seen.as_ref(), rules, &mut compute)?;
         let done = api.transact(options.dry_run, |tx| {
@@ -140,7 +141,7 @@ impl UpdateRequest<'_> {
         let Some(stored) = stored else { return self.prepare_new(rules, compute) };
         let mut old = object::parse(&stored.body);
         let mut repaired = self.info.strategy.on_read(&mut old);
-        // Earlier releases recorded this manager, and an apply must not conflict with it.
+        // Earlier releases recorded this manager in `managedFields`. Remove its entry, so that an apply does not conflict with it.
         if let Some(manager) = self.info.strategy.untracked_manager() {
             repaired |= remove_manager(&mut old, manager);
         }
@@ -222,7 +223,7 @@ impl UpdateRequest<'_> {
         Err(ApiError::invalid(self.info, meta(object, "name"), faults))
     }
 
-    /// Completes the update. `stored` is the version that it was prepared against, and must still be current.
+    /// Completes the update. `stored` is the version that the update was prepared against. That version must still be current.
     fn finish(
         &self,
         stored: Option<&Arc<Stored>>,
@@ -307,7 +308,8 @@ impl UpdateRequest<'_> {
         Ok(computed)
     }
 
-    /// Updates `managedFields`. Fields that this subresource cannot set get no owner, so the kind resets them first.
+    /// Updates `managedFields`. Fields that this subresource cannot set must not get an owner, so the kind's strategy first resets
+    /// them to their old values.
     fn track(&self, old: Option<&Value>, computed: &mut Computed) {
         if computed.tracked {
             return;
@@ -335,13 +337,14 @@ impl UpdateRequest<'_> {
         }
     }
 
-    /// Checks that the client's resource version is the latest. A missing one counts as the latest if the kind allows that.
+    /// Checks that the client's resource version is the latest. A missing version counts as the latest if the kind allows
+    /// unconditional updates.
     fn check_version(&self, new: &mut Value, old: &Value, stored: &Stored) -> Result<(), ApiError> {
         let version = given_version(self.info, new)?;
         if version == 0 {
             if !self.info.strategy.unconditional_update() {
                 let fault = errors::invalid("metadata.resourceVersion", 0, "must be specified for an update");
-                // Upstream names the resource here where it names the kind elsewhere.
+                // Upstream names the resource in this error, although its other validation errors name the kind.
                 let name = meta(new, "name");
                 return Err(status::invalid(self.info.group, self.info.resource, name, vec![fault]).into());
             }
@@ -374,10 +377,10 @@ impl UpdateRequest<'_> {
     }
 }
 
-/// Checks that the namespace and name of the body match those of the path.
+/// Checks that the namespace and name of the body match the namespace and name in the path.
 ///
 /// # Errors
-/// 400 if they do not.
+/// 400 if the namespace or the name differs.
 pub fn match_target(object: &mut Value, target: &Target) -> Result<(), ApiError> {
     match_namespace(object, &target.namespace)?;
     let (name, wanted) = (meta(object, "name"), target.name.as_str());
@@ -389,17 +392,17 @@ pub fn match_target(object: &mut Value, target: &Target) -> Result<(), ApiError>
     if name == wanted { Ok(()) } else { Err(other_name(name, wanted)) }
 }
 
-/// 400: the body names another object than the path.
+/// Returns the 400 for a request whose body and path name different objects.
 pub fn other_name(name: &str, wanted: &str) -> ApiError {
     ApiError::bad_request(format!(
         "the name of the object ({name}) does not match the name on the URL ({wanted})"
     ))
 }
 
-/// Returns the resource version of an object in a request body, or 0 if it has none.
+/// Returns the resource version of an object in a request body, or 0 if the object has no resource version.
 ///
 /// # Errors
-/// 422 with Go's error message if it is not a number.
+/// 422 with Go's error message if the resource version is not a number.
 fn given_version(info: &ResourceInfo, object: &Value) -> Result<u64, ApiError> {
     match meta(object, "resourceVersion") {
         "" => Ok(0),

@@ -17,7 +17,7 @@ use super::{Answer, Api, WriteOutcome, owners, warned};
 /// The maximum number of attempts to generate an unused name, which is the same as upstream's.
 const NAME_ATTEMPTS: usize = 8;
 
-/// Creates the object of a POST. It must be decoded and defaulted, and its managed fields are set here.
+/// Creates the object of a POST. The object must already be decoded and defaulted. This function sets its managed fields.
 ///
 /// # Errors
 /// 400 if the body names another namespace, 404 or 403 if the namespace is missing or terminating, 422 if the object is invalid,
@@ -79,7 +79,7 @@ impl Draft {
         Self { object, generated, checked }
     }
 
-    /// Takes the validation errors, if the object was validated and has any.
+    /// Takes the validation errors, if the object was already validated and is invalid.
     fn take_faults(&mut self) -> Option<FieldErrors> {
         let checked = self.checked.as_mut().filter(|checked| !checked.faults.is_empty())?;
         Some(std::mem::take(&mut checked.faults))
@@ -91,7 +91,7 @@ impl Draft {
     }
 }
 
-/// Sets the namespace of a body to that of the path.
+/// Sets the namespace of the object in a request body to the namespace in the path.
 ///
 /// # Errors
 /// 400 if the body names another namespace.

@@ -1,4 +1,4 @@
-//! Deletes objects: immediately, after a grace period, or after their finalizers and dependents.
+//! Deletes objects: immediately, after a grace period, or after their finalizers are removed and their dependents are gone.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub fn delete(
     })
 }
 
-/// Deletes the listed objects one by one, and skips those that no longer exist.
+/// Deletes the listed objects one by one, and skips objects that no longer exist.
 ///
 /// # Errors
 /// The error of the first object that cannot be deleted. The objects before it stay deleted.
@@ -134,7 +134,7 @@ impl Deletion<'_> {
         Ok(())
     }
 
-    /// Marks an object of a kind that has its own finalizers (namespaces). Removing those completes the deletion.
+    /// Marks an object for deletion if its kind has its own finalizers (namespaces). Removing those finalizers completes the deletion.
     fn mark_held(&self, stored: &Arc<Stored>, old: Value, tx: &mut Tx<'_>) -> Result<Answer, ApiError> {
         if is_deleting(&old) {
             return Ok(Answer::Stored(Arc::clone(stored)));
@@ -234,7 +234,7 @@ enum Grace {
     Pending,
 }
 
-/// Marks an object of a kind without graceful deletion.
+/// Marks an object for deletion, for a kind without graceful deletion.
 fn mark(object: &mut Value, now: Timestamp) {
     if !is_deleting(object) {
         bump_generation(object);

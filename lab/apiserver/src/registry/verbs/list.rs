@@ -1,4 +1,4 @@
-//! Reading collections: at the latest revision or an older one, whole or in pages.
+//! Reading collections: at the latest revision or at an older revision, whole or in pages.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const TOO_OLD_EXACT: &str = "The resourceVersion for the provided list is too ol
 pub enum ListAt {
     /// The latest revision.
     Latest,
-    /// The latest revision, which must be at least this one.
+    /// The latest revision, which must not be older than the given revision.
     NotOlderThan(u64),
     /// Exactly this revision.
     Exactly(u64),
@@ -49,13 +49,13 @@ pub struct PageRequest<'a> {
 /// One page of a collection.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// The revision it was read at.
+    /// The revision at which the page was read.
     pub revision: u64,
     /// The objects, in order of namespace and name.
     pub objects: Vec<Arc<Stored>>,
     /// The token of the next page, if there is one.
     pub continue_token: Option<String>,
-    /// How many objects follow, where that is known.
+    /// The number of objects after this page, if that number is known.
     pub remaining: Option<u64>,
 }
 
@@ -151,33 +151,33 @@ fn read(
 ) -> Result<Page, ApiError> {
     let info = api.info(target);
     let (selection, limit) = (request.selection, request.limit);
-    let only = selection.single_name().filter(|_| info.namespaced() != target.namespace.is_empty());
+    let exact_name = selection.single_name().filter(|_| info.namespaced() != target.namespace.is_empty());
     let selected = |stored: &Arc<Stored>| selection.is_everything() || selection.matches(info, stored);
-    let enough = if limit == 0 { usize::MAX } else { limit };
-    let narrow = target.namespace_filter();
-    // The remaining objects are counted only without a selector. With one, it is enough to know whether any follow, and a
+    let page_size = if limit == 0 { usize::MAX } else { limit };
+    let namespace_scope = target.namespace_filter();
+    // The remaining objects are counted only without a selector. With a selector, it is enough to know whether any object follows. A
     // selector for a single name has no next page.
-    let max_remaining = match (only, selection.is_everything()) {
+    let max_remaining = match (exact_name, selection.is_everything()) {
         (Some(_), _) => 0,
         (None, true) => usize::MAX,
         (None, false) => 1,
     };
     let (revision, mut objects, mut rest) = api.store.read(|view| {
         let revision = view.revision();
-        if let Some(name) = only.filter(|_| after.is_none() && at == ListAt::Latest) {
+        if let Some(name) = exact_name.filter(|_| after.is_none() && at == ListAt::Latest) {
             let found = view.get(target.id, &target.namespace, name).cloned();
             return (revision, found.into_iter().collect::<Vec<_>>(), 0);
         }
-        let mut all = view.list(target.id, narrow, after);
+        let mut all = view.list(target.id, namespace_scope, after);
         if selection.is_everything() {
-            let objects: Vec<_> = all.by_ref().take(enough).cloned().collect();
+            let objects: Vec<_> = all.by_ref().take(page_size).cloned().collect();
             return (revision, objects, all.count());
         }
         (revision, all.cloned().collect(), 0)
     });
     if !selection.is_everything() {
         // This runs outside the store's read lock, because a selector may have thousands of terms.
-        (objects, rest) = select(objects.into_iter(), selected, enough, max_remaining);
+        (objects, rest) = select(objects.into_iter(), selected, page_size, max_remaining);
     }
     let wanted = match at {
         ListAt::Latest => revision,
@@ -190,7 +190,8 @@ fn read(
         && wanted < revision
     {
         // Read the objects before the changes. In the opposite order, a change between the two reads would not be undone.
-        let now = api.store.read(|view| view.list(target.id, narrow, None).cloned().collect::<Vec<_>>());
+        let now =
+            api.store.read(|view| view.list(target.id, namespace_scope, None).cloned().collect::<Vec<_>>());
         let before = first_changes(&api.store, target.id, wanted)
             .map_err(|_| ApiError::from(status::gone(TOO_OLD_EXACT)))?;
         if before.is_empty() {
@@ -199,24 +200,26 @@ fn read(
         }
         let past = past(now, target, before);
         let follows = |stored: &Arc<Stored>| after.is_none_or(|after| is_after(stored, after));
-        (objects, rest) = select(past.into_iter().filter(follows), selected, enough, max_remaining);
+        (objects, rest) = select(past.into_iter().filter(follows), selected, page_size, max_remaining);
         return Ok(page(wanted, objects, rest, selection));
     }
     Ok(page(revision, objects, rest, selection))
 }
 
-/// Returns the first `enough` matching objects, and the number of objects after them, matching or not, up to `max_remaining`.
+/// Returns the first `page_size` matching objects. Also returns how many objects follow them, whether or not they match. That count
+/// stops at `max_remaining`.
 fn select(
     mut all: impl Iterator<Item = Arc<Stored>>,
     selected: impl Fn(&Arc<Stored>) -> bool,
-    enough: usize,
+    page_size: usize,
     max_remaining: usize,
 ) -> (Vec<Arc<Stored>>, usize) {
-    let objects = all.by_ref().filter(selected).take(enough).collect();
+    let objects = all.by_ref().filter(selected).take(page_size).collect();
     (objects, all.take(max_remaining).count())
 }
 
-/// Builds a page, with a continue token if any objects follow. Those have not been matched yet, so the last page may be empty.
+/// Builds a page, with a continue token if any objects follow. The following objects have not been matched against the selectors yet,
+/// so the last page may be empty.
 fn page(revision: u64, objects: Vec<Arc<Stored>>, rest: usize, selection: &Selection) -> Page {
     let mut out = Page { revision, ..Page::default() };
     if rest > 0 {
@@ -253,7 +256,7 @@ fn past(now: Vec<Arc<Stored>>, target: &Target, mut before: FirstStates) -> Vec<
 /// The version of each object before its first change, by namespace and name.
 type FirstStates = HashMap<(Arc<str>, Arc<str>), Option<Arc<Stored>>>;
 
-/// Returns the version at `revision` of each object that has changed since.
+/// Returns the version at `revision` of each object that has changed since that revision.
 fn first_changes(
     store: &Store,
     resource: ResourceId,

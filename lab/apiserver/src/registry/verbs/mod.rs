@@ -1,7 +1,8 @@
 //! Create, read, update, patch and delete for every kind, with the steps in upstream's order.
 //!
-//! Each verb writes in one store transaction, which also runs its checks or confirms that the checked version is still current. A
-//! rejected request therefore leaves nothing behind. A dry run takes the same steps, and its transaction is discarded.
+//! Each verb writes in one store transaction, and that transaction either runs the verb's checks or confirms that the version checked
+//! earlier is still current. A rejected request therefore leaves nothing behind. A dry run takes the same steps, and its transaction
+//! is discarded.
 
 mod binding;
 mod change;
@@ -86,7 +87,7 @@ impl WriteOutcome {
     }
 }
 
-/// Prepends `warnings` to those of a successful or failed request.
+/// Prepends `warnings` to the warnings of a successful or failed request.
 ///
 /// # Errors
 /// The error of `result`.
@@ -115,7 +116,7 @@ impl Api {
     /// Reads one object.
     ///
     /// # Errors
-    /// 404 if there is none.
+    /// 404 if the object does not exist.
     pub fn get(&self, target: &Target) -> Result<Answer, ApiError> {
         let found = self.store.read(|view| view.get(target.id, &target.namespace, &target.name).cloned());
         let info = self.info(target);
@@ -127,7 +128,7 @@ impl Api {
         Ok(if info.strategy.on_read(&mut value) { Answer::Value(value) } else { Answer::Stored(stored) })
     }
 
-    /// Runs a transaction, or its dry run.
+    /// Runs `work` in a transaction. If `dry_run` is set, the transaction is discarded.
     fn transact<T>(
         &self,
         dry_run: bool,

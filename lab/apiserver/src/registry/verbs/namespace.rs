@@ -49,7 +49,7 @@ pub(super) fn admit_create(
 /// Checks that a delete does not target a namespace that the server needs.
 ///
 /// # Errors
-/// 403 if it does.
+/// 403 if the request targets such a namespace.
 pub(super) fn admit_delete(info: &ResourceInfo, name: &str) -> Result<(), ApiError> {
     if info.group.is_empty() && info.resource == "namespaces" && UNDELETABLE.contains(&name) {
         return Err(ApiError::forbidden(info, name, "this namespace may not be deleted"));

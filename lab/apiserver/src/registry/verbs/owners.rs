@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::registry::object::meta_mut;
 
-/// The stage at which upstream finds the duplicates, which its warning names.
+/// The stage at which upstream finds the duplicates. The text of upstream's warning depends on the stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// In the body of a create or an update.
@@ -15,7 +15,7 @@ pub(super) enum Stage {
     Patched,
 }
 
-/// Drops repeated owner references. Returns the text of the warning, if there were any.
+/// Drops repeated owner references. Returns the text of the warning, if any reference was repeated.
 pub(super) fn dedup(object: &mut Value, seen: Stage) -> Option<String> {
     let repeated = |object: &Value| {
         let list = object.pointer("/metadata/ownerReferences").and_then(Value::as_array);
