@@ -1,4 +1,4 @@
-//! Alternative fixes, for causes to which the default fix of their code does not apply.
+//! Alternative fixes. Each finding code has a default fix, and these replace it for the causes to which it does not apply.
 
 use service_allocators::pools::Kind as ValueKind;
 

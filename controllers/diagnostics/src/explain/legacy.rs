@@ -28,7 +28,8 @@ const MAX_LISTED: usize = 5;
 /// The mirroring controller's default limit of addresses per subset.
 const MAX_MIRRORED: usize = 1000;
 
-/// Computes the desired `Endpoints` content from a Service's pods. Returns `None` if the Service selects no pods or they are unknown.
+/// Computes the desired `Endpoints` content from a Service's pods. Returns `None` if the Service does not select pods, or if its pods are
+/// unknown.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
     let pods = snapshot.selected_pods(service).map(|pod| &**pod);
     (service.selects_pods() && snapshot.can_plan(service))
@@ -45,7 +46,7 @@ pub(super) fn listed(desired: &Desired) -> HashSet<Text> {
     .collect()
 }
 
-/// The state of the object. With `planned`, also how it differs from the slices.
+/// Describes the state of the `Endpoints` object. If `planned` is given, also describes how the object differs from the slices.
 pub(super) fn describe(
     snapshot: &Snapshot,
     service: &Service,
@@ -88,7 +89,8 @@ fn describe_generated(
 ) {
     let total = counted(desired.subsets.iter().map(Subset::len).sum(), "address");
     summary.over_capacity = desired.truncated;
-    // Before Kubernetes 1.33 the object has no managed-by label, which makes no difference to its readers.
+    // Before Kubernetes 1.33 the object has no managed-by label. The label makes no difference to the object's readers, so it is not
+    // compared.
     let after = endpoints_plan::after(cached, desired, None);
     let is_current = after.is_none_or(|after| cached.is_some_and(|cached| cached.digest == after.digest));
     let is_truncated = desired.truncated && summary.ready + summary.not_ready == CAPACITY;
@@ -113,8 +115,10 @@ fn describe_generated(
     }
 }
 
-/// The change that the controller would make to the headless label. Excerpts often omit all labels, so it counts as missing
-/// only if the object has the controller's `managed-by` label.
+/// Describes the change that the controller would make to the headless label.
+///
+/// Objects that were trimmed for a bug report often lack all labels. So the headless label counts as missing only if the object has the
+/// controller's `managed-by` label.
 fn headless_label_difference(service: &Service, cached: &EndpointsObject) -> Option<String> {
     match (service.headless, cached.labels.get(HEADLESS).is_some()) {
         (false, true) => Some(format!("should not have the label {HEADLESS}")),
@@ -141,7 +145,8 @@ fn by_address(subsets: &[Subset]) -> BTreeMap<String, [BTreeSet<String>; 3]> {
     all
 }
 
-/// The differences that matter to clients. Node names and pod references do not, and excerpts often omit them.
+/// The differences that matter to clients. Node names and pod references are not compared, because they do not affect clients and trimmed
+/// objects often omit them.
 fn differences(published: &[Subset], desired: &[Subset]) -> Vec<String> {
     let (published, desired) = (by_address(published), by_address(desired));
     let mut found = Vec::new();
@@ -195,7 +200,7 @@ fn describe_manual(
         pairs(mirrors, &plan.writes).iter().filter(|pair| pair.state() != SliceState::Right).count();
     summary.over_capacity = plan.skipped > 0;
     summary.state = "Mirrored";
-    // An API server stores only valid addresses, so any other in a stored object is a placeholder.
+    // An API server stores only valid addresses, so an invalid address in a stored object is a placeholder for a redacted address.
     let key = (service.namespace.to_string(), service.name.to_string());
     let redacted = plan.invalid > 0 && !snapshot.related.manual_endpoints.contains(&key);
     let slices_known = snapshot.knows(Kind::EndpointSlice);
@@ -240,7 +245,7 @@ fn first<'a>(all: impl Iterator<Item = &'a String> + Clone) -> Many<String> {
     Many { count: all.clone().count(), first: all.take(MAX_LISTED).cloned().collect() }
 }
 
-/// The pods of a Service, by name.
+/// The pods that a Service selects, sorted by name.
 pub(super) fn pods_by_name<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Pod> {
     let mut pods: Vec<&Pod> = snapshot.selected_pods(service).map(|pod| &**pod).collect();
     pods.sort_by(|a, b| a.name.cmp(&b.name));

@@ -5,8 +5,8 @@
 //!   objects -> snapshot -> planned (the controllers' own plans) -> pods, near, hinted, legacy, policies, origin -> report
 //! ```
 //!
-//! `report` and `reason` define the schema of explanations, and `snapshot` keeps the parts of objects that they need. The decisions come
-//! from the controllers' own code: `crate::verdict` determines whether a pod is an endpoint, and the plans determine the writes.
+//! `report` and `reason` define the schema of explanations, and `snapshot` keeps the parts of objects that explanations need. The decisions
+//! come from the controllers' own code: `crate::verdict` determines whether a pod is an endpoint, and the plans determine the writes.
 
 pub mod capacity;
 pub(crate) mod claims;
@@ -70,7 +70,7 @@ impl Default for Question {
     }
 }
 
-/// The names that resemble that of a subject that was not found, the closest first.
+/// For a subject that was not found, returns the names of existing objects that resemble its name, the closest first.
 #[must_use]
 pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
     match subject {
@@ -87,7 +87,7 @@ pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
     }
 }
 
-/// The names of Services that resemble `name`, the closest first. Those in other namespaces have the form `namespace/name`.
+/// The names of Services that resemble `name`, the closest first. A Service in another namespace is written as `namespace/name`.
 #[must_use]
 fn near_services(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<String> {
     let all = || snapshot.services.keys();

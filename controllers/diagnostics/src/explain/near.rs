@@ -1,5 +1,6 @@
-//! Finds pods that a Service nearly selects, because one label differs or because they are in another namespace. Pods are compared by set
-//! of labels, so the cost does not grow with the number of replicas.
+//! Finds pods that a Service nearly selects, because one label differs or because the pods are in another namespace.
+//!
+//! Pods with the same labels are compared only once, so the cost does not grow with the number of replicas.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,8 @@ const MAX_NEAR_MISSES: usize = 20;
 /// The maximum edit distance between values that count as similar.
 const MAX_EDIT_DISTANCE: usize = 2;
 
-/// Returns the pods that a Service nearly selects. Other namespaces are searched only if the Service selects no pod in its own, because the
-/// same labels are often used in many namespaces.
+/// Returns the pods that a Service nearly selects. Other namespaces are searched only if the Service selects no pod in its own namespace,
+/// because the same labels are often used in many namespaces.
 pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss> {
     let service = index.service(home, name).filter(|service| !service.external_name);
     let Some(selector) = service.and_then(|service| service.selector.as_ref()) else { return Vec::new() };
@@ -69,7 +70,7 @@ pub(super) fn single_difference(selector: &Labels, labels: &Labels) -> Option<Di
     Some((key.clone(), wanted.clone(), actual))
 }
 
-/// A difference as a message and as data.
+/// Returns a label difference both as a message and as structured data.
 pub(super) fn describe((key, wanted, actual): Difference) -> (String, LabelDifference) {
     let message = match &actual {
         None => format!("missing label {key}={wanted}"),
@@ -79,7 +80,7 @@ pub(super) fn describe((key, wanted, actual): Difference) -> (String, LabelDiffe
     (message, LabelDifference { key: key.to_string(), wanted: wanted.to_string(), found })
 }
 
-/// A label with the wanted value under another key, preferably a similar one.
+/// Finds a label that has the wanted value under another key. A key that is similar to `key` is preferred.
 fn with_other_key(labels: &Labels, key: &str, wanted: &Text) -> Option<(Text, Text)> {
     let last = |key: &str| key.rsplit_once('/').map_or(key.to_owned(), |(_, name)| name.to_owned());
     let is_similar =
@@ -87,8 +88,9 @@ fn with_other_key(labels: &Labels, key: &str, wanted: &Text) -> Option<(Text, Te
     labels.iter().filter(|(_, value)| value == wanted).min_by_key(|(other, _)| !is_similar(other)).cloned()
 }
 
-/// Whether a differing label looks like a mistake. This filters the near misses of a selector with a single label, from which every other
-/// pod of the namespace differs by one label.
+/// Whether a differing label looks like a mistake.
+///
+/// This test is needed for a selector with a single label, because every unselected pod of the namespace differs from it by one label.
 fn is_likely_mistake(key: &str, wanted: &str, actual: Option<&(Text, Text)>) -> bool {
     actual.is_some_and(|(other, value)| {
         **other != *key

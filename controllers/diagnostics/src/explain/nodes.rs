@@ -49,7 +49,8 @@ struct NodeInfo {
 }
 
 impl Node {
-    /// Its condition Ready, if that is False or Unknown. As in the log, a Node without that condition does not count as failed.
+    /// The Node's condition Ready, if its status is False or Unknown. As in the controllers' log, a Node without that condition does not
+    /// count as failed.
     fn failed_condition(&self) -> Option<&NodeCondition> {
         self.status
             .conditions
@@ -65,7 +66,8 @@ impl Node {
         Some(format!("node {} is not ready (Ready is {status}{reason})", self.metadata.name))
     }
 
-    /// Whether it has not failed, and is neither cordoned nor tainted by Kubernetes itself, as control plane nodes are.
+    /// Whether the Node accepts new pods: it has not failed, is not cordoned, and has none of Kubernetes' own taints, such as the taint of
+    /// control plane nodes.
     pub(crate) fn is_schedulable(&self) -> bool {
         let repels = |taint: &Taint| {
             taint.effect != "PreferNoSchedule"
@@ -79,7 +81,7 @@ impl Node {
             && !self.spec.taints.iter().flatten().any(repels)
     }
 
-    /// Whether it is a node of the lab.
+    /// Whether the Node is a simulated node of a lab cluster.
     pub(crate) fn is_simulated(&self) -> bool {
         self.status.node_info.os_image == "simulated"
     }
@@ -92,7 +94,7 @@ impl Node {
         self.addresses().any(|candidate| candidate == address)
     }
 
-    /// The Node with the fields that the report on ranges reads: its name, pod networks and addresses.
+    /// Converts the Node to the API type, with only the fields that the `ranges` report reads: its name, pod networks and addresses.
     pub(crate) fn to_object(&self) -> core::Node {
         let addresses = Some(self.status.addresses.clone());
         core::Node {

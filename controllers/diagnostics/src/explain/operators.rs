@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use foldhash::HashMap;
 use serde_json::Value;
 
-/// Fields of `spec` that suggest pods.
+/// Fields of `spec` that suggest that an operator creates pods for the resource.
 const POD_FIELDS: [&str; 11] = [
     "chart",
     "chartRef",
@@ -19,18 +19,19 @@ const POD_FIELDS: [&str; 11] = [
     "template",
     "version",
 ];
-/// Fields of one part of `spec` that suggest pods.
+/// Fields that suggest the same if they are one level deeper, in the part of `spec` that describes a component.
 const COMPONENT_FIELDS: [&str; 3] = ["image", "replicas", "resources"];
-/// Endings of kinds that have such fields for another purpose.
+/// Kinds whose names end in these words create no pods, even if they have the fields above.
 const WITHOUT_PODS: [&str; 2] = ["Secret", "Topic"];
 /// Fields of `spec` that name a chart or a repository to install.
 const INSTALLER_FIELDS: [&str; 4] = ["chart", "chartRef", "source", "sources"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Operators {
-    /// By the namespace in which they take effect.
+    /// The custom resources, by the namespace in which they take effect.
     resources: HashMap<String, Vec<Resource>>,
-    /// The kind and name of one installer for each namespace. The empty namespace stands for all.
+    /// For each namespace, the kind and name of one resource that installs a chart or a repository there. The empty namespace stands for
+    /// all namespaces.
     installers: BTreeMap<String, String>,
 }
 
@@ -44,13 +45,13 @@ struct Resource {
 
 impl Operators {
     pub(crate) fn add(&mut self, group: &str, kind: &str, (namespace, name): (String, String), spec: &Value) {
-        // A cluster of several components has these fields for each.
+        // A resource that describes several components has these fields once for each component.
         let mut components = spec.as_object().into_iter().flatten().map(|(_, component)| component);
         let has_pods = (POD_FIELDS.iter().any(|field| spec.get(field).is_some())
             || components
                 .any(|component| COMPONENT_FIELDS.iter().any(|field| component.get(field).is_some())))
             && !WITHOUT_PODS.iter().any(|ending| kind.ends_with(ending));
-        // Flux and Argo CD install into another namespace than their own.
+        // A Flux or Argo CD resource may install into a namespace other than its own.
         let target = spec["targetNamespace"].as_str().or(spec["destination"]["namespace"].as_str());
         let namespace = target.map_or(namespace, ToOwned::to_owned);
         if kind == "ApplicationSet" {
@@ -72,7 +73,7 @@ impl Operators {
         Some(format!("{} {}", best.kind, best.name))
     }
 
-    /// The kind and name of the resource that a Service is named after, as `db-rw` is after `db`.
+    /// The kind and name of the resource that a Service is named after. For example, the Service `db-rw` is named after the resource `db`.
     pub(crate) fn of_service(&self, namespace: &str, name: &str) -> Option<String> {
         let mut resources = self.resources.get(namespace)?.iter();
         let found = resources.find(|resource| resource.has_pods && has_words(name, &resource.name))?;
@@ -83,7 +84,8 @@ impl Operators {
         self.of_service(namespace, name).is_some()
     }
 
-    /// The kind and name of a resource that may install anything into a namespace, or into any if it is unknown.
+    /// The kind and name of a resource that may install arbitrary objects into `namespace`. If `namespace` is `None`, a resource for any
+    /// namespace is returned.
     pub(crate) fn installer(&self, namespace: Option<&str>) -> Option<&str> {
         let installer = match namespace {
             Some(namespace) => self.installers.get(namespace).or(self.installers.get("")),
@@ -94,7 +96,7 @@ impl Operators {
 }
 
 impl Resource {
-    /// How many of its name, kind and group the labels refer to.
+    /// Counts how many of the resource's name, kind and API group appear in `labels`, from 0 to 3.
     fn relations(&self, labels: &[(&str, &str)]) -> usize {
         let any = |test: &dyn Fn(&str, &str) -> bool| labels.iter().any(|(key, value)| test(key, value));
         let is_kind = |word: &str| word.eq_ignore_ascii_case(&self.kind);

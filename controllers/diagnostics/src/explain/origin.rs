@@ -28,11 +28,11 @@ pub(super) struct Origins<'a> {
     pub(super) reservations: BTreeMap<Value, &'a Reservation>,
 }
 
-/// The position of a value among the ranges.
+/// Where an address or a node port lies among the ranges.
 enum Location {
     /// The band and range, and the title of that range, such as `ServiceCIDR kubernetes`.
     InRange(Placement, String),
-    /// Why no range is known to offer the value.
+    /// The reason why the value is not known to be allocatable from any range.
     Outside(String),
 }
 
@@ -52,7 +52,8 @@ impl<'a> Origins<'a> {
         self.snapshot.knows_all_cidrs() && (self.snapshot.of_server || !self.snapshot.assumes_port_range())
     }
 
-    /// The ServiceCIDR that contains an address: the one that `placement` names, or else the smallest.
+    /// The ServiceCIDR that contains an address. If several contain it, the CIDR that `placement` names is preferred, and then the smallest
+    /// CIDR.
     fn service_cidr(&self, ip: IpAddr, placement: Option<&Placement>) -> Option<(&'a str, ServicePrefix)> {
         let all = self.snapshot.cidrs.iter().flat_map(|cidr| {
             let name = cidr.metadata.name.as_deref().unwrap_or_default();
@@ -65,7 +66,7 @@ impl<'a> Origins<'a> {
             .min_by_key(|(_, prefix)| (!is_named(*prefix), prefix.size()))
     }
 
-    /// Where an address comes from. `owner` is the Service that has it.
+    /// Where an address comes from. `owner` is the Service that has the address.
     pub(super) fn of_address(&self, ip: IpAddr, owner: Option<&Service>) -> Origin {
         let placement = Placement::in_ranges(&self.ledger, Value::Address(ip));
         let cidr = self.service_cidr(ip, placement.as_ref());
@@ -87,7 +88,7 @@ impl<'a> Origins<'a> {
         }
     }
 
-    /// The range that contains a port, with its role. An Excluded range takes precedence, then the one that `placement`
+    /// The range that contains a port, with the range's role. An Excluded range takes precedence, followed by the range that `placement`
     /// names. The API server's own range, which has no name, comes last.
     pub(super) fn port_range(
         &self,
@@ -109,12 +110,13 @@ impl<'a> Origins<'a> {
         containing.min_by_key(|(_, range, role)| (*role != Role::Excluded, !is_named(*range)))
     }
 
-    /// Whether the server's range was guessed from the ports in use, so that its ends and bands are unknown.
+    /// Whether the API server's node port range was widened beyond the default to cover the ports in use. Its real ends and bands are then
+    /// unknown.
     pub(super) fn is_widened(&self) -> bool {
         self.snapshot.assumes_port_range() && self.server_range != Some(NodePortRange::default())
     }
 
-    /// Where a node port comes from. `owner` is the Service that has it.
+    /// Where a node port comes from. `owner` is the Service that has the port.
     pub(super) fn of_port(&self, port: u16, owner: Option<&Service>) -> Origin {
         let (is_assumed, default) = (self.snapshot.assumes_port_range(), NodePortRange::default());
         let placement = Placement::in_ranges(&self.ledger, Value::Port(port));
@@ -154,8 +156,8 @@ impl<'a> Origins<'a> {
         }
     }
 
-    /// Returns the pool and the band within it, if the value comes from a pool. A Service that the pool does not select got its value from
-    /// the bands of the range instead.
+    /// Returns the pool and the band within the pool, if the value comes from a pool. If the pool does not select `owner`, that Service got
+    /// the value from the bands of the enclosing range, and the result is `None`.
     fn in_pool(&self, value: Value, owner: Option<&Service>) -> Option<Placement> {
         let placement = Placement::in_pool(&self.pools, value)?;
         let labels =
@@ -307,7 +309,7 @@ impl<'a> Origins<'a> {
     }
 }
 
-/// The value of [`Origin::band`]. Like a lower band, a StaticOnly range is kept for explicitly requested ports.
+/// The value of [`Origin::band`]. A StaticOnly range counts as a lower band, because both are kept for explicitly requested ports.
 fn band_name(placement: &Placement) -> &'static str {
     let is_lower = placement.band == Some(Band::Lower) || matches!(placement.scope, Scope::StaticPorts(_));
     if is_lower { "Lower" } else { "Upper" }
@@ -326,7 +328,7 @@ fn current_reservations(snapshot: &Snapshot) -> BTreeMap<Value, &Reservation> {
     current
 }
 
-/// `reserved for Service shop/till`, with the expiry if there is one.
+/// Describes a reservation, as in `reserved for Service shop/till`. The expiry time is appended if the reservation expires.
 pub(super) fn describe_reservation(reservation: &Reservation) -> String {
     let until = reservation.until.as_ref().map(|until| format!(" until {}", until.0)).unwrap_or_default();
     format!("reserved for Service {}/{}{until}", reservation.namespace, reservation.name)

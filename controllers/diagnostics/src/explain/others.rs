@@ -1,4 +1,4 @@
-//! Explains a pod and an EndpointSlice, from the same parts as a Service.
+//! Explains a pod or an EndpointSlice, with the same building blocks that explain a Service.
 
 use std::sync::Arc;
 

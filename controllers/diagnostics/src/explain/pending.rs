@@ -47,7 +47,7 @@ impl fmt::Display for MissingValue<'_> {
     }
 }
 
-/// The fields of a Service that need a value and have none, in the order in which they are allocated.
+/// The fields of a Service that are still waiting for a value, in the order in which they are allocated.
 pub(crate) fn missing_values(spec: &ServiceSpec) -> Vec<MissingValue<'_>> {
     if !needs_cluster_ip(spec) || cluster_ip(spec) == CLUSTER_IP_NONE {
         return Vec::new();
@@ -64,7 +64,8 @@ pub(crate) fn missing_values(spec: &ServiceSpec) -> Vec<MissingValue<'_>> {
     missing
 }
 
-/// `clusterIPs` has one address for each entry of `ipFamilies`. A Service that lists no families is assumed to use IPv4.
+/// The IP families for which the Service has no cluster IP yet. `clusterIPs` should have one address for each entry of `ipFamilies`. A
+/// Service that lists no families is assumed to use IPv4.
 fn families_without_address(spec: &ServiceSpec) -> impl Iterator<Item = Family> {
     let listed = families(spec).iter().filter_map(|name| Family::parse(name));
     let assumed = families(spec).is_empty().then_some(Family::V4);

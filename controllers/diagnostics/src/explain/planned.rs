@@ -32,7 +32,8 @@ impl Pair {
         }
     }
 
-    /// Whether the slice is up to date for Kubernetes 1.21 and earlier, which set only `ready` and omit terminating pods.
+    /// Whether the write would only add what Kubernetes 1.21 and earlier left out. Those versions set only the condition `ready`, and omit
+    /// terminating pods.
     fn only_adds_conditions(&self) -> bool {
         let (Some(old), Some(new)) = (&self.old, &self.new) else { return false };
         if old.endpoints.is_empty()
@@ -84,7 +85,7 @@ impl Pair {
     }
 }
 
-/// Each address with its readiness, once alone and once for each port.
+/// The addresses in `slices`, each with its readiness. Every address appears once without a port, and once for each port of its slice.
 fn routes<'a>(
     slices: impl Iterator<Item = &'a Arc<Slice>>,
 ) -> HashSet<(&'a Address, bool, Option<&'a Port>)> {
@@ -146,7 +147,8 @@ impl Planned {
         Self { pairs: pairs(slices, &plan.writes), plan }
     }
 
-    /// Treats slices as up to date if they differ only because an old Kubernetes version wrote them, or because they are excerpts.
+    /// Treats slices as up to date if they differ from the plan only because an old Kubernetes version wrote them, or because they are
+    /// excerpts: copies that were trimmed by hand and have no UID.
     pub(super) fn accepting_old_slices(mut self) -> Self {
         let old = || self.pairs.iter().filter_map(|pair| pair.old.as_ref());
         let is_excerpt = old().next().is_some() && old().all(|slice| slice.uid == Uid::Absent);
@@ -221,7 +223,8 @@ pub(crate) struct Placements<'a> {
 }
 
 impl Placements<'_> {
-    /// Fills in the pod's slice, conditions and hints. If the slices are `known`, it also fills in the pending change.
+    /// Fills in the pod's slice, conditions and hints in `verdict`. Also fills in the pending change if `known` is true, which means that
+    /// the input has the slices.
     pub(crate) fn fill(&self, verdict: &mut FamilyVerdict, family: AddressType, pod: &str, known: bool) {
         let (current, desired) = (self.current.get(&(family, pod)), self.desired.get(&(family, pod)));
         if let Some((slice, endpoint)) = current {
@@ -239,7 +242,7 @@ impl Placements<'_> {
     }
 }
 
-/// Describes how the `current` endpoint differs from the `desired` one. Returns `None` if they are equal.
+/// Describes how the `current` endpoint differs from the `desired` endpoint. Returns `None` if they are equal.
 pub(crate) fn difference(current: &Endpoint, desired: &Endpoint) -> Option<String> {
     let mut parts = Vec::new();
     let conditions = [

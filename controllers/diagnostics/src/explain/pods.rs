@@ -1,4 +1,4 @@
-//! Why each selected pod is or is not an endpoint. The verdict comes from `crate::verdict`, as for the controllers.
+//! Why each selected pod is or is not an endpoint. The verdict comes from `crate::verdict`, which the controllers use too.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -17,7 +17,7 @@ use crate::index::Index;
 use crate::verdict::{self, Conditions, LeftOut};
 use crate::{keys, target_ports};
 
-/// The verdicts for pods of a Service, with the reason if the `desired` Endpoints object omits one.
+/// The verdicts for the given pods of a Service. If the `desired` Endpoints object omits a pod, that pod's verdict includes the reason.
 pub(super) fn verdicts(
     snapshot: &Snapshot,
     placements: &Placements<'_>,
@@ -89,7 +89,7 @@ fn delivery(snapshot: &Snapshot, placements: &Placements<'_>, service: &Service,
     }
 }
 
-/// The part of a verdict that findings use.
+/// Computes only the fields of a verdict that the findings need.
 pub(super) fn brief_verdict(
     snapshot: &Snapshot,
     placements: &Placements<'_>,
@@ -180,7 +180,7 @@ fn of_endpoint(
     (state, reason)
 }
 
-/// The reason is a readiness gate only if the containers are ready.
+/// The reason why a pod is not ready. A readiness gate is given as the reason only if the containers are ready.
 fn not_ready(detail: Option<&PodDetail>) -> Reason {
     let gated = detail.is_some_and(|detail| {
         !detail.gates.is_empty() && !detail.not_true.iter().any(|c| c.type_ == "ContainersReady")
@@ -262,7 +262,8 @@ fn message(
     }
 }
 
-/// Appends the failure of its Node to the message about a ready or terminating pod. The message about any other pod has it as the cause.
+/// Appends the failure of the pod's Node to the message, if the pod is ready or terminating. For any other pod, the message already gives
+/// that failure as the cause.
 fn with_node_failure(message: String, pod: &Pod, node_failure: Option<&str>) -> String {
     match node_failure.filter(|_| pod.ready || pod.terminating) {
         Some(failure) if message.is_empty() => format!("its {failure}"),
@@ -290,7 +291,8 @@ fn condition(detail: Option<&PodDetail>) -> String {
     match condition.type_.as_str() {
         "PodScheduled" if why.is_empty() => "not scheduled".to_owned(),
         "PodScheduled" => format!("not scheduled ({why})"),
-        // The kubelet gives a reason. The node lifecycle controller does not, and it changes no other condition.
+        // The kubelet gives a reason when it marks a pod as not ready. The node lifecycle controller gives no reason, and changes no other
+        // condition.
         "Ready" if why.is_empty() && detail.has_ready_containers && detail.gates.is_empty() => format!(
             "condition Ready is {} although its containers are ready, so its node probably is or was not ready",
             condition.status
@@ -300,8 +302,8 @@ fn condition(detail: Option<&PodDetail>) -> String {
     }
 }
 
-/// Why the `Endpoints` object of a Service omits a pod that its slices have. `listed` is whether the object that the
-/// controller would write lists the pod.
+/// Why the `Endpoints` object of a Service omits a pod that the Service's slices list. `listed` is true if the pod is in the `Endpoints`
+/// object that the controller would write.
 fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -> Option<Reason> {
     let exists = pod.node.as_ref().is_some_and(|name| index.nodes.contains_key(name));
     let family: AddressType = verdict::endpoints_family(service);

@@ -64,7 +64,10 @@ pub(super) fn describe(
         .collect()
 }
 
-/// Returns the nodes with an endpoint that the local proxy uses: a ready one, or else a terminating one that is still serving.
+/// Returns the nodes that have an endpoint which their own proxy uses: a ready endpoint, or else a terminating endpoint that is still
+/// serving.
+///
+/// If `written` is true, the stored slices are examined. Otherwise the planned slices are examined.
 fn used_nodes(planned: &Planned, written: bool) -> BTreeSet<&Text> {
     let slices = planned.pairs.iter().filter_map(|pair| if written { &pair.old } else { &pair.new }.as_ref());
     let serves = |endpoint: &&Endpoint| {

@@ -36,7 +36,7 @@ pub struct PoolObjects {
     advertisements: BTreeMap<String, L2Advertisement>,
     pub(crate) nodes: BTreeMap<String, Node>,
     pub(crate) has_bgp: bool,
-    /// Whether a pool or an advertisement could not be read. If so, the absence of one proves nothing.
+    /// Whether a pool or an advertisement could not be read. If so, a missing pool or advertisement proves nothing.
     pub(crate) is_incomplete: bool,
 }
 
@@ -50,16 +50,16 @@ pub struct PoolReport {
     pub name: String,
     /// Its valid ranges.
     pub addresses: Vec<String>,
-    /// Its IPv4 addresses, if it lists any.
+    /// The usage of the pool's IPv4 addresses, if it has any.
     pub v4: Option<Fill>,
-    /// Its IPv6 addresses, if it lists any.
+    /// The usage of the pool's IPv6 addresses, if it has any.
     pub v6: Option<Fill>,
     /// How many addresses are unused, but reserved for a Service.
     pub reserved: usize,
-    /// How many other addresses are unused, but cooling down.
+    /// How many addresses are unused and not reserved, but are still cooling down after their release.
     #[serde(rename = "coolingDown")]
     pub cooling_down: usize,
-    /// The faults that make a part of it unusable.
+    /// The faults that make a part of the pool unusable.
     pub faults: Vec<String>,
 }
 
@@ -88,7 +88,7 @@ impl PoolObjects {
         added
     }
 
-    /// Adds a Node, whose addresses no pool assigns.
+    /// Adds a Node, so that its addresses are excluded from every pool.
     pub fn add_node(&mut self, json: &[u8]) {
         let node = crate::objects::stored::from_slice::<Node>(json);
         self.nodes.extend(node.map(|node| (node.metadata.name.clone(), node)));
@@ -135,13 +135,14 @@ impl PoolObjects {
         exclusions
     }
 
-    /// Every pool, in order of precedence.
+    /// Reports the usage and faults of every pool, in order of precedence.
     #[must_use]
     pub fn report(&self, cidrs: &[ServiceCIDR], services: &[Service], now: i64) -> Vec<PoolReport> {
         self.report_in(cidrs, services, &[], now)
     }
 
-    /// Like [`Self::report`], but with the Namespaces, whose labels are needed to choose pools for Services that exist only as manifests.
+    /// Like [`Self::report`], but also takes the Namespaces. Their labels are needed to choose pools for Services that exist only as
+    /// manifests.
     #[must_use]
     pub fn report_in(
         &self,
@@ -204,7 +205,7 @@ pub(crate) fn has_variable(text: &str) -> bool {
     text.contains("${")
 }
 
-/// Whether text has something that a tool or the reader of a guide replaces, such as `${NAME}` or a quoted `<name>`.
+/// Whether text has a placeholder that a tool or a user is expected to replace, such as `${NAME}` or a quoted `<name>`.
 pub(crate) fn has_placeholder(text: &str) -> bool {
     ["${", "$(", "{{", "\"<"].iter().any(|start| text.contains(start))
 }

@@ -11,7 +11,7 @@ use super::kind::Kind;
 use super::report::{API_VERSION, Unknown};
 use super::snapshot::Snapshot;
 
-/// The kinds from which the usage of ranges and pools is counted.
+/// The kinds of objects that are needed to count the usage of ranges and pools.
 pub const USAGE_KINDS: [Kind; 6] = [
     Kind::Service,
     Kind::IpAddress,

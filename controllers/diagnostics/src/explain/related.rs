@@ -33,7 +33,7 @@ impl ObjectId {
         Self { kind: kind.to_owned(), key: (namespace.to_owned(), name.to_owned()) }
     }
 
-    /// The object that is written as `Kind name`.
+    /// Identifies an object from a description of the form `Kind name`.
     pub(crate) fn described(namespace: &str, description: &str) -> Self {
         let (kind, name) = description.split_once(' ').unwrap_or_default();
         Self::new(kind, namespace, name)
@@ -47,13 +47,13 @@ impl ObjectId {
 /// The location of an object in the input, and the codes that its ignore annotation lists.
 #[derive(Debug, Default)]
 pub(crate) struct Source {
-    /// Empty for an object from an API server.
+    /// The path of the file. Empty for an object from an API server.
     pub file: Text,
     pub line: usize,
     /// The lines of the fields that findings point to.
     pub fields: Vec<(&'static str, usize)>,
     pub ignored: String,
-    /// Whether the manifest has no namespace, and the one that it was given is a guess.
+    /// Whether the manifest has no namespace, and the namespace that was assigned to it is a guess.
     pub assumes_namespace: bool,
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Reference {
 pub(crate) struct Monitor {
     pub selector: Selector,
     pub description: String,
-    /// The empty name stands for all.
+    /// The namespaces in which the monitor selects Services. The empty name stands for all namespaces.
     pub namespaces: Vec<String>,
     /// Names of Service ports.
     pub ports: Vec<String>,
@@ -126,9 +126,9 @@ pub(crate) struct Policy {
 
 #[derive(Debug, Default)]
 pub(crate) struct Related {
-    /// All container ports of each pod that has an unnamed one, by namespace and name.
+    /// All container ports of each pod that has an unnamed port, by namespace and pod name.
     pub ports: HashMap<(Text, Text), Arc<[NamedPort]>>,
-    /// By namespace and pod name.
+    /// The profile of each pod, by namespace and pod name.
     pub profiles: HashMap<(Text, Text), Arc<Profile>>,
     /// The namespace and name of one pod for each profile.
     pub first_replicas: Vec<(Text, Text)>,
@@ -138,26 +138,27 @@ pub(crate) struct Related {
     /// The names and pod labels of Helm hooks other than tests, by namespace.
     pub hooks: HashMap<String, Vec<(String, Labels)>>,
     pub monitors: BTreeMap<ObjectId, Monitor>,
-    /// Endpoints manifests.
+    /// The namespace and name of each Endpoints manifest.
     pub manual_endpoints: BTreeSet<Key>,
-    /// By namespace, an Endpoints or EndpointSlice manifest and the name of its Service.
+    /// The Endpoints and EndpointSlice manifests, by namespace. Each entry has the manifest's `Kind name` and the name of its Service.
     pub manual_backends: HashMap<String, Vec<(String, String)>>,
     /// Pods that are predicted from a manifest, with the kind and name of that manifest.
     pub predicted_pods: HashMap<(Text, Text), Text>,
-    /// Whether the input has a workload or Pod manifest, even one with no replicas.
+    /// Whether the input has a workload or Pod manifest. A workload with no replicas counts too.
     pub has_templates: bool,
     pub predicted_nodes: bool,
-    /// Example cluster IPs and node ports, used in place of those that the API server would choose at random.
+    /// Example cluster IPs and node ports, used in place of the values that the API server would choose at random.
     pub example_values: HashSet<Value>,
     /// Services that a manifest defines or whose pods it changes.
     pub changed: BTreeSet<Key>,
     /// Services that exist only as manifests.
     pub created: BTreeSet<Key>,
-    /// Services with an earlier definition whose selector differs, and is not checked.
+    /// Services that have an earlier definition with a different selector. The earlier definition is not checked.
     pub redefined: BTreeSet<Key>,
     /// The subset of `created` that the API server would reject.
     pub rejected: BTreeSet<Key>,
-    /// Findings made while reading and applying manifests, with their line if it is not the object's.
+    /// Findings made while reading and applying manifests. A finding has a line number if it points to a line other than the object's first
+    /// line.
     pub findings: BTreeMap<ObjectId, Vec<(Finding, Option<usize>)>>,
     pub sources: HashMap<ObjectId, Source>,
     pub templates: BTreeMap<ObjectId, Template>,
@@ -176,7 +177,7 @@ pub(crate) struct Related {
     pub scaled_by_others: HashSet<ObjectId>,
     /// Namespaces that enable sidecar injection for their pods.
     pub injected_namespaces: HashSet<String>,
-    /// The kind and name of a network plugin's own policy, by namespace. The empty namespace stands for all.
+    /// The kind and name of a policy that is specific to a network plugin, by namespace. The empty namespace stands for all namespaces.
     pub other_policies: HashMap<String, String>,
     /// The namespaces and selectors of the cluster's NetworkPolicies that manifests replace.
     pub replaced_policies: Vec<(String, Selector)>,
@@ -192,19 +193,19 @@ pub(crate) struct Related {
     pub lacks_announcers: bool,
     /// A path of the input that was not read.
     pub unread: Option<String>,
-    /// A manifest that could not be parsed, by its folder.
+    /// For each folder that has manifests which could not be parsed, the path of one such manifest.
     pub damaged: HashMap<PathBuf, String>,
     pub view: View,
 }
 
-/// How a snapshot relates to the repository of which it holds a part.
+/// The role of a snapshot in the check of a repository, if the repository is split into several snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     /// The files whose objects are checked in another snapshot, and are here only as the targets of references.
     pub context: HashSet<String>,
-    /// The targets that have another definition which is equally near.
+    /// The targets of references that have another definition which is equally near to the referring object.
     pub tied: HashSet<ObjectId>,
-    /// Whether another snapshot has the same objects to check, and counts them.
+    /// Whether another snapshot checks the same objects. The objects are then counted only in that other snapshot.
     pub is_repeat: bool,
 }
 
@@ -231,7 +232,7 @@ impl Related {
         self.sources.get(id).is_some_and(|source| self.view.context.contains(&*source.file))
     }
 
-    /// Adds the file to a workload's `Kind name` if that alone is ambiguous.
+    /// Returns a workload's `Kind name`, followed by its file if the kind and name alone are ambiguous.
     pub(crate) fn qualified(&self, namespace: &str, workload: &str) -> String {
         let id = ObjectId::described(namespace, workload);
         let source = self.sources.get(&id).filter(|_| self.view.tied.contains(&id));
@@ -251,8 +252,10 @@ impl Related {
         self.findings.entry(object).or_default().push((finding, None));
     }
 
-    /// Records where an object is defined. Findings are shown with that file, so the findings from an earlier definition get its location
-    /// appended to their message.
+    /// Records where an object is defined.
+    ///
+    /// All findings of the object are shown with the file of this definition. So each finding from an earlier definition in another file
+    /// gets the location of that earlier definition appended to its message.
     pub(crate) fn set_source(&mut self, object: &ObjectId, source: Source) {
         let file = Arc::clone(&source.file);
         let earlier = self.sources.insert(object.clone(), source);

@@ -18,7 +18,7 @@ use super::{Question, findings, hinted, legacy, near, pods, policies};
 use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
 
-/// The maximum number of Services in a list for which near misses are searched, because each search scans all pods.
+/// When several Services are explained, near misses are searched for at most this many of them, because each search scans all pods.
 const MAX_SEARCHES: usize = 50;
 /// The maximum number of changes, and of Events, that are shown.
 const MAX_SHOWN: usize = 20;
@@ -100,8 +100,9 @@ fn explain_service(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Optio
     Some(explanation)
 }
 
-/// Returns the findings for a Service, including silenced ones, and the parts of the explanation that they are based on. If `placements` is
-/// false, the pod verdicts omit which slice or Endpoints object lists the pod.
+/// Returns the findings for a Service, including silenced findings, and the parts of the explanation that they are based on.
+///
+/// If `placements` is false, the pod verdicts do not say which slice or Endpoints object lists the pod.
 pub(crate) fn diagnose(
     lookup: &Lookup<'_>,
     key: &Key,
@@ -155,7 +156,7 @@ pub(crate) fn diagnose(
     Some(explanation)
 }
 
-/// The slices that a Service has, and those that it should have.
+/// The slices that a Service has, paired with the slices that it should have.
 pub(super) fn plan(snapshot: &Snapshot, service: &Service, question: &Question) -> Planned {
     Planned::of_pods(&snapshot.index, service, question.max_endpoints_per_slice, snapshot.can_plan(service))
         .accepting_old_slices()

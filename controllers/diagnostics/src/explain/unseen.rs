@@ -1,4 +1,4 @@
-//! The likely causes of a failure that cannot be seen in any object. They are suggested for Services with no proven fault.
+//! The likely causes of a failure that no Kubernetes object can show. They are suggested for Services with no proven fault.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use super::snapshot::Snapshot;
 use crate::target_ports;
 use crate::words::listed;
 
-/// Collects the causes that apply to the kinds of Services seen.
+/// Collects the causes that apply to the types of the Services that were added.
 #[derive(Debug, Default)]
 pub(crate) struct Unseen {
     causes: BTreeSet<Cause>,
-    /// Present if there is only one Service.
+    /// Where clients connect. It is set only if exactly one Service was added.
     destination: Option<Destination>,
     has_cluster_ip: bool,
 }
@@ -26,7 +26,7 @@ struct Destination {
     node_ports: Option<String>,
 }
 
-/// The causes, in the order in which to rule them out: an unrouted external IP first, then those with the quickest tests.
+/// The causes, in the order in which a user should rule them out: an unrouted external IP first, then the causes that are quickest to test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     ExternalIp,
@@ -118,13 +118,13 @@ impl Destination {
             name: service.name.clone(),
             namespace: service.namespace.clone(),
             ports: listed(ports().map(|port| port.port)),
-            // The node ports of a manifest may be examples.
+            // Show node ports only for a stored Service, because the node ports of a manifest may be made-up examples.
             node_ports: service.created.is_some().then(|| listed(ports().filter_map(|port| port.node_port))),
         }
     }
 }
 
-/// Whether a running pod passes a probe on every target port, which shows that it listens there.
+/// Whether a running pod passes a probe on every target port, which proves that the pod listens on those ports.
 fn listens(snapshot: &Snapshot, explanation: &ServiceExplanation) -> bool {
     let Some(service) = snapshot.index.service(&explanation.service.namespace, &explanation.service.name)
     else {
@@ -171,7 +171,8 @@ impl Unseen {
         self.causes.extend([access, Cause::Client, Cause::Network]);
     }
 
-    /// Describes how clients can connect to the Services. `generic` replaces the Service's name if there are several Services.
+    /// Describes how clients can connect to the Services. If there are several Services, the text `generic` is used instead of a sentence
+    /// with the Service's name.
     fn routes(&self, generic: &str) -> String {
         let only = self.destination.as_ref();
         let host = only.map_or(generic.to_owned(), |Destination { name, namespace, .. }| {

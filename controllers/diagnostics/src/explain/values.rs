@@ -28,12 +28,14 @@ use crate::words::{counted, listed};
 /// The maximum number of Services that are listed as using a range.
 const MAX_NAMED: usize = 10;
 
-/// Advice for a leaked node port, which appears in no object. kube-apiserver frees it on the third run of a repair loop that pauses for
-/// three minutes between runs, which can take slightly more than nine minutes.
+/// Advice for a leaked node port, which appears in no object.
+///
+/// kube-apiserver frees such a port on the third run of its repair loop. The loop pauses for three minutes between runs, so freeing the
+/// port can take slightly more than nine minutes.
 const LEAKED_PORT: &str = "If a request fails with \"already allocated\", retry later: kube-apiserver keeps the port of a failed \
     update for up to ten minutes.";
 
-/// The backend of a Service that the cluster depends on.
+/// If the cluster depends on `service`, names the component behind that Service.
 fn essential_backend(service: &str) -> Option<&'static str> {
     match service {
         "default/kubernetes" => Some("the API server"),
@@ -124,7 +126,7 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     }
 }
 
-/// The first Service that has a cluster IP or node port.
+/// The first Service that has `value` as a cluster IP or node port.
 fn owner(snapshot: &Snapshot, value: Value) -> Option<&Service> {
     snapshot.services.values().find(|service| claims::has(service, value))
 }
@@ -140,7 +142,7 @@ fn other_user(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
     Some(format!("an external address of Service {namespace}/{name}"))
 }
 
-/// The holding, message and advice for an unused address or port that a ServicePool withholds from some Services.
+/// The allocation state, message and advice for an unused address or port that a ServicePool withholds from some Services.
 fn withheld(
     snapshot: &Snapshot,
     origins: &Origins<'_>,
@@ -165,7 +167,7 @@ fn withheld(
     if let Some(released) = cooling.find(|released| Value::parse(&released.value) == Some(value))
         && let left @ 1.. =
             released.since.saturating_add(pool.spec.cool_down_seconds).saturating_sub(snapshot.now)
-        // As in the allocator, a release far in the future was recorded before the clock was set back.
+        // Like the allocator, ignore a release time that is far in the future. It was recorded before the clock was set back.
         && released.since <= snapshot.now.saturating_add(pool.spec.cool_down_seconds)
     {
         return unavailable(format!("cooling down for another {left} s"), &released.service);
@@ -178,7 +180,7 @@ fn withheld(
     ))
 }
 
-/// The origin of an address of a load balancer pool, and its holding, message and advice.
+/// For an address of a load balancer pool, returns its origin, and its allocation state, message and advice.
 fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String, String))> {
     let balancers = Balancers::new(snapshot, snapshot.now);
     let holders: Vec<_> = snapshot
@@ -211,7 +213,7 @@ fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String,
     ))
 }
 
-/// The verdict for a value that nothing is known to use, when `kind` is missing. See [`Holding::is_certain`].
+/// The verdict for an address or port that nothing is known to use, if the input lacks the objects of `kind`. See [`Holding::is_certain`].
 fn inconclusive(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
     let cause = if snapshot.of_server { "could not list" } else { "the input has no" };
     let caveat =
@@ -227,7 +229,7 @@ fn has_balancer(service: &Service, ip: IpAddr) -> bool {
     ingress(service).iter().filter_map(|ingress| ingress.ip.as_deref()).any(|text| text.parse() == Ok(ip))
 }
 
-/// The holding, message and advice for a value. The caller decides whether a free value can be allocated.
+/// The allocation state, message and advice for an address or port. The caller decides whether a free value can be allocated.
 fn allocation_state(
     snapshot: &Snapshot,
     origin: &Origin,

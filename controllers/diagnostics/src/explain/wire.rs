@@ -1,4 +1,4 @@
-//! The fields that explanations read in addition to those of the controllers: pod status, managed fields and Events.
+//! The fields that explanations read but the controllers do not need: pod status details, managed fields and Events.
 
 use k8s_openapi::api::core::v1::{PodReadinessGate, PodStatus};
 use serde::Deserialize;
@@ -39,7 +39,7 @@ pub(super) struct ManagerWire {
     pub time: Option<String>,
 }
 
-/// An Event from either of the two API groups that serve Events.
+/// An Event in the format of the core API group. It may have been written through either of the two API groups that serve Events.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct EventWire {

@@ -18,10 +18,11 @@ use crate::explain::related::Key;
 use crate::explain::{Snapshot, claims};
 use crate::words::listed;
 
-/// The ranges assumed for a cluster whose ServiceCIDRs are unknown. The first is kubeadm's default.
+/// The ranges that are assumed for a cluster whose ServiceCIDRs are unknown. The IPv4 range is kubeadm's default.
 pub(crate) const ASSUMED_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/112"];
-/// The maximum number of random choices, which are repeated if they hit an address or port that another manifest requests.
-const ATTEMPTS: usize = 32;
+/// The maximum number of attempts to allocate a Service's addresses and ports. The random choice is repeated if it hits an address or port
+/// that another manifest requests.
+const MAX_ALLOCATION_ATTEMPTS: usize = 32;
 
 pub(crate) fn rejection(kind: &str, why: &str) -> Finding {
     if has_placeholder(why) {
@@ -34,7 +35,7 @@ pub(crate) fn rejection(kind: &str, why: &str) -> Finding {
 /// Why a change is rejected.
 pub(crate) struct Rejection {
     pub why: String,
-    /// Whether it changes an immutable field.
+    /// Whether the change is rejected because it modifies an immutable field.
     pub is_immutable: bool,
 }
 
@@ -45,7 +46,7 @@ impl From<String> for Rejection {
 }
 
 impl Rejection {
-    /// Gives the finding about this rejection the fix that suits it.
+    /// If the rejection is about an immutable field, sets the finding's fix to recreating the object.
     pub(crate) fn explain(&self, finding: Finding) -> Finding {
         if self.is_immutable { finding.with_fix(Fix::Recreate) } else { finding }
     }
@@ -78,7 +79,7 @@ impl Admission {
             let assumed: Vec<IpNet> = ASSUMED_CIDRS.iter().filter_map(|cidr| cidr.parse().ok()).collect();
             let _ = live.ledger.addresses.set_range("kubernetes", &assumed, RangeState::Ready);
         }
-        // `set_pool` would rebuild all pools for each of them.
+        // Build all pools at once. Calling `set_pool` for each pool would rebuild all pools every time.
         live.pools = Pools::new(&snapshot.pools);
         live.pools.adopt(&Pools::default(), &live.ledger);
         for pool in snapshot.pools.iter().filter(|pool| pool.status.is_some()) {
@@ -145,7 +146,7 @@ impl Admission {
         service::default(&mut new);
         if let Some(old) = &mut old {
             service::default(old);
-            // An update needs both, and a Service that came from a manifest has neither.
+            // An update needs a UID and a resource version, and a Service that came from a manifest has neither.
             for metadata in [&mut old.metadata, &mut new.metadata] {
                 (metadata.uid, metadata.resource_version) = (Some("1".to_owned()), Some("1".to_owned()));
             }
@@ -154,7 +155,8 @@ impl Admission {
             service::prepare_create(&mut new);
         }
         self.assume_ranges(&new, old.as_ref());
-        // The rules that an update adds to those of a creation are about immutable fields.
+        // An update is validated by the same rules as a creation, plus rules about immutable fields. So any additional error is about an
+        // immutable field.
         let rejected = |why: String, new: &Service| Rejection {
             why,
             is_immutable: old.as_ref().is_some_and(|old| {
@@ -207,7 +209,7 @@ impl Admission {
         let pools = if labels.is_some() { &self.live.pools } else { &no_pools };
         let labels = labels.unwrap_or_default();
         let (ledger, requested, mut planned) = (&self.live.ledger, claims::values(new), Service::default());
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ALLOCATION_ATTEMPTS {
             planned.clone_from(new);
             let mut source = Chooser::new(pools, new, &labels, self.now, &mut self.random).replacing(old);
             let plan = match old {
@@ -223,7 +225,7 @@ impl Admission {
         Ok(planned)
     }
 
-    /// Appends the Services that hold the conflicting addresses or ports, which the API server's message omits.
+    /// Appends to `why` the Services that hold the conflicting addresses or ports. The API server's message does not name those Services.
     fn with_holders(&self, why: String, key: &Key, new: &Service) -> String {
         let taken = listed(claims::values(new).iter().filter_map(|value| {
             let (namespace, name) = self.holders.get(value).filter(|holder| *holder != key)?;

@@ -23,22 +23,24 @@ use crate::{keys, target_ports};
 /// One node is simulated in each of these zones if the input has no nodes.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
 
-/// Limits on the data that a small file can generate through its replicas. Once either is reached, each remaining workload gets one pod.
+/// This limit and the next bound the data that a small file can generate through its replicas. Once either limit is reached, each remaining
+/// workload gets only one pod.
 const MAX_ENDPOINTS: usize = 200_000;
 const MAX_LABELS_AND_PORTS: usize = 2_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Manifests {
-    /// The Services in the order of the input, which decides which one wins a conflict.
+    /// The Services in the order of the input. That order decides which Service wins a conflict.
     pub services: Vec<(Key, Service)>,
     /// The file, the line and the position in `services` of each Service's last definition.
     pub places: BTreeMap<Key, (Text, usize, usize)>,
     pub workloads: BTreeMap<ObjectId, Workload>,
-    /// The file, the line and a hash of each other object's last definition, keyed by the object and by whether it has a UID.
+    /// For each object other than a Service, the file, the line and a hash of its last definition. The key has the object and whether it
+    /// has a UID.
     pub other_places: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
     /// Objects that are stored as they are, in JSON.
     pub objects: Vec<(Kind, Vec<u8>)>,
-    /// Whether it is an edit of `simulate`, which a later one may undo.
+    /// Whether the batch is one of the edits of `simulate`. A later edit may undo its effects.
     pub is_edit: bool,
 }
 
@@ -91,7 +93,8 @@ impl Manifests {
     }
 }
 
-/// Whether Endpoints without server metadata are the controller's own, trimmed for a report, rather than a manifest.
+/// Whether an Endpoints object without server metadata is an excerpt rather than a manifest. An excerpt is an object that the controller
+/// wrote and that someone trimmed, for example for a bug report.
 fn is_excerpt(snapshot: &Snapshot, object: &EndpointsWire) -> bool {
     let MetaWire { namespace, name, .. } = &object.metadata;
     if snapshot.of_server || snapshot.index.endpoints(namespace, name).is_some() {
@@ -116,7 +119,8 @@ fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_j
     if kind == Kind::Endpoints && is_excerpt(snapshot, &serde_json::from_slice(json)?) {
         return snapshot.add(kind, json);
     }
-    // The index ignores an object that is not newer than the one it has, and a manifest has no version.
+    // The index ignores an object that is not newer than its current copy, and a manifest has no resource version. So the current copy is
+    // removed first.
     let service = if kind == Kind::Endpoints {
         snapshot.index.endpoints_gone(&metadata.namespace, &metadata.name);
         snapshot.related.manual_endpoints.insert((metadata.namespace.clone(), metadata.name.clone()));
@@ -128,7 +132,8 @@ fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_j
     };
     let backends = snapshot.related.manual_backends.entry(metadata.namespace.clone()).or_default();
     backends.push((format!("{} {}", kind.name(), metadata.name), service.clone()));
-    // A manifest does not show which other objects its namespace has. The API server's own Endpoints indicate a dump.
+    // A manifest does not show which other Endpoints and slices its namespace has, so it must not add the namespace to `published_in`. The
+    // exception is the API server's own Service `kubernetes`, whose endpoints indicate that the input is a dump.
     let is_dumped = service == "kubernetes" || snapshot.published_in.contains(&metadata.namespace);
     snapshot.add(kind, json)?;
     if !is_dumped {
@@ -204,7 +209,7 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
                 if before.is_some() {
                     continue;
                 }
-                // Kept, so that its other mistakes are reported in the same run.
+                // The rejected Service is kept in the snapshot, so that its other mistakes are reported in the same run.
                 snapshot.related.rejected.insert(key.clone());
                 service_api::service::default(&mut manifest);
                 manifest
@@ -222,7 +227,7 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
     }
 }
 
-/// The node port range, if it is only a guess.
+/// Returns the API server's node port range if that range is only a guess, and otherwise `None`.
 fn assumed_range(snapshot: &Snapshot) -> Option<NodePortRange> {
     snapshot.server_port_range().filter(|_| snapshot.assumes_port_range() && snapshot.port_ranges.is_empty())
 }
@@ -247,13 +252,13 @@ fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Op
         .then(|| Rejection { why: "spec.selector: field is immutable".to_owned(), is_immutable: true })
 }
 
-/// The pods that a workload already has: those with its labels and a name that it would generate.
+/// The pods that a workload already has. A pod counts if it has the workload's labels and a name that the workload would generate.
 fn running<'a>(
     snapshot: &'a Snapshot,
     id: &ObjectId,
     workload: &Workload,
 ) -> Vec<(&'a Arc<Pod>, &'a Labels)> {
-    /// Longer names are truncated in the names of pods.
+    /// A workload name that is longer than this is truncated in the names of its pods.
     const LONG_NAME: usize = 47;
     let Some(space) = snapshot.index.namespace(&id.key.0) else { return Vec::new() };
     let name = id.key.1.as_str();
@@ -276,7 +281,8 @@ fn running<'a>(
     pods.filter(|(pod, _)| !pod.finished && is_named(&pod.name)).collect()
 }
 
-/// The pods to delete and the number to start (`None` for one per node), unless the workload's pods stay as they are.
+/// Returns the names of the pods to delete, and the number of pods to start (`None` for one pod per node). Returns `None` if the workload's
+/// pods stay as they are.
 fn rollout(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<(Vec<Text>, Option<usize>)> {
     let pods = running(snapshot, id, workload);
     let is_delegated = workload.replicas == Some(0) && snapshot.related.scaled_by_others.contains(id);

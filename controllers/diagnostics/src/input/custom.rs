@@ -1,4 +1,4 @@
-//! Finds the mistakes for which an API server rejects a manifest of this project's CRDs, or of the MetalLB kinds that it reads.
+//! Finds the mistakes for which an API server rejects a manifest of this project's CRDs, or of the MetalLB kinds that this project reads.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -13,7 +13,7 @@ use super::admission::rejection;
 use super::strict;
 use crate::explain::finding::Finding;
 
-/// The fields of any object. What is inside `metadata` and `status` is not checked.
+/// The top-level fields that any object may have. The contents of `metadata` and `status` are not checked.
 const TOP_LEVEL: [&str; 5] = ["apiVersion", "kind", "metadata", "spec", "status"];
 
 /// The OpenAPI schema of `spec`, by kind.
@@ -35,7 +35,7 @@ pub(super) fn is_checked(group: &str, kind: &str) -> bool {
     }
 }
 
-/// Returns each finding with the path of its field. A field of the wrong type is left to the kind's reader.
+/// Returns each finding with the path of its field. A field of the wrong type is not reported here, but by the code that decodes the kind.
 pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
     let mut mistakes = Mistakes::default();
     let fields = object.as_object().into_iter().flatten().map(|(name, _)| name);

@@ -1,7 +1,7 @@
 //! Builds a [`Snapshot`] from any mix of stored objects and manifests.
 //!
-//! A stored object comes from a cluster and is taken as it is. A manifest is applied as an API server would apply it:
-//! it gets a namespace and defaults, is validated and allocated, and a workload gets ready pods.
+//! A stored object comes from a cluster and is taken as it is. A manifest is applied as an API server would apply it: it gets a namespace
+//! and defaults, and is validated. A Service then gets its cluster IPs and node ports, and a workload gets ready pods.
 
 pub(crate) mod admission;
 pub(crate) mod apply;
@@ -69,7 +69,7 @@ impl<'a> Object<'a> {
         Self { merged_at: line, ..self }
     }
 
-    /// Describes where an earlier definition and this one are.
+    /// Describes the locations of an earlier definition, at `file` and `line`, and of this definition.
     fn places_with(&self, file: &str, line: usize) -> String {
         if file.is_empty() {
             return "more than once".to_owned();
@@ -78,7 +78,7 @@ impl<'a> Object<'a> {
     }
 }
 
-/// The metadata that only an API server sets.
+/// The metadata that distinguishes a stored object from a manifest. A stored object has all of these fields, unless it is cluster-scoped.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Stamp {
@@ -104,7 +104,7 @@ pub struct Input {
 }
 
 impl Input {
-    /// Fills `snapshot`. Objects without a namespace are put in `namespace`.
+    /// Creates an input that adds its objects to `snapshot`. Objects without a namespace are put in `namespace`.
     #[must_use]
     pub fn new(mut snapshot: Snapshot, namespace: &str) -> Self {
         snapshot.defer_pods();
@@ -132,7 +132,8 @@ impl Input {
         self.manifest_kinds.contains(&kind)
     }
 
-    /// The valid namespace names in the manifests added so far, and those of the known Services that they refer to.
+    /// The namespaces of the manifests added so far, and the namespaces of the known Services that those manifests refer to. Invalid
+    /// namespace names are left out.
     #[must_use]
     pub fn namespaces(&self) -> BTreeSet<String> {
         let (related, services) = (&self.snapshot.related, &self.snapshot.services);
@@ -158,17 +159,18 @@ impl Input {
             .collect()
     }
 
-    /// Records that the user did not choose the namespace of manifests that have none. Call it before adding objects.
+    /// Records that the namespace for manifests without a namespace is a default that the user did not choose. Call this before adding
+    /// objects.
     pub fn assume_namespace(&mut self) {
         self.assumes_namespace = true;
     }
 
-    /// Records a path that was not read, and so may define what the other files lack.
+    /// Records a path that was not read. Objects that are missing from the other files may be defined there.
     pub fn miss_path(&mut self, path: &str) {
         self.snapshot.related.unread.get_or_insert_with(|| path.to_owned());
     }
 
-    /// Records a manifest that could not be parsed, and so may define what the files next to it lack.
+    /// Records a manifest that could not be parsed. Objects that are missing from the files in the same folder may be defined there.
     pub fn miss_manifest(&mut self, file: &str) {
         if let Some(folder) = std::path::Path::new(file).parent() {
             self.snapshot.related.damaged.entry(folder.to_owned()).or_insert_with(|| file.to_owned());
@@ -259,7 +261,7 @@ impl Input {
             self.report_replaced(object, &strict::parse(object.json)?, change);
         }
         if matches!(kind, Kind::ServiceCidr | Kind::NodePortRange) {
-            // Findings name these objects, so they need a location and the ignore annotation.
+            // Findings are reported on these objects, so their location and their ignore annotation must be recorded.
             self.locate(object, &strict::parse(object.json)?);
         }
         let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
@@ -299,7 +301,7 @@ impl Input {
                 "it has no apiVersion, and no field of a Kubernetes Service in its spec",
             ));
         }
-        // Dumps that were edited or written by hand have no uid.
+        // Objects in a dump that was edited or written by hand may have no UID, so stored objects are also recognized by other fields.
         let stored = match kind {
             Kind::Pod => value["status"].as_object().is_some_and(|status| !status.is_empty()),
             Kind::Service => {
@@ -320,11 +322,11 @@ impl Input {
         } else {
             self.read_manifest(kind, object, id, &value, change)
         };
-        // Only an error from the original text has a position in the file.
+        // On failure, decode the original text again, because only an error from that text has a position in the file.
         read.or_else(|error| Snapshot::new(Subject::All).add(kind, object.json).and(Err(error)))
     }
 
-    /// Reports a manifest of a pool or a range that would be rejected, and returns whether it is one.
+    /// Reports the mistakes for which a manifest of a pool or a range would be rejected. Returns whether the manifest would be rejected.
     fn rejects_custom(&mut self, object: Object<'_>) -> Result<bool, Error> {
         let stamp: Stamp = partial::metadata(object.json)?;
         if stamp.uid.is_some() {
@@ -415,7 +417,7 @@ impl Input {
         Ok(())
     }
 
-    /// Reports a Service that its batch already defines.
+    /// Reports a Service that is defined a second time in the same batch of manifests.
     fn duplicate(&mut self, object: Object<'_>, id: &ObjectId, service: &Service, change: bool) {
         let own_file = self.snapshot.index.shared.texts.text(object.file);
         let batch = self.batch(change);
@@ -424,7 +426,8 @@ impl Input {
         let is_different = spec_of(&batch.services[earlier].1).selector != spec_of(service).selector;
         let places = object.places_with(&file, line);
         let message = format!("The Service is defined {places}. Only the last definition is checked.");
-        // Separate files are usually alternatives, unless one was copied for other pods and kept the name.
+        // Definitions in separate files are usually alternatives. But different selectors in the same folder suggest that a file was copied
+        // for other pods and the Service was not renamed.
         let same_directory = Path::new(&*file).parent() == Path::new(object.file).parent();
         let is_mistake = *file == *object.file || (same_directory && is_different);
         self.snapshot.related.redefined.extend(is_different.then(|| id.key.clone()));
@@ -434,7 +437,7 @@ impl Input {
         self.snapshot.related.report(id.clone(), finding);
     }
 
-    /// The namespace of a file's objects that have none, and whether it is only a guess.
+    /// The namespace to use for the objects of `file` that have no namespace, and whether that namespace is only a guess.
     fn namespace_of(&self, file: &str) -> (&str, bool) {
         match self.set.namespaces.get(file) {
             Some((namespace, is_guess)) => (namespace, *is_guess),
@@ -493,7 +496,7 @@ impl Input {
     }
 }
 
-/// The identity of an object, which is in `namespace` unless it has its own.
+/// The kind, namespace and name of an object. `namespace` is used if the object does not specify a namespace.
 fn identify(kind: &str, value: &Value, namespace: &str) -> ObjectId {
     let text = |field: &str| value["metadata"][field].as_str().filter(|text| !text.is_empty());
     let name = text("name").map(ToOwned::to_owned).or_else(|| Some(format!("{}sim", text("generateName")?)));

@@ -1,4 +1,4 @@
-//! Reads the objects that refer to Services or guard their pods.
+//! Reads the objects that refer to Services, and the policies that restrict the traffic of their pods.
 
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -108,7 +108,7 @@ fn reference(namespace: &str, name: &str, port: &Value) -> Reference {
     }
 }
 
-/// A reference by `name` and optional `namespace`, unless it is to another kind than Service.
+/// Reads a reference that has a `name` and an optional `namespace`. Returns `None` if it refers to a kind other than Service.
 fn backend(to: &Value, port: &Value, home: &str) -> Option<Reference> {
     let name = to["name"].as_str().filter(|name| !name.contains('@'))?;
     let is_service =
@@ -140,7 +140,7 @@ fn of_ingress(object: &Value, home: &str) -> Vec<Reference> {
         .collect()
 }
 
-/// Whether ingress-nginx would use TLS to the backends. Other controllers have their own conventions.
+/// Whether ingress-nginx would use TLS to the backends. Returns `None` for other Ingress controllers, which have their own conventions.
 fn uses_tls(ingress: &Value) -> Option<bool> {
     const PREFIX: &str = "nginx.ingress.kubernetes.io/";
     let annotations = &ingress["metadata"]["annotations"];

@@ -1,4 +1,4 @@
-//! Reads the kinds that only findings depend on: workloads, routes, policies, ConfigMaps and custom resources.
+//! Reads the kinds that the findings need but the controllers do not read: workloads, routes, policies, ConfigMaps and custom resources.
 
 use std::hash::BuildHasher as _;
 
@@ -166,7 +166,7 @@ impl Input {
         Ok(())
     }
 
-    /// Reports an object of a file that replaces a different definition in its batch.
+    /// Reports an object from a file if it replaces a different definition of the same object in the same batch of manifests.
     pub(super) fn report_replaced(&mut self, object: Object<'_>, value: &Value, change: bool) {
         // Objects with a generated name replace nothing.
         if object.file.is_empty() || value["metadata"]["name"].is_null() {
@@ -177,7 +177,7 @@ impl Input {
             ["spec", "data", "webhooks", "subsets", "endpoints", "ports"].map(|field| &value[field]);
         let hash = FixedState::default().hash_one((&metadata["labels"], &metadata["annotations"], content));
         let place = (self.snapshot.index.shared.texts.text(object.file), object.line, hash);
-        // A manifest is meant to replace a stored object.
+        // A manifest is meant to replace a stored object, so manifests and stored objects have separate keys and are not compared.
         let key = (id.clone(), metadata["uid"].is_string());
         if let Some((file, line, earlier)) = self.batch(change).other_places.insert(key, place)
             && earlier != hash

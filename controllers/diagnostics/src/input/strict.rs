@@ -42,7 +42,7 @@ pub(super) fn is_built_in(group: &str) -> bool {
     !group.contains('.') || group.ends_with(".k8s.io")
 }
 
-/// A message if the kind or its group is a near miss of one in [`KINDS`].
+/// Returns a message if the kind or its API group looks like a misspelling of an entry in [`KINDS`].
 pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
     let is_near = |name: &str| strsim::osa_distance(&name.to_lowercase(), &kind.to_lowercase()) <= 1;
     let (name, version) = KINDS.into_iter().find(|(name, _)| is_built_in(group) && is_near(name))?;
@@ -52,7 +52,7 @@ pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
     (name != kind || !right_group).then(|| did_you_mean(group, kind, name, version))
 }
 
-/// A message for a kind that our API group does not have, or if the kind or its group is a near miss of a custom
+/// Returns a message if this project's API group does not have the kind, or if the kind or its group looks like a misspelling of a custom
 /// kind that findings depend on.
 #[must_use]
 pub fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
@@ -74,7 +74,8 @@ fn did_you_mean(group: &str, kind: &str, name: &str, version: &str) -> String {
     )
 }
 
-/// Whether a document of the kind Service is for another tool. It is assumed to be `v1` if it has no `apiVersion`.
+/// Whether a document of the kind Service is meant for a tool other than Kubernetes. A document without an `apiVersion` is read as `v1`, so
+/// its spec must be checked for the fields of a Kubernetes Service.
 pub(super) fn is_foreign_service(object: &Value) -> bool {
     const FIELDS: [&str; 5] = ["ports", "selector", "type", "clusterIP", "externalName"];
     let spec = object["spec"].as_object().filter(|spec| !spec.is_empty());
@@ -93,7 +94,7 @@ pub(super) fn parse(json: &[u8]) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// The field at `path`, or its default. An error starts with the path of the offending value.
+/// Decodes the field at `path`, or returns the default value if the field is absent. An error starts with the path of the offending value.
 pub(super) fn field<T: DeserializeOwned + Default>(object: &Value, path: &[&str]) -> Result<T, Error> {
     let value = path.iter().fold(object, |value, name| &value[name]);
     if value.is_null() {
@@ -105,7 +106,8 @@ pub(super) fn field<T: DeserializeOwned + Default>(object: &Value, path: &[&str]
     })
 }
 
-/// The paths in `written` that were lost in `known`, its round trip through the API type.
+/// The paths of the fields that are in `written` but not in `known`. `known` is the result of decoding `written` into the API type and
+/// encoding it again, which drops unknown fields.
 pub(crate) fn unknown_fields(written: &Value, known: &Value) -> Vec<String> {
     fn walk(path: &str, written: &Value, known: &Value, found: &mut Vec<String>) {
         for (name, field) in written.as_object().into_iter().flatten() {
@@ -124,7 +126,7 @@ pub(crate) fn unknown_fields(written: &Value, known: &Value) -> Vec<String> {
     found
 }
 
-/// The fields of `written` that the API type `T` does not have. There are none if it is not a `T` at all.
+/// The fields of `written` that the API type `T` does not have. The result is empty if `written` cannot be decoded as a `T` at all.
 pub(super) fn unknown_fields_of<T: DeserializeOwned + Serialize>(written: &Value) -> Vec<String> {
     let known = T::deserialize(written).and_then(serde_json::to_value);
     known.map(|known| unknown_fields(written, &known)).unwrap_or_default()

@@ -66,7 +66,7 @@ fn unquoted_variables(kind: &str, container: &Value, path: &str) -> impl Iterato
     })
 }
 
-/// A finding, and its field, for a beta version that clusters no longer serve.
+/// Reports a beta `apiVersion` that clusters no longer serve. Returns the finding with the path of its field.
 pub(super) fn removed_version(kind: &str, object: &Value) -> Option<(Finding, String)> {
     let version = object["apiVersion"].as_str()?;
     let release = match (version, kind) {
@@ -81,7 +81,7 @@ pub(super) fn removed_version(kind: &str, object: &Value) -> Option<(Finding, St
 
 fn selector_error(kind: &str, spec: &Value) -> Option<Finding> {
     let Some(selector) = spec["selector"].as_object() else {
-        // Without pod labels, it is probably a kustomize patch.
+        // A manifest that has neither a selector nor pod labels is probably a kustomize patch, so it is not reported.
         let message =
             format!("The {kind} would be rejected, unless kustomize adds the required spec.selector.");
         return spec["template"]["metadata"]["labels"].is_object().then(|| Code::Rejected.warning(message));

@@ -28,17 +28,17 @@ pub(super) const KINDS: [&str; 7] =
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the object")]
 pub(crate) struct Workload {
-    /// `None` for one pod on each node.
+    /// The number of pods, or `None` for one pod on each node.
     pub replicas: Option<usize>,
     pub labels: Labels,
     pub selector: Option<Selector>,
     pub ports: Vec<NamedPort>,
     pub profile: Arc<Profile>,
-    /// Whether it replaces the pods that it already has.
+    /// Whether applying the workload replaces the pods that it already has.
     pub rolls_out: bool,
     /// Whether the manifest leaves the number of replicas to the cluster.
     pub autoscaled: bool,
-    /// Whether it comes from a cluster.
+    /// Whether the workload comes from a cluster rather than from a manifest.
     pub stored: bool,
     /// The number of a StatefulSet's first pod.
     pub first_ordinal: usize,
@@ -57,7 +57,7 @@ pub(super) fn template_path(kind: &str) -> &'static [&'static str] {
     }
 }
 
-/// Whether a custom resource is shaped like a Deployment, as an Argo Rollout or a DeploymentConfig is.
+/// Whether a custom resource has a selector and a pod template like a Deployment. Examples are an Argo Rollout and a DeploymentConfig.
 pub(super) fn is_custom_workload(object: &Value) -> bool {
     object["spec"]["selector"].is_object() && object["spec"]["template"]["spec"]["containers"].is_array()
 }
@@ -81,7 +81,7 @@ pub(super) fn hook_labels(kind: &str, object: &Value) -> Option<Labels> {
 }
 
 impl Workload {
-    /// Reads a workload. Returns `None` for one that another workload manages, a stored Job, or a Helm hook.
+    /// Reads a workload. Returns `None` for a workload that another workload manages, for a stored Job, and for a Helm hook.
     pub(super) fn read(kind: &str, object: &Value, rolls_out: bool) -> Result<Option<Self>, Error> {
         let (metadata, is_job) = (&object["metadata"], matches!(kind, "Job" | "CronJob"));
         let managed = matches!(kind, "ReplicaSet" | "ReplicationController")
@@ -137,7 +137,7 @@ impl Workload {
         }
     }
 
-    /// A replica that is not scheduled yet.
+    /// Builds a pod of the workload that is not scheduled yet.
     pub(super) fn pod(&self, id: &ObjectId, name: &str, ordinal: usize) -> Value {
         let port = |port: &NamedPort| json!({"name": port.name, "containerPort": port.number, "protocol": port.protocol});
         let ports: Vec<Value> = self.ports.iter().map(port).collect();
@@ -170,7 +170,7 @@ pub(crate) fn pod_address(number: usize, ipv6: bool) -> IpAddr {
     }
 }
 
-/// Makes a pod ready on a node, with one address per family (true is IPv6) that is derived from `number`.
+/// Makes a pod ready on a node. The pod gets one address for each entry of `families` (true means IPv6), derived from `number`.
 pub(crate) fn place(pod: &mut Value, name: &str, node: &str, number: usize, families: &[bool]) {
     let ips: Vec<Value> = families.iter().map(|ipv6| json!({"ip": pod_address(number, *ipv6)})).collect();
     pod["metadata"]["name"] = name.into();

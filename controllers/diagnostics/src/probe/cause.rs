@@ -1,7 +1,7 @@
-//! Finds the cause of a failed connection by comparing it with the others.
+//! Finds the cause of a failed connection by comparing it with the other connections of the probe.
 //!
-//! The layers are endpoints, cluster IP, node ports and external addresses. A failure that a lower layer explains has no
-//! cause of its own, so a fault is reported once.
+//! From the lowest to the highest, the layers are endpoints, cluster IP, node ports and external addresses. If a failure in a lower layer
+//! explains a failed connection, that connection gets no cause of its own. So each fault is reported only once.
 
 use super::connection::{ClientKind, Connection, Outcome, Target, TargetKind};
 use super::plan::Plan;
@@ -11,7 +11,7 @@ pub(super) enum Cause {
     NoEndpoints,
     /// An endpoint responds, but accepts no connection.
     Refused,
-    /// An endpoint accepted connections, and then stopped for every client.
+    /// An endpoint accepted connections at first, and then stopped responding to every client.
     Stalled,
     /// Packets to an endpoint are lost even within its node, or no client on that node was tried.
     Filtered,
@@ -24,7 +24,7 @@ pub(super) enum Cause {
     ExternalLocal,
     Proxy,
     Hairpin,
-    /// A node port works for some clients.
+    /// A node port works for some clients, but not for others.
     NodePortFiltered,
     /// A node port times out for every client that was tried.
     NodePortSilent,
@@ -34,7 +34,7 @@ pub(super) enum Cause {
     Other,
 }
 
-/// The connections of one route, with the DNS lookups.
+/// The connections of one route, which is one Service port in one IP family, together with the DNS lookups.
 pub(super) struct Evidence<'a> {
     pub plan: &'a Plan,
     pub connections: Vec<&'a Connection>,
@@ -45,7 +45,7 @@ impl Evidence<'_> {
         self.connections.iter().any(|other| other.to.kind == kind && matches(other))
     }
 
-    /// The cause of a failure, unless it is the effect of another one.
+    /// The cause of a failure. Returns `None` if the failure is only an effect of another failure.
     pub(super) fn cause(&self, failure: &Connection) -> Option<Cause> {
         let Some(route) = failure.to.route.map(|route| &self.plan.routes[route]) else {
             // A headless Service without ready endpoints has no records.
@@ -94,7 +94,7 @@ impl Evidence<'_> {
     }
 
     fn of_endpoint(&self, failure: &Connection) -> Cause {
-        // A node may reach its own pods despite a NetworkPolicy, so only pods show that a path is open.
+        // A node may reach its own pods despite a NetworkPolicy, so only a connection from a pod shows that a path is open.
         let pod_got = |outcome| {
             self.any(TargetKind::Endpoint, |other| {
                 other.to == failure.to && other.from.kind == ClientKind::Pod && other.outcome == outcome
@@ -147,7 +147,8 @@ impl Evidence<'_> {
         } else if self.any(TargetKind::NodePort, |other| other.to.node == *node && other.is_reached()) {
             Some(Cause::NodePortFiltered)
         } else if self.any(TargetKind::NodePort, |other| {
-            // The node's own connections pass no firewall for incoming traffic, and a port without a rule is closed.
+            // Two results from a client on the same node rule out a firewall. A connection from the host network passes through no firewall
+            // for incoming traffic. A refusal means that the port is closed, as it is when the proxy has no rule for it.
             other.to.node == *node
                 && is_local(other)
                 && (other.from.kind == ClientKind::Node || other.outcome == Outcome::Refused)

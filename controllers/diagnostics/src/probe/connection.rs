@@ -7,10 +7,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The limit for one attempt. It covers one retransmission of the SYN.
+/// The time limit for one connection attempt. It is long enough for one retransmission of the SYN.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A target has failed after this many failed attempts. `agent.sh` has the same rule.
-const FAILURES: u32 = 2;
+const MAX_FAILED_ATTEMPTS: u32 = 2;
 /// The time after which a client repeats a SYN that got no response. `agent.sh` has the same value.
 const RETRANSMISSION: Duration = Duration::from_secs(1);
 
@@ -101,7 +101,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Whether two targets differ at most in their number of connections.
+    /// Whether two targets are equal, ignoring how many connections must succeed.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         *self == Self { samples: self.samples, ..other.clone() }
     }
@@ -198,7 +198,7 @@ impl Connection {
     /// Whether another attempt is needed.
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        self.succeeded < self.to.samples && self.failed < FAILURES
+        self.succeeded < self.to.samples && self.failed < MAX_FAILED_ATTEMPTS
     }
 
     /// Counts an attempt.
@@ -219,10 +219,12 @@ impl Connection {
         }
     }
 
-    /// Whether the target works, but repeatedly loses the first packet. A proxy picks an endpoint again for a repeated SYN,
-    /// so a broken path to only some endpoints causes far more delays than failures.
+    /// Whether the target works, but the first packet of a connection is repeatedly lost.
+    ///
+    /// A proxy picks an endpoint again for a retransmitted SYN. So if the path to only some endpoints is broken, far more connections are
+    /// delayed than fail.
     pub(super) fn is_delayed(&self) -> bool {
-        self.is_reached() && self.late + self.failed >= FAILURES && self.late > 0
+        self.is_reached() && self.late + self.failed >= MAX_FAILED_ATTEMPTS && self.late > 0
     }
 
     /// Whether the target accepted connections from this client, and then stopped responding.

@@ -1,4 +1,4 @@
-//! The objects that a probe creates. Text from the cluster reaches the fixed script only as arguments.
+//! The objects that a probe creates. The script that they run is fixed, and text from the cluster is passed to it only as arguments.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ pub struct Template {
     pub image: String,
     /// The time after which the cluster removes the objects by itself.
     pub deadline: Duration,
-    /// Whether admission assigns the user ID and rejects any other, as OpenShift does.
+    /// Whether admission assigns the user ID and rejects pods that request another ID, as on OpenShift.
     pub user_is_assigned: bool,
-    /// Whether the pods leave their resources to the defaults of a LimitRange.
+    /// Whether the pods set no resource requests or limits, so that the defaults of a LimitRange apply.
     pub omits_resources: bool,
 }
 
 impl Template {
-    /// A Job that starts no pods, and is deleted at the deadline with the pods that it owns.
+    /// A Job that starts no pods itself. It owns the probe's pods, so that they are deleted together with the Job at the deadline.
     #[must_use]
     pub fn job(&self) -> Value {
         let container = json!({"name": "unused", "image": self.image, "securityContext": self.security(), "resources": resources()});
@@ -53,8 +53,8 @@ impl Template {
         format!("{}-{index}", self.name)
     }
 
-    /// The pod for a task. It has no labels, so no Service selects it. If admission adds some, the readiness gate still
-    /// keeps it unready.
+    /// The pod for a task. It has no labels, so no Service selects it. If admission adds labels, the readiness gate still keeps the pod
+    /// from becoming ready.
     #[must_use]
     pub fn pod(&self, index: usize, task: &Task, job_uid: Option<&str>) -> Value {
         let mut container = self.container(task);
@@ -130,7 +130,7 @@ impl Template {
         })
     }
 
-    /// The `restricted` Pod Security level.
+    /// A security context that satisfies the `restricted` Pod Security level.
     fn security(&self) -> Value {
         let mut context = json!({
             "runAsNonRoot": true,
@@ -146,7 +146,7 @@ impl Template {
     }
 }
 
-/// A ResourceQuota may require both requests and limits.
+/// The resources of a container. Both requests and limits are set, because a ResourceQuota may require both.
 fn resources() -> Value {
     json!({"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"cpu": "500m", "memory": "128Mi"}})
 }

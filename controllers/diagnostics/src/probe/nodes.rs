@@ -10,12 +10,12 @@ pub(super) const MAX_NODES: usize = 4;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
-    /// Without a name, the scheduler chooses.
+    /// The node's name, or `None` to let the scheduler choose a node.
     pub name: Option<String>,
     pub internal: Vec<IpAddr>,
     pub external: Vec<IpAddr>,
     pub tolerations: Vec<Toleration>,
-    /// Whether it is a ready Linux node that is not cordoned.
+    /// Whether the node is a ready Linux node that is not cordoned, and that Kubernetes has not tainted as unfit.
     usable: bool,
 }
 
@@ -66,7 +66,7 @@ impl Node {
     }
 }
 
-/// The nodes by name. A user who cannot list them still sees those of the Service's pods.
+/// The nodes by name. If the user cannot list nodes, the result has only the nodes on which the Service's pods run.
 pub(super) fn known(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMap<String, Node> {
     let nodes: Vec<Node> = match nodes {
         Some(nodes) => nodes.iter().map(Node::of).collect(),
@@ -75,8 +75,10 @@ pub(super) fn known(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMa
     nodes.into_iter().filter_map(|node| Some((node.name.clone()?, node))).collect()
 }
 
-/// A reserved node without an endpoint, if every other usable node has one. Only such a node forwards all of its node ports'
-/// traffic to other nodes, and testing those ports needs no pod there.
+/// Returns a reserved (tainted) node that has no endpoint, if every usable node that is not reserved has an endpoint.
+///
+/// Only a node without an endpoint forwards all traffic of its node ports to other nodes, so such a node is worth testing. Testing its node
+/// ports does not require a pod on that node.
 pub(super) fn reserved_forwarder(
     nodes: &BTreeMap<String, Node>,
     with_endpoint: &BTreeSet<&str>,
@@ -89,8 +91,10 @@ pub(super) fn reserved_forwarder(
     without.next().map(|(_, node)| node.clone())
 }
 
-/// Nodes with an endpoint and nodes without, in equal numbers if possible: comparing them locates a fault.
-/// A reserved node is used only if the Service has an endpoint there.
+/// Chooses nodes with an endpoint and nodes without an endpoint, in equal numbers if possible, because comparing the two groups locates a
+/// fault.
+///
+/// A reserved (tainted) node is chosen only if the Service has an endpoint there.
 pub(super) fn sample(nodes: &BTreeMap<String, Node>, with_endpoint: &BTreeSet<&str>) -> Vec<Node> {
     let usable = || nodes.iter().filter(|(_, node)| node.usable);
     let with = usable().filter(|(name, _)| with_endpoint.contains(name.as_str()));

@@ -1,4 +1,4 @@
-//! Which clients connect to which of a Service's addresses. The size of a plan does not depend on the cluster's.
+//! Which clients connect to which of a Service's addresses. The size of a plan does not depend on the size of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,16 +16,17 @@ use crate::explain::report::Unknown;
 use crate::words::listed;
 
 const MAX_PORTS: usize = 4;
-/// For each port and IP family.
+/// The maximum number of endpoints that are tested for each port and IP family.
 pub(super) const MAX_ENDPOINTS: usize = 10;
-/// Load balancer addresses and external IPs, for each port and IP family.
+/// The maximum number of load balancer addresses and external IPs that are tested for each port and IP family.
 const MAX_EXTERNAL: usize = 2;
 /// The number of connections to a cluster IP for each endpoint. It is enough to reach each endpoint of a small Service several times.
 const SAMPLES_PER_ENDPOINT: u32 = 10;
 const MAX_SAMPLES: u32 = 50;
-/// Connections to a node port or an external address.
+/// The number of connections that a client in the cluster makes to a node port or an external address.
 const EXTERNAL_SAMPLES: u32 = 2;
-/// The number of such connections from the user's machine. It is the only client on its path, so it needs more to detect lost packets.
+/// The number of connections that the user's machine makes to a node port or an external address. No other client uses the same network
+/// path, so this machine needs more connections to detect lost packets.
 const OUTSIDE_SAMPLES: u32 = 6;
 
 /// The objects from which a probe is planned.
@@ -72,7 +73,7 @@ pub enum PlanError {
     /// The Service is pending. Without its address, it would be tested as if it were headless.
     #[error("the Service is still waiting for its cluster IP; `explain` shows why")]
     NoClusterIp,
-    /// The sample is empty.
+    /// No node can run a pod of the probe.
     #[error(
         "no pod can be scheduled: every Linux node is unready, cordoned or tainted; --node tolerates a node's taints"
     )]
@@ -176,14 +177,15 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The task for an ephemeral container in one of the Service's pods: preferably one that refused a connection,
-    /// and otherwise one on a sampled node. There is none if no endpoint is a pod.
+    /// The task for an ephemeral container in one of the Service's pods. A pod that refused a connection is preferred, followed by a pod on
+    /// a sampled node. Returns `None` if no endpoint is a pod.
     #[must_use]
     pub fn backend(&self, connections: &[Connection]) -> Option<Task> {
         let refused = connections.iter().filter(|connection| connection.outcome == Outcome::Refused);
         let mut candidates = refused.map(|connection| &connection.to).chain(&self.pods.first()?.targets);
         let Target { node, pod, .. } = candidates.find(|target| target.pod.is_some())?.clone();
-        // A connection fails only if both its SYN and the retransmission lead back to the backend, so this takes many samples.
+        // If hairpin traffic is broken, a connection fails only if the proxy sends both the SYN and its retransmission back to this
+        // backend. That is rare, so the test needs many connections.
         let cluster_ips = (0..self.routes.len()).filter_map(|route| self.cluster_ip(route));
         Some(Task {
             client: Client { kind: ClientKind::Backend, node, pod },
@@ -192,11 +194,11 @@ impl Plan {
         })
     }
 
-    /// The tasks that test endpoints again, once all other connections have ended. There are none unless a connection
-    /// inside the cluster timed out although an endpoint had accepted one.
+    /// The tasks that test endpoints again, once all other connections have ended. The result is empty unless a connection inside the
+    /// cluster timed out although an endpoint had accepted a connection.
     ///
-    /// The kernel completes handshakes for a process that hangs until its accept queue is full, and the probe's own
-    /// connections fill it. Such an endpoint passes the first test, and makes later ones fail as a broken path would.
+    /// If a process hangs, the kernel still completes handshakes for it until its accept queue is full. The probe's own connections fill
+    /// that queue. Such an endpoint passes the first test, and then makes later tests fail in the same way as a broken network path.
     #[must_use]
     pub fn recheck(&self, connections: &[Connection]) -> Vec<Task> {
         let is_suspect = |route: Option<usize>| {
@@ -220,7 +222,7 @@ impl Plan {
         self.pods.iter().filter_map(repeat).collect()
     }
 
-    /// Whether these slices have the endpoints that were planned for.
+    /// Whether `slices` still list the same ready endpoints as when the plan was made.
     #[must_use]
     pub fn is_current(&self, slices: &[EndpointSlice]) -> bool {
         let mut routes = self.routes.iter().enumerate();
@@ -336,7 +338,7 @@ impl Plan {
         Ok(chosen)
     }
 
-    /// One endpoint from each node in turn, starting with the sampled nodes.
+    /// Chooses the endpoints to test. It takes one endpoint from each node in turn, starting with the sampled nodes.
     fn choose_endpoints(&mut self, route: usize, nodes: &[Node]) -> Vec<Target> {
         let mut chosen = self.routes[route].endpoints.clone();
         let mut turns = BTreeMap::new();
@@ -352,7 +354,8 @@ impl Plan {
         chosen
     }
 
-    /// Clients of a headless Service connect to the pods directly, often on the port that the Service shows.
+    /// For a headless Service, the target that tests the Service port on an endpoint, if that port differs from the target port. Clients of
+    /// a headless Service connect to the pods directly, and often use the Service port.
     fn service_port(&self, route: usize, endpoint: &Target) -> Option<Target> {
         let port = u16::try_from(self.routes[route].port.port).ok();
         (self.cluster_ip(route).is_none() && port != endpoint.port).then(|| Target {
@@ -435,7 +438,7 @@ fn target(route: usize, kind: TargetKind, host: impl std::fmt::Display, port: i3
     Target { route: Some(route), kind, node: None, pod: None, host, port, samples }
 }
 
-/// The ready endpoints of a slice. Proxies use only the first address of each.
+/// The ready endpoints of a slice, each with its first address. Proxies use only that address.
 fn ready(
     slice: &EndpointSlice,
 ) -> impl Iterator<Item = (IpAddr, &k8s_openapi::api::discovery::v1::Endpoint)> {

@@ -15,7 +15,7 @@ use crate::explain::report::Unknown;
 use crate::explain::{self, Question, Snapshot};
 use crate::text::Labels;
 
-/// Findings suspected from the objects that a successful connection to every endpoint disproves.
+/// Findings that `explain` infers from the objects, and that are disproved if the connections to every endpoint succeed.
 const DISPROVED: [Code; 3] = [Code::NotListening, Code::ListensOnLoopback, Code::TargetPortNotDeclared];
 
 /// The result of a probe.
@@ -29,7 +29,7 @@ pub struct ProbeReport {
     pub connections: Vec<Connection>,
 }
 
-/// Explains the results of a plan. The snapshot is the one from which `explain` would explain the Service.
+/// Explains the results of a plan. `snapshot` must have the objects that `explain` would read for the Service.
 #[must_use]
 pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Results) -> ProbeReport {
     let mut context = policies(snapshot, plan);
@@ -64,7 +64,7 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
         &ObjectId::new("Service", plan.namespace(), plan.name()),
         findings,
     );
-    // A target is the same for all clients, however often each of them connected.
+    // Reset the number of samples, so that a target compares as equal for all clients, however often each client connected.
     let mut connections = results.connections;
     for connection in &mut connections {
         connection.to.samples = 1;

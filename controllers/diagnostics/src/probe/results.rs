@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::connection::{ClientKind, Connection, Outcome, TargetKind};
 use super::plan::{Plan, Task};
 
-/// A termination message that lacks a result.
+/// The error for a termination message in which a result is missing.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("its results are incomplete")]
 #[non_exhaustive]
@@ -21,9 +21,9 @@ pub struct Results {
     pub endpoints_changed: bool,
     /// Why the backend could not be inspected, if that was tried.
     pub inspection_error: Option<String>,
-    /// The name and the listening TCP sockets of the backend that was inspected.
+    /// The pod name and the listening TCP sockets of the backend that was inspected.
     pub(super) listeners: Option<(String, Vec<SocketAddr>)>,
-    /// Its UDP sockets.
+    /// The UDP sockets of the backend that was inspected.
     pub(super) udp_sockets: Vec<SocketAddr>,
     /// Whether the endpoints were tested again after the other connections.
     pub(super) is_rechecked: bool,
@@ -93,7 +93,8 @@ fn parse(mut connection: Connection, line: &str) -> Option<Connection> {
     Some(connection)
 }
 
-/// `netstat` prints IPv6 addresses without brackets, and the IPv4 address of an IPv6 socket as `::ffff:127.0.0.1`.
+/// Parses a socket address from `netstat`, which prints IPv6 addresses without brackets, and prints the IPv4 address of an IPv6 socket as
+/// `::ffff:127.0.0.1`.
 fn socket(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.rsplit_once(':')?;
     Some(SocketAddr::new(address.parse::<std::net::IpAddr>().ok()?.to_canonical(), port.parse().ok()?))

@@ -1,4 +1,4 @@
-//! Plans, manifests and verdicts. The cluster test plants the same causes with real packets.
+//! Tests of plans, manifests and verdicts on a simulated network. The cluster test injects the same faults with real packets.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ const ALIAS: &[&str] = &[
     "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], => ",
 ];
 
-/// The Service `default/web` on nodes `n1`, `n2` and so on, with a pod `web-N` on each of the first ones.
+/// The Service `default/web` in a cluster with the nodes `n1`, `n2` and so on. Pod `web-1` runs on `n1`, pod `web-2` on `n2`, and so on for
+/// as many pods as the test requests.
 struct Cluster {
     objects: Objects,
     options: Options,
@@ -123,7 +124,7 @@ impl Cluster {
     }
 }
 
-/// The client and its node, then the target and its node. Node 0 is none.
+/// The kind of client and its node number, then the kind of target and its node number. The number 0 means no node.
 type Path = (ClientKind, usize, TargetKind, usize);
 type Network = fn(Path) -> Option<&'static str>;
 type Faults<'a> = &'a dyn Fn(Path) -> Option<&'static str>;
@@ -132,7 +133,8 @@ const REFUSED: &str = "refused 0 2";
 const LOST: &str = "timeout 0 2";
 const SOMETIMES: &str = "timeout 3 2";
 
-/// Asserts the first finding, written as `Severity Code: part of the message`, and that no other is a problem.
+/// Asserts that the first finding matches `expected`, which is written as `Severity Code: part of the message`. Also asserts that no other
+/// finding is a problem.
 #[track_caller]
 fn assert_cause(report: &ProbeReport, expected: &str) {
     let findings = &report.check.findings;
@@ -311,7 +313,7 @@ fn a_policy_is_named_if_it_selects_either_end(#[case] expected: &str, #[case] sp
     assert_cause(&report, &format!("Problem TrafficDropped: {expected}"));
 }
 
-/// The accept queue is full after any number of connections, which the clients make in any order.
+/// Tries every number of connections after which the accept queue may be full, and rotates the order in which the clients connect.
 #[test]
 fn a_hanging_backend_is_not_mistaken_for_a_proxy_or_network_fault() {
     let mut cluster = Cluster::new(2, 1, BALANCER);

@@ -1,5 +1,5 @@
-//! Turns failed connections into findings: one for each cause and route. If the results fit two causes, the message names
-//! both and the test that separates them.
+//! Turns failed connections into findings, one for each cause and route. If the results fit two causes, the message names both causes and
+//! the test that tells them apart.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ const FORWARDING_IS_LOSSY: &str = "The endpoints respond and some connections ge
 pub(super) struct Context {
     /// The findings of `explain`.
     pub findings: Vec<Finding>,
-    /// The NetworkPolicies that apply between a pod without labels and the backends, unless they cannot be listed.
+    /// The NetworkPolicies that apply to traffic from a pod without labels to the backends. `None` if NetworkPolicies cannot be listed.
     pub policies: Option<Vec<String>>,
     /// The NetworkPolicies that limit the backends' own connections.
     pub backend_egress: Vec<String>,
@@ -205,7 +205,7 @@ impl Fault<'_> {
         })
     }
 
-    fn is_balanced(&self) -> bool {
+    fn is_load_balancer(&self) -> bool {
         type_of(self.evidence.plan.spec()) == "LoadBalancer"
     }
 
@@ -308,7 +308,8 @@ impl Fault<'_> {
         problem(Code::TrafficDropped, reason)
     }
 
-    /// Whether the host network reaches a failure's target, on the target's node or else on the client's.
+    /// Whether a client on the host network reaches the target of a failed connection. That client must be on the target's node, or on the
+    /// failed client's node if the target has no node.
     fn node_reaches(&self, failure: &Connection) -> bool {
         let node = failure.to.node.as_ref().or(failure.from.node.as_ref());
         self.evidence.any(failure.to.kind, |other| {
@@ -344,7 +345,7 @@ impl Fault<'_> {
 
     fn external_local(&self) -> Reason {
         let reason = "externalTrafficPolicy is Local, and that node has no ready endpoint.";
-        if self.is_balanced() {
+        if self.is_load_balancer() {
             (
                 Code::LocalPolicyDrops,
                 Severity::Note,
@@ -413,16 +414,17 @@ impl Fault<'_> {
         } else {
             "Other clients reach it, so a firewall between the nodes or an egress policy blocks these."
         };
-        // Only the load balancer needs to reach its node ports.
+        // Only the load balancer needs to reach the node ports of a LoadBalancer Service, so a blocked node port is harmless if the load
+        // balancer works.
         let balancer_works = self.evidence.any(TargetKind::LoadBalancer, |other| {
             other.from.kind == ClientKind::Outside && other.is_reached()
         });
-        // A reserved node, such as one of the control plane, may close its node ports on purpose.
+        // A reserved (tainted) node, such as a control plane node, may close its node ports on purpose.
         let is_reserved = self
             .all(|failure| self.evidence.plan.pods.iter().all(|task| task.client.node != failure.to.node));
         let severity = if balancer_works && cause != Cause::NodePortSilent && !self.is_intermittent() {
             Severity::Note
-        } else if !self.is_balanced()
+        } else if !self.is_load_balancer()
             && !is_reserved
             && (self.fails_outside() || cause == Cause::NodePortSilent)
         {

@@ -56,9 +56,10 @@ pub enum ServiceEdit {
     DualStack,
     /// `=external-name:HOST`.
     ExternalName(String),
-    /// `.FIELD=VALUE`: sets a field, whose path starts at the object or at its spec. A null value removes the field.
+    /// `.FIELD=VALUE`: sets a field. The field's path starts either at the top of the object or inside its spec. A null value removes the
+    /// field.
     Field {
-        /// The names of the fields, from the outermost.
+        /// The path of the field, starting with the outermost name.
         path: Vec<String>,
         /// The value.
         value: Value,

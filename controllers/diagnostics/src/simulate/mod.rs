@@ -36,14 +36,14 @@ use crate::objects::{MetaWire, partial};
 /// The Services whose writes are shown and counted. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceFilter {
-    /// Only those in this namespace.
+    /// Includes only the Services in this namespace.
     pub namespace: Option<String>,
-    /// Only those whose labels match this selector.
+    /// Includes only the Services whose labels match this selector.
     pub selector: Option<Selector>,
 }
 
 impl ServiceFilter {
-    /// Whether a Service, written as `namespace/name`, is one of them.
+    /// Whether the filter includes a Service, which is written as `namespace/name`.
     fn includes(&self, snapshot: &Snapshot, service: &str) -> bool {
         let (namespace, name) = service.split_once('/').unwrap_or_default();
         let matches = |selector: &Selector| {
@@ -91,7 +91,7 @@ impl Simulator {
         self.add_object(Object::new(group, kind, json))
     }
 
-    /// [`Self::add`] for an object with a file and line.
+    /// Like [`Self::add`], but for an object that has a file and a line.
     pub fn add_object(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
         self.input.add(object)?;
         if !self.edits.is_empty() && Kind::named(object.group, object.kind) == Some(Kind::Pod) {
@@ -129,7 +129,8 @@ impl Simulator {
             || findings.any(|(finding, _)| finding.reason != Code::DuplicateObject.name())
     }
 
-    /// The writes for the initial state and after each edit. `planned` is called after each Service, in each step.
+    /// Computes the writes for the initial state and after each edit. The callback `planned` is called in each step, once after each
+    /// Service is planned.
     #[must_use]
     pub fn run(self, filter: &ServiceFilter, planned: &dyn Fn()) -> Simulation {
         self.simulate(filter, 0, planned).0

@@ -72,7 +72,7 @@ fn check_policy(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let policy = Policy { pools: &origins.pools, ledger: &origins.ledger, now: case.lookup.now };
     let labels = case.snapshot.labels_for_pools(&case.key.0);
     for violation in policy.violations(case.object, labels.as_ref()) {
-        // The codes are the reasons of the audit's Events.
+        // Each finding code has the same name as the reason of the Event that the audit emits for the violation.
         let code = Code::named(violation.reason()).unwrap_or(Code::OutsidePool);
         let message = format!("{violation}.");
         findings.push(if violation.is_fallback() { code.note(message) } else { code.warning(message) });
@@ -80,7 +80,8 @@ fn check_policy(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for unused in policy.unused_reservations(case.object, None) {
         let is_certain = match unused.cause {
             UnusedCause::OutOfRange => origins.knows_ranges(),
-            // If the namespace's labels are unknown, the values of a manifest were predicted without the pools.
+            // If the namespace's labels are unknown, the cluster IPs and node ports of a manifest were predicted without the pools, so they
+            // may differ from the real ones.
             UnusedCause::OtherValue => labels.is_some() || !(case.is_new() || case.is_changed()),
             _ => true,
         };

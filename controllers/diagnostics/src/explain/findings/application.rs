@@ -1,4 +1,4 @@
-//! The replicas of one workload, represented by one of them.
+//! An application: the replicas of one workload, represented by one of its pods.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(super) struct Application<'s> {
 }
 
 impl<'s> Application<'s> {
-    /// The application of a pod that is neither finished nor terminating.
+    /// Returns the application that a pod belongs to. Returns `None` if the pod is unknown, finished or terminating.
     pub(super) fn of(snapshot: &'s Snapshot, namespace: &Text, pod: &Text) -> Option<Self> {
         let ((namespace, _), profile) =
             snapshot.related.profiles.get_key_value(&(Arc::clone(namespace), Arc::clone(pod)))?;
@@ -36,12 +36,12 @@ impl<'s> Application<'s> {
             .collect()
     }
 
-    /// `pod web-1`, or the manifest that the pod is predicted from.
+    /// The name to use in messages: `pod web-1`, or the kind and name of the manifest that the pod is predicted from.
     pub(super) fn name(&self) -> String {
         self.snapshot.related.qualified(self.namespace, &self.snapshot.describe_pod(self.namespace, self.pod))
     }
 
-    /// The manifest that the pod is predicted from, or else the pod.
+    /// Identifies the manifest that the pod is predicted from, or the pod itself if it is not predicted.
     pub(super) fn id(&self) -> ObjectId {
         let of_manifest = self.manifest().map(|manifest| ObjectId::described(self.namespace, manifest));
         of_manifest.unwrap_or_else(|| ObjectId::new("Pod", self.namespace, &self.pod.name))
@@ -51,7 +51,7 @@ impl<'s> Application<'s> {
         self.snapshot.related.predicted_pods.get(&(Arc::clone(self.namespace), Arc::clone(&self.pod.name)))
     }
 
-    /// The name of the workload, or of the pod if it has none.
+    /// The name of the workload, or the name of the pod if the pod belongs to no workload.
     pub(super) fn workload(&self) -> &'s str {
         if let Some((_, name)) = self.manifest().and_then(|manifest| manifest.split_once(' ')) {
             return name;
@@ -75,7 +75,7 @@ impl<'s> Application<'s> {
             || self.manifest().is_some_and(|manifest| manifest.starts_with("CronJob "))
     }
 
-    /// The pod's port behind a Service port.
+    /// The port of the pod to which a Service port forwards traffic.
     pub(super) fn target(&self, port: &ServicePort) -> Option<u16> {
         u16::try_from(target_ports::number(port, &self.pod.named_ports)?).ok()
     }

@@ -1,7 +1,7 @@
 //! Load balancer addresses from pools: where they come from, and why they are not assigned or not announced.
 //!
-//! The evidence for a stored Service is its conditions. If a manifest changes the Service or the pools, the conditions describe an earlier
-//! state, so the Service is planned as the controller would plan it.
+//! The findings for a stored Service are based on its status conditions. If a manifest changes the Service or the pools, the conditions
+//! describe an earlier state, so this module plans the Service's addresses as the controller would plan them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,10 +23,10 @@ use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
 
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// The label of the nodes of a lab without `--network`, which runs no announcer.
+/// The label that the nodes of a lab cluster have if the lab was started without `--network`. Such a lab runs no announcer.
 const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
 
-/// The pools of a snapshot, with its manifests applied.
+/// The load balancer pools of a snapshot, and the addresses that they would assign once the snapshot's manifests are applied.
 pub(crate) struct Balancers<'a> {
     snapshot: &'a Snapshot,
     allocator: LoadBalancers,
@@ -68,7 +68,8 @@ impl<'a> Balancers<'a> {
         self.allocator.pool_of(address)
     }
 
-    /// The pool of a Service's address and the node that announces it. `None` if it is not known to come from a pool.
+    /// Describes the pool of a Service's address and the node that announces the address. Returns `None` if the address is not known to
+    /// come from a pool.
     pub(crate) fn origin(&self, service: &Service, address: IpAddr) -> Option<String> {
         let assigned = || {
             Some(
@@ -98,7 +99,7 @@ impl<'a> Balancers<'a> {
         }
     }
 
-    /// Returns the reason why an unused address of a pool cannot be assigned to a new Service, if there is one.
+    /// Returns the reason why an unused address of a pool cannot be assigned to a new Service, or `None` if nothing prevents that.
     pub(crate) fn obstacle(&self, address: IpAddr) -> Option<String> {
         let spec = ServiceSpec { load_balancer_ip: Some(address.to_string()), ..ServiceSpec::default() };
         let service = Service { spec: Some(spec), ..Service::default() };
@@ -106,7 +107,8 @@ impl<'a> Balancers<'a> {
         (problem.reason != Reason::NotSelected).then_some(problem.message)
     }
 
-    /// Why a pending Service has no condition, if there are pools that it could use.
+    /// Explains why a Service that is waiting for an address has no status condition. Returns `None` unless there are pools that the
+    /// Service could use.
     pub(super) fn no_controller(&self, service: &Service) -> Option<String> {
         (!self.snapshot.related.pools.is_empty() && is_served(service, None)).then(|| {
             format!(
@@ -140,7 +142,7 @@ impl<'a> Balancers<'a> {
         assignment.into_iter().chain(self.announcement(key, service, &addresses)).collect()
     }
 
-    /// Whether another pool would give a planned Service its address.
+    /// Whether the Service was planned and got no address because no suitable pool exists, so that adding a pool would help.
     fn lacks_pool(&self, key: &Key) -> bool {
         let problem = self.planned.get(key).and_then(|planned| planned.problem.as_ref());
         problem.is_some_and(|problem| {
@@ -155,14 +157,15 @@ impl<'a> Balancers<'a> {
                 condition(service, ASSIGNED_CONDITION).filter(|stored| stored.reason != "Assigned")?;
             return Some((&stored.reason, &stored.message, true));
         };
-        // The message quotes the requested address or pool.
+        // The message quotes the requested address or pool. If that is a `${VARIABLE}` that a tool replaces later, the failure is not real.
         let problem = planned.problem.as_ref().filter(|problem| !has_variable(&problem.message))?;
         let is_proven = match problem.reason {
-            // Pools may select by the labels of the Namespace.
+            // Pools may select Services by the labels of their Namespace, so those labels must be known.
             Reason::NoPool | Reason::OutsideOfPools | Reason::NotSelected => {
                 self.snapshot.related.namespace_labels.contains_key(&key.0)
             }
-            // The Service's IP family is a guess, and the pools suggest that it is wrong.
+            // If the ServiceCIDRs are unknown, the Service is assumed to use IPv4. That guess is probably wrong if no pool has IPv4
+            // addresses.
             _ => {
                 self.snapshot.knows_all_cidrs()
                     || self.allocator.pools().flat_map(|pool| &pool.ranges).any(|range| range.first.is_ipv4())
@@ -192,7 +195,8 @@ impl<'a> Balancers<'a> {
         let cause = |address: &IpAddr| {
             self.check_advertisements(&address.to_string(), self.pool_of(*address)?, Some(&labels))
         };
-        // Without our condition the address is MetalLB's, whose speakers write no condition.
+        // If the Service lacks the condition that our controller sets on assignment, MetalLB assigned the address. MetalLB's speakers write
+        // no condition, so a missing Announced condition is then normal.
         let is_assigned =
             condition(service, ASSIGNED_CONDITION).is_some_and(|stored| stored.status == "True");
         addresses.iter().find_map(cause).or_else(|| {
@@ -211,8 +215,9 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Warns if the cluster has no announcer pod, because the last announcer to stop leaves the condition unchanged. The lab is exempt,
-    /// because it runs announcers without pods.
+    /// Warns if the cluster has no announcer pod, because the last announcer to stop leaves the condition Announced true.
+    ///
+    /// A lab cluster is exempt, because it runs announcers without pods.
     fn without_announcers(&self, subject: &str) -> Option<Finding> {
         let related = &self.snapshot.related;
         (related.lacks_announcers && !related.pools.nodes.values().any(Node::is_simulated)).then(|| {
@@ -223,8 +228,10 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// An announcer that may be unable to serve its address leaves the condition true, and repeats the condition's message in a
-    /// warning Event. The message changes when the fault ends, so an Event with the same message is still current.
+    /// Warns if the announcer has reported that it may be unable to serve the address.
+    ///
+    /// Such an announcer leaves the condition Announced true, and repeats the condition's message in a warning Event. The condition's
+    /// message changes when the fault ends, so an Event that has the same message is still current.
     fn degraded(&self, key: &Key, message: &str) -> Option<Finding> {
         let event = self.snapshot.warnings.get(&ObjectId::service(key))?;
         (event.message == message).then(|| {
@@ -234,7 +241,8 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Returns a sentence that names the nodes which a label excludes from announcing. kubeadm sets that label on control plane nodes.
+    /// Returns a sentence that names the nodes that do not announce addresses because they have the label `EXCLUDED`. kubeadm sets that
+    /// label on control plane nodes.
     fn excluded_nodes(&self) -> Option<String> {
         let nodes = self.snapshot.related.pools.nodes.iter();
         let names = listed(
@@ -245,8 +253,8 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Returns a finding if the advertisements of a pool allow no node to announce its addresses. `service` is the labels of the Service to
-    /// check, or `None` for any Service.
+    /// Returns a finding if the advertisements of a pool allow no node to announce the pool's addresses. `service` holds the labels of the
+    /// Service to check, or is `None` to check for any Service.
     fn check_advertisements(&self, subject: &str, pool: &Pool, service: Option<&Labels>) -> Option<Finding> {
         let objects = &self.snapshot.related.pools;
         let is_load_balancer_pool = pool.kind == PoolKind::LoadBalancerPool;
@@ -293,7 +301,7 @@ impl<'a> Balancers<'a> {
         }
     }
 
-    /// The positions of the pools with a range that overlaps another.
+    /// The positions of the pools that have an address range which overlaps another range.
     fn overlapping_pools(&self) -> BTreeSet<usize> {
         let pools = self.allocator.pools().enumerate();
         let mut ranges: Vec<_> = pools
@@ -324,7 +332,8 @@ impl<'a> Balancers<'a> {
             .flat_map(|(key, service)| self.addresses(key, service))
             .collect();
         let valid = self.allocator.pools().enumerate().filter_map(move |(position, pool)| {
-            // An allocator compares a pool with all of its other pools. To avoid that cost, a pool without overlaps gets its own allocator.
+            // To compute a pool's usage, an allocator compares the pool with all other pools. To avoid that cost, a pool without overlaps
+            // is put into an allocator by itself.
             let mut alone = LoadBalancers::default();
             let allocator = if overlapping.contains(&position) {
                 &self.allocator

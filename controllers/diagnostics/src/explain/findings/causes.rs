@@ -1,18 +1,18 @@
-//! Removes the findings of a Service that only repeat the cause of another.
+//! Removes the findings of a Service that are only effects of another finding.
 
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 
-/// A cause, and the findings that follow from it.
+/// Each entry has the code of a cause, and the codes of the findings that follow from that cause.
 const EFFECTS: [(Code, &[Code]); 4] = [
-    // The misspelled field is usually `selector`, `targetPort` or `protocol`, and the Service then gets its default.
+    // The misspelled field is usually `selector`, `targetPort` or `protocol`, and the Service then gets the default value of that field.
     (Code::UnknownField, &[Code::NoEndpoints, Code::ProtocolMismatch, Code::TargetPortNotDeclared]),
     (Code::WrongWorkload, &[Code::TargetPortNotDeclared, Code::NotListening]),
     (Code::TargetPortNotDeclared, &[Code::NotListening]),
     (Code::NoPods, &[Code::LocalPolicyDrops]),
 ];
 
-/// Removes each finding that follows from another one, unless it is more severe than its cause.
+/// Removes each finding that follows from another finding, unless the effect is more severe than its cause.
 pub(super) fn drop_effects(findings: &mut Vec<Finding>) {
     for (cause, effects) in EFFECTS {
         let causes = findings.iter().filter(|finding| finding.reason == cause.name());

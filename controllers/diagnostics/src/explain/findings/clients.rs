@@ -1,4 +1,4 @@
-//! The addresses in pods' settings, compared with the Services that they are meant for.
+//! Compares the addresses in the settings of client pods with the Services that those addresses are meant to reach.
 
 use foldhash::HashMap;
 use service_allocators::pools::Value;
@@ -15,7 +15,7 @@ use crate::words::listed;
 /// The maximum number of findings about the clients of one Service.
 const MAX_FINDINGS: usize = 3;
 
-/// A setting that points at a Service.
+/// An application, with one of its settings that points at a Service.
 pub(super) struct Client<'s> {
     pub app: Application<'s>,
     setting: &'s Setting,
@@ -29,7 +29,7 @@ pub(super) struct Client<'s> {
 enum Link {
     Exact,
     ClusterIp,
-    /// It names one pod under the Service.
+    /// The host name is the DNS name of a single pod of the Service.
     Pod,
     WrongName,
     Localhost,
@@ -68,7 +68,7 @@ pub(super) fn index<'s>(lookup: &Lookup<'s>) -> (Clients<'s>, Vec<(Application<'
     (clients, unresolved)
 }
 
-/// The Service that a pod in namespace `home` reaches, or means to reach, by a host name.
+/// The Service that a pod in the namespace `home` reaches by a host name, or that it was probably meant to reach.
 fn resolve<'s>(
     lookup: &Lookup<'s>,
     home: &'s str,
@@ -120,7 +120,7 @@ fn resolve<'s>(
             if is_mistyped { Link::WrongName } else { pod.map_or(Link::Exact, |_| Link::Pod) },
         ));
     }
-    // Without `svc`, a dotted name may be outside the cluster. A cluster may have namespaces that were not read.
+    // A dotted name without `svc` may be a host outside the cluster. The name may also refer to a namespace that was not read.
     let is_read = namespace == home || names.has_namespace(namespace);
     let is_pod = lookup
         .snapshot
@@ -141,7 +141,7 @@ fn resolve<'s>(
     Some((elsewhere.or_else(|| names.similar(namespace, name, port)).or_else(of_workload)?, Link::WrongName))
 }
 
-/// The Service meant by a variable such as `DB_HOST=localhost`, in a pod that has no such server.
+/// The Service that a variable such as `DB_HOST=localhost` should probably point at, if the pod itself runs no such server.
 fn instead_of_localhost<'s>(
     lookup: &Lookup<'s>,
     app: &Application<'s>,
@@ -177,7 +177,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     found.extend(peers(case, clients));
 }
 
-/// An init container that waits for a Service which only its own workload serves.
+/// Reports an init container that waits for a Service whose only backends are the pods of the init container's own workload.
 pub(super) fn deadlock(case: &Case<'_, '_>) -> Option<Finding> {
     let [app] = &case.applications[..] else { return None };
     let full_name = format!("{}.{}.svc.cluster.local.", case.key.1, case.key.0);
@@ -254,7 +254,7 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     isolation::between(case, &client.app, client.port, &message)
 }
 
-/// The Service that a client's wrong host name stands for.
+/// Describes the missing Service that a client's wrong host name literally refers to.
 fn named_service<'a>(case: &Case<'a, '_>, client: &Client<'a>) -> Absent<'a> {
     let mut labels = client.host.split('.').take_while(|label| !matches!(*label, "svc" | "cluster"));
     let name = labels.next().unwrap_or_default();
@@ -284,7 +284,7 @@ fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {
     })
 }
 
-/// Pods that find each other through a headless Service cannot do so until they are ready.
+/// Reports pods that find each other through a headless Service. Such pods cannot resolve each other's names until they are ready.
 fn peers(case: &Case<'_, '_>, clients: &[Client<'_>]) -> Option<Finding> {
     if !case.explanation.service.headless || case.service.publish_not_ready {
         return None;

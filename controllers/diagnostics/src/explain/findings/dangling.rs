@@ -25,7 +25,8 @@ pub(crate) struct Dangling<'s> {
     pub service: Option<&'s Key>,
 }
 
-/// An index of items by namespace and label, so that a selector is not tested against all of them. The empty namespace contains every item.
+/// An index of items by namespace and label, so that a selector need not be tested against every item. Every item is also indexed under the
+/// empty namespace.
 struct Labeled<'a, T>(HashMap<(&'a str, &'a str, &'a str), Vec<T>>);
 
 impl<'a, T: Copy> Labeled<'a, T> {
@@ -37,7 +38,7 @@ impl<'a, T: Copy> Labeled<'a, T> {
         }
     }
 
-    /// A superset of the items that match.
+    /// Returns the items that may match the selector. The caller must still test each of them.
     fn candidates(&self, namespace: &'a str, selector: &'a Selector) -> &[T] {
         let lists = required_labels(selector)
             .chain([("", "")])
@@ -107,8 +108,10 @@ fn references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     }
 }
 
-/// Reports client addresses that can only refer to a Service, if the namespace has no such Service and no similar one. One client is named
-/// for each address.
+/// Reports host names in client settings that can only refer to a Service, if the namespace has neither that Service nor a Service with a
+/// similar name.
+///
+/// Each missing Service is reported on only one of its clients.
 fn clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let mut missing = BTreeMap::new();
     for (app, host) in &lookup.unresolved {
@@ -122,7 +125,8 @@ fn clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
             && name != "kubernetes"
             && !lookup.snapshot.related.operators.may_create_service(namespace, name)
         {
-            // A manifest is the better example, because only manifests are reported for a change to a cluster.
+            // Prefer a client that comes from a manifest, because the check of a change to a cluster reports only the findings on
+            // manifests.
             let example = missing.entry((namespace, name)).or_insert((app, host));
             if app.is_predicted() && !example.0.is_predicted() {
                 *example = (app, host);
@@ -209,7 +213,7 @@ fn monitors<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     }
 }
 
-/// A `targetPort` name of a ServiceMonitor that no pod behind its Services has, with one of those Services.
+/// Returns a `targetPort` name of a ServiceMonitor that no pod of the monitored Services declares, together with one of those Services.
 fn undeclared_target<'s>(
     lookup: &Lookup<'s>,
     monitor: &'s Monitor,
@@ -292,7 +296,8 @@ fn policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     }
 }
 
-/// Node agents that every Service depends on. Cluster DNS has a Service, and so findings of its own.
+/// Reports failing pods of the node agents that every Service depends on. Cluster DNS is not checked here, because it has a Service that
+/// gets its own findings.
 fn components<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     const AGENTS: [&str; 8] = [
         "service-node-proxy",

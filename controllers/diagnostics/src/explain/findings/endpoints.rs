@@ -1,4 +1,4 @@
-//! The published endpoints: manually managed ones, and differences from what the controllers would write.
+//! Findings about published endpoints: mistakes in manually managed endpoints, and differences from what the controllers would write.
 
 use std::net::IpAddr;
 
@@ -26,7 +26,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             let message = format!(
                 "externalName {name} is an IP address, but DNS serves it as a host name, which does not resolve."
             );
-            // Some Ingress controllers read the field themselves.
+            // Some Ingress controllers read `externalName` themselves instead of using DNS, so an IP address works for them.
             let is_routed = case.lookup.references.contains_key(case.key);
             findings.push(if is_routed {
                 Code::ExternalNameIsIP
@@ -85,7 +85,7 @@ fn alias(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Finding>) {
         }
         _ => false,
     };
-    // Tailscale's operator replaces the name.
+    // Tailscale's operator replaces `externalName`, so the value in the manifest does not matter.
     let mut annotations = case.object.metadata.annotations.iter().flatten();
     if incomplete && !annotations.any(|(key, _)| key.starts_with("tailscale.com/")) {
         findings.push(Code::ExternalNameIncomplete.warning(format!(
@@ -106,7 +106,7 @@ fn alias(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Finding>) {
     }
 }
 
-/// An Endpoints or EndpointSlice manifest in the namespace that belongs to no Service.
+/// Returns a sentence about an Endpoints or EndpointSlice manifest that is in this Service's namespace but belongs to no Service.
 fn unattached(case: &Case<'_, '_>) -> Option<String> {
     const MAX_SEARCHED: usize = 50;
     let mut backends = case.snapshot.related.manual_backends.get(&case.key.0)?.iter().take(MAX_SEARCHED);
@@ -119,7 +119,7 @@ fn unattached(case: &Case<'_, '_>) -> Option<String> {
     })
 }
 
-/// The workload that is named like a Service without a selector, and its labels.
+/// For a Service without a selector, returns a sentence that gives the pod labels of the workload that has the same name.
 fn namesake(case: &Case<'_, '_>) -> Option<String> {
     let (namespace, name) = case.key;
     let app = case.lookup.workload(namespace, name);
@@ -132,14 +132,15 @@ fn namesake(case: &Case<'_, '_>) -> Option<String> {
     (!labels.is_empty()).then(|| format!(" The {workload} has the pod labels {}.", selector::pairs(labels)))
 }
 
-/// The subsets of the Service's Endpoints object, unless the controller keeps them up to date from pods.
+/// The subsets of the Service's Endpoints object. Empty if the controller generates that object from the Service's pods.
 fn manual_subsets<'a>(case: &'a Case<'_, '_>) -> &'a [Subset] {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
     let manual = object.filter(|object| !(case.service.selects_pods() && object.is_made_here()));
     manual.and_then(|object| object.subsets.as_deref()).map_or(&[], Vec::as_slice)
 }
 
-/// Proxies translate a destination once, so one cluster IP cannot lead to another.
+/// Reports an endpoint whose address is a cluster IP. Proxies translate a destination only once, so they cannot forward traffic from one
+/// cluster IP to another.
 fn chained(case: &Case<'_, '_>) -> Option<Finding> {
     if case.explanation.service.headless {
         return None;
@@ -159,7 +160,7 @@ fn chained(case: &Case<'_, '_>) -> Option<Finding> {
 fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
     let subsets = manual_subsets(case);
-    // A mirrored slice adds no information to its Endpoints object, which may be newer.
+    // Mirrored slices are skipped, because they only repeat the Endpoints object, and that object may be newer.
     let slices = case.explanation.slices.iter().filter(|slice| {
         slice.state != SliceState::ToDelete
             && (object.is_none() || slice.managed_by.as_deref() != Some(keys::MIRROR_MANAGER))
@@ -196,7 +197,7 @@ fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     };
     let mut offered: Vec<String> = slices.clone().flat_map(|slice| slice.ports.clone()).collect();
     offered.extend(subsets.iter().flat_map(|subset| &subset.ports).map(describe));
-    // A headless Service resolves to addresses whatever their ports are.
+    // The name of a headless Service resolves to the endpoints' addresses regardless of their ports, so the ports need not match.
     if case.explanation.service.headless || (subsets.is_empty() && slices.count() == 0) {
         return;
     }
@@ -237,7 +238,8 @@ fn is_unpublished(case: &Case<'_, '_>) -> bool {
     let in_slices =
         explanation.slices.iter().any(|slice| slice.state != SliceState::ToCreate && slice.ready > 0);
     let in_endpoints = explanation.endpoints.as_ref().is_some_and(|object| object.ready > 0);
-    // Files may contain EndpointSlices and Endpoints only for other namespaces.
+    // The input files may contain EndpointSlices and Endpoints for other namespaces only. Their absence from this namespace then proves
+    // nothing.
     let is_proven = (snapshot.of_server && snapshot.knows(Kind::EndpointSlice))
         || (!in_endpoints && snapshot.published_in.contains(&case.key.0));
     is_proven

@@ -20,7 +20,7 @@ struct Labeled {
     ready: usize,
 }
 
-/// The findings for a Service, one for each source of its slices.
+/// The findings for a Service: one for each source of its labeled slices, such as a controller or a user.
 pub(in crate::explain) fn of_service(snapshot: &Snapshot, service: &Key) -> Vec<Finding> {
     findings(snapshot, service, &|_| true)
 }
@@ -83,7 +83,7 @@ fn custom(snapshot: &Snapshot, service: &Key) -> Vec<Labeled> {
         .collect()
 }
 
-/// A labeled Endpoints object whose mirrored slices, which inherit its labels, are not in the input.
+/// Returns the Service's Endpoints object if it has the label and its mirrored slices are not in the input. Those slices inherit the label.
 fn unmirrored(snapshot: &Snapshot, (namespace, name): &Key) -> Option<Labeled> {
     let object = snapshot.index.endpoints(namespace, name)?;
     let has_selector = snapshot.index.service(namespace, name)?.selector.is_some();

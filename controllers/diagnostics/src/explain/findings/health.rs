@@ -1,4 +1,4 @@
-//! Health checks of hand-written EndpointSlices: invalid ones, addresses that are not probed, and endpoints that fail.
+//! Findings about the health checks of hand-written EndpointSlices: invalid checks, addresses that are not probed, and unhealthy endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use crate::explain::snapshot::Snapshot;
 use crate::keys;
 use crate::words::listed;
 
-/// The maximum delay with which a warning Event may be repeated, including clock skew.
+/// How much later than its regular interval a warning Event may be repeated. This includes an allowance for clock skew.
 const SLACK_SECONDS: i64 = 300;
 
-/// The findings for each slice of a Service that has any.
+/// The findings for each slice of a Service that has the health check annotation.
 pub(crate) fn of_service(snapshot: &Snapshot, key: &Key) -> Vec<(ObjectId, Vec<Finding>)> {
     let slices = snapshot.health.of_service.get(key).into_iter().flatten();
     slices
@@ -29,7 +29,7 @@ pub(crate) fn of_service(snapshot: &Snapshot, key: &Key) -> Vec<(ObjectId, Vec<F
         .collect()
 }
 
-/// The findings for an annotation on the Service or on its Endpoints object, where it has no effect.
+/// The findings for a health check annotation on the Service or on its Endpoints object, where the annotation has no effect.
 pub(crate) fn misplaced(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let mut findings = Vec::new();
     let annotations = snapshot.services.get(key).and_then(|service| service.metadata.annotations.as_ref());
@@ -38,7 +38,7 @@ pub(crate) fn misplaced(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
             format!("The annotation {HEALTH_CHECK} is ignored on a Service, so nothing is probed for it.");
         findings.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::AnnotateSlice));
     }
-    // A mirrored slice inherits the annotation, and then has the finding itself.
+    // A mirrored slice inherits the annotation. If such a slice exists, the finding is reported for the slice instead.
     let names = snapshot.health.of_service.get(key).into_iter().flatten();
     let mut slices = names.filter_map(|name| snapshot.health.slices.get(&(key.0.clone(), name.clone())));
     if snapshot.health.annotated_endpoints.contains(key) && !slices.any(is_mirror) {
@@ -63,7 +63,8 @@ fn addresses(slice: &EndpointSlice) -> impl Iterator<Item = IpAddr> {
     slice.endpoints.iter().flatten().filter_map(|endpoint| endpoint.addresses.first()?.parse().ok())
 }
 
-/// Proxies use an address if any slice lists it as ready, so a copy without a check keeps a failed endpoint in use.
+/// Reports other objects that list the addresses of `slice` without a health check. Proxies use an address if any slice lists it as ready,
+/// so such a copy keeps a failed endpoint in use.
 fn unchecked_copies(snapshot: &Snapshot, key: &Key, slice: &EndpointSlice) -> Vec<Finding> {
     let service = (key.0.clone(), label(slice, keys::SERVICE_NAME).unwrap_or_default().to_owned());
     let checked: BTreeSet<IpAddr> = addresses(slice).collect();
@@ -151,9 +152,10 @@ fn latest<'a>(
     let uid = slice.metadata.uid.as_deref()?;
     let events = snapshot.health.events.get(key)?.iter();
     let relevant = events.filter(|event| event.slice_uid == uid && reasons.contains(&&*event.details.reason));
-    // Times are whole seconds, but the names end in nanoseconds.
+    // Event times are whole seconds. An Event's name ends in a timestamp in nanoseconds, so the name breaks ties.
     let event = &relevant.max_by_key(|event| (&event.details.time, &event.name))?.details;
-    // A fault can end without an Event while no controller runs, but its warning is then no longer repeated.
+    // If a fault ends while no controller runs, no Event reports the recovery. The warning is then no longer repeated, so an old warning
+    // does not count.
     let age = snapshot.now - event.time.parse::<k8s_openapi::jiff::Timestamp>().ok()?.as_second();
     let is_repeated = age <= REPEAT_WARNINGS.as_secs().cast_signed() + SLACK_SECONDS;
     (event.r#type == "Warning" && (is_repeated || !snapshot.of_server)).then_some(event)

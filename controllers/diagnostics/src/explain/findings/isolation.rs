@@ -1,4 +1,4 @@
-//! NetworkPolicies: whether they admit any client to a Service's pods, and whether they admit a given one.
+//! Checks whether NetworkPolicies admit any client to a Service's pods, and whether they admit a particular client.
 
 use foldhash::HashMap;
 use k8s_openapi::api::networking::v1::NetworkPolicyPort;
@@ -15,7 +15,7 @@ use crate::words::listed;
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// Named policies by namespace and [`Policy::label`].
+/// The policies with their names, indexed by namespace and [`Policy::label`].
 pub(super) type Policies<'a> = HashMap<(&'a str, Option<(&'a str, &'a str)>), Vec<(&'a str, &'a Policy)>>;
 
 pub(super) fn index(related: &Related) -> Policies<'_> {
@@ -44,7 +44,7 @@ impl<'a> Isolation<'a> {
         (!rules.is_empty()).then_some(Self(rules))
     }
 
-    /// The policies as the subject of a sentence, followed by the verb for one or for several.
+    /// Names the policies as the subject of a sentence, followed by the verb `singular` for one policy or `plural` for several.
     fn subject(&self, singular: &str, plural: &str) -> String {
         let names = listed(self.0.iter().map(|(name, _)| name));
         match names.rsplit_once(", ") {
@@ -137,12 +137,14 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Findin
     }
 }
 
-/// A warning that no rule of the policies that isolate `app` allows some traffic.
+/// Builds a warning about traffic that the policies which isolate `app` do not allow.
 fn blocked_at(case: &Case<'_, '_>, app: &Application<'_>, code: Code, message: String) -> Finding {
     absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, code.warning(message))
 }
 
-/// Why a client cannot reach a port of the Service, or any port if it is unknown. `message` completes the sentence.
+/// Reports why a client cannot reach `port` of the Service. If `port` is `None`, reports why the client can reach none of the ports.
+///
+/// `message` turns the reason into the full message of the finding.
 pub(super) fn between(
     case: &Case<'_, '_>,
     client: &Application<'_>,
@@ -175,7 +177,8 @@ pub(super) fn between(
     }
     let ingress = Isolation::of(policies, server, |policy| policy.ingress.as_ref())?;
     let verdicts = rules_admit(&ingress, server.namespace, client);
-    // A port that no rule covers is reported once, for all clients. A pod often has its own address as a setting.
+    // A port that no rule covers is reported elsewhere, once for all clients. The Service's own pods are skipped, because a pod often has
+    // its own address in a setting without connecting to it.
     (!verdicts.is_empty() && !verdicts.contains(&true) && !case.lookup.selects(case.key, client)).then(|| {
         let why = format!("but {} not admit it to port {first}", ingress.subject("does", "do"));
         blocked_at(case, server, Code::NetworkPolicyBlocks, message(&why))

@@ -1,4 +1,4 @@
-//! Target ports and probes compared with where the application listens, as far as its pod spec shows.
+//! Compares target ports and probes with the addresses on which the application listens, as far as its pod spec shows them.
 
 use super::{Application, Case};
 use crate::cache::{Pod, Protocol, ServicePort};
@@ -12,7 +12,8 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         case.applications.iter().find_map(|app| {
             let target = app.target(port)?;
             let server = app.profile.server(target)?;
-            // The kubelet connects to the pod's IP address too.
+            // The kubelet's probes connect to the pod's IP address, as Service traffic does, so a passing probe proves that the port is
+            // reachable.
             if app.is_proven_ready() && server.probes_port(target) && !app.profile.host_network {
                 return None;
             }
@@ -37,7 +38,8 @@ pub(super) fn is_confirmed(app: &Application<'_>, port: u16) -> bool {
 
 fn on_loopback(app: &Application<'_>, server: &Container, target: u16) -> Option<Finding> {
     let configuration = app.configuration(server);
-    // Another container may proxy to this one, so a setting without a port counts only if the pod has a single container.
+    // Another container of the pod may be a proxy for this container. So a loopback setting without a port counts only if the pod has a
+    // single container.
     let applies = |setting: &&Setting| {
         setting.meaning == Meaning::Loopback
             && configuration.port_of(setting).map_or(app.profile.containers.len() == 1, |port| port == target)
@@ -81,7 +83,7 @@ fn on_another_port(
     };
     let is_for_port = |setting: &Setting| {
         let after_name = setting.key.rsplit_once(&bare(&port.name)).filter(|_| port.name.len() > 2);
-        // A file may configure any number of servers, so a probe of the target port outweighs it.
+        // A configuration file may describe several servers, so a port from a file is ignored if a probe uses the target port.
         let outweighed = server.probes_port(target) && setting.name.contains('.') && setting.key != "listen";
         !outweighed
             && ((setting.meaning == Meaning::Port { main: true } && server.ports.len() <= 1)
@@ -126,14 +128,14 @@ fn fails_probe(case: &Case<'_, '_>, pod: &Pod) -> bool {
         && case.snapshot.node_failure_of(&case.service.namespace, pod).is_none()
 }
 
-/// The first probe whose port nothing else in the pod refers to.
+/// Reports the first probe whose port nothing else in the pod refers to.
 fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
     let containers = &app.profile.containers;
     let mut probes =
         containers.iter().flat_map(|container| container.probes.iter().map(move |probe| (container, probe)));
     probes.find_map(|(container, probe)| {
         let subject = || format!("The {} of container {} in {}", probe.field, container.name, app.name());
-        // For a manifest, this is reported on the workload, with its line.
+        // For a manifest, an undeclared port name is reported on the workload instead, with the line number.
         if let Some(name) = probe.missing_name.as_ref().filter(|_| !app.is_predicted()) {
             let message =
                 format!("{} uses port \"{name}\", which the container does not declare.", subject());

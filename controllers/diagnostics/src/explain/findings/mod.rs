@@ -1,7 +1,7 @@
 //! The findings for a Service. `check`, `explain`, `simulate` and the web UI all get them from here.
 //!
-//! Each child module is a group of rules over one [`Case`]. A rule reads only its Service and the indexes in
-//! [`Lookup`], so checking every Service takes linear time.
+//! Each child module is a group of rules that examine one [`Case`], which is a Service with the evidence about it. A rule reads only that
+//! Service and the indexes in [`Lookup`], so checking all Services takes linear time.
 
 pub(crate) mod absence;
 mod access;
@@ -60,7 +60,7 @@ pub(crate) struct Lookup<'a> {
     clients: clients::Clients<'a>,
     /// Clients with an address that resolves to no Service.
     unresolved: Vec<(Application<'a>, &'a str)>,
-    /// Sorted by Service.
+    /// The findings on objects other than Services, sorted by the Service that each object is probably meant for.
     pub(crate) dangling: Vec<Dangling<'a>>,
     names: OnceCell<names::Names<'a>>,
     /// Positions in `applications`, by namespace and the words of the workload's name.
@@ -135,7 +135,7 @@ impl<'a> Lookup<'a> {
         from.take_while(|key| key.0 == **app.namespace).filter(|key| self.selects(key, app))
     }
 
-    /// The findings on objects that were probably meant to refer to a Service. The association is a guess, so their severity is at most a
+    /// The findings on objects that were probably meant to refer to the Service `key`. That link is a guess, so each finding is at most a
     /// warning.
     pub(super) fn meant_for(&self, key: &Key) -> impl Iterator<Item = Finding> {
         let from = &self.dangling[self.dangling.partition_point(|found| found.service < Some(key))..];
@@ -164,7 +164,7 @@ struct Case<'a, 's> {
     service: &'a Service,
     object: &'a core::Service,
     explanation: &'a ServiceExplanation,
-    /// The selected pods that have not finished, by name.
+    /// The selected pods that have not finished, sorted by name.
     pods: Vec<&'s Pod>,
     applications: Vec<Application<'s>>,
     backends: Vec<Backends<'s>>,
@@ -186,7 +186,7 @@ impl<'s> Case<'_, 's> {
         self.snapshot.related.changed.contains(self.key)
     }
 
-    /// Applies the rule of evidence to a finding about the Service that is based on a missing object.
+    /// Gives a finding that is based on a missing object the severity that the input supports. See the `absence` module.
     fn weigh_absence(&self, absent: Absent<'_>, finding: Finding) -> Finding {
         absence::weigh(self.snapshot, &ObjectId::service(self.key), absent, finding)
     }
@@ -200,7 +200,7 @@ impl<'s> Case<'_, 's> {
         Some(self.snapshot.index.namespace(&self.service.namespace)?.pods.get(&pod.name)?.1)
     }
 
-    /// `pod web-1`, or the manifest that the pod is predicted from.
+    /// The name to use in messages: `pod web-1`, or the kind and name of the manifest that the pod is predicted from.
     fn name_of(&self, pod: &Pod) -> String {
         self.snapshot
             .related
@@ -208,7 +208,8 @@ impl<'s> Case<'_, 's> {
     }
 }
 
-/// All findings for an otherwise complete explanation, silenced ones included, with the root cause first.
+/// Returns all findings for a Service, including silenced findings, with the root cause first. `explanation` must be complete except for
+/// its findings.
 pub(super) fn of_service(
     lookup: &Lookup<'_>,
     key: &Key,
@@ -243,7 +244,8 @@ pub(super) fn of_service(
     };
 
     let mut findings = Vec::new();
-    // A reference is checked together with the referring object, but reported on the Service.
+    // A reference to the Service is checked whenever the referring object is checked, even if the Service is in the snapshot only as the
+    // target of references. The finding is still reported on the Service.
     access::references(&case, &mut findings);
     clients::check(&case, &mut findings);
     if snapshot.related.is_context(&ObjectId::service(key)) {
@@ -322,10 +324,13 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
     found
 }
 
-/// The maximum number of notes about replaced definitions, not counting those for a Service's backends. They all have the same fix.
+/// The maximum number of notes about definitions that a later definition replaced. Notes about a Service's backends do not count.
+///
+/// A few notes are enough, because they all have the same fix.
 const MAX_REPLACED: usize = 3;
 
-/// A definition that was replaced is not kept, so it may have affected any Service of its namespace.
+/// Returns the notes about replaced definitions that may concern a namespace. The content of a replaced definition is not kept, so it may
+/// have affected any Service of its namespace.
 fn replaced_objects(snapshot: &Snapshot, namespace: &str) -> impl Iterator<Item = Finding> {
     let code = Code::DuplicateObject.name();
     snapshot.related.findings.iter().filter_map(move |(id, findings)| {
@@ -335,7 +340,7 @@ fn replaced_objects(snapshot: &Snapshot, namespace: &str) -> impl Iterator<Item 
     })
 }
 
-/// A misspelled code in an ignore annotation silences nothing.
+/// Reports a misspelled code in an ignore annotation, because such a code silences nothing.
 fn unknown_codes(annotation: &str) -> Option<Finding> {
     let mut codes = annotation.split(',').map(str::trim).filter(|code| !code.is_empty());
     let error = codes.find_map(|code| Code::parse(code).err())?;

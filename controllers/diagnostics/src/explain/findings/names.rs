@@ -17,11 +17,11 @@ pub(super) struct Names<'a> {
     named: HashMap<&'a str, Entries<'a>>,
     /// Services by namespace and by each word of their name. The empty word maps to all Services of the namespace.
     words: HashMap<(&'a str, &'a str), Entries<'a>>,
-    /// By namespace and port.
+    /// Services by namespace and port.
     ports: HashMap<(&'a str, i32), Entries<'a>>,
 }
 
-/// Splits a name into words, and omits those that only indicate the kind of object.
+/// Splits a name into words, and omits the words that only indicate the kind of object, such as `svc`.
 pub(crate) fn words(name: &str) -> Vec<&str> {
     let kinds = [
         "service",
@@ -61,13 +61,14 @@ impl<'a> Names<'a> {
         Some(self.ports.get(&(namespace, port.into()))?.first()?.0)
     }
 
-    /// A Service of this name in any namespace, preferably `home`.
+    /// A Service of this name in any namespace. A Service in the namespace `home` is preferred.
     pub(super) fn anywhere(&self, name: &str, home: &str) -> Option<&'a Key> {
         let all = self.named.get(name)?;
         Some(all[all.binary_search_by_key(&home, |(key, _)| &key.0).unwrap_or(0)].0)
     }
 
-    /// A Service whose name differs by a typo or a word such as `svc`, or by more words if it has the port.
+    /// A Service whose name differs from `name` by a typo or by a word such as `svc`. If the Service has `port`, its name may also differ
+    /// by other words.
     pub(super) fn similar(&self, namespace: &'a str, name: &'a str, port: Option<u16>) -> Option<&'a Key> {
         let wanted = words(name);
         let lists = wanted.iter().chain(&[""]).filter_map(|word| self.words.get(&(namespace, *word)));

@@ -18,12 +18,12 @@ use crate::words::{counted, listed};
 /// A ready endpoint on a Node that is not ready.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Affected {
-    /// The name of its pod, or else its address.
+    /// The name of the endpoint's pod, or the endpoint's address if it has no pod.
     endpoint: String,
     node_failure: String,
 }
 
-/// The finding for a Service. Its endpoints are taken from its pods if they are known, and otherwise from its slices.
+/// The finding for a Service. The endpoints are taken from the Service's pods if the pods are known, and otherwise from its slices.
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let (snapshot, (namespace, name)) = (case.snapshot, case.key);
     let space = snapshot.index.namespace(namespace).filter(|_| !case.service.external_name)?;
@@ -79,9 +79,9 @@ fn in_foreign_slice(snapshot: &Snapshot, slice: &ForeignSlice) -> Vec<Affected> 
     affected.collect()
 }
 
-/// It is only a warning, because the containers of a Node often keep running when its kubelet fails.
+/// Builds the finding. It is only a warning, because the containers of a Node often keep running when the Node's kubelet fails.
 fn finding(affected: Vec<Affected>) -> Option<Finding> {
-    // A dual-stack pod is in two slices.
+    // A dual-stack pod is in two slices, so remove the duplicates.
     let affected = BTreeSet::from_iter(affected);
     (!affected.is_empty()).then(|| {
         Code::NodeNotReady.warning(format!(

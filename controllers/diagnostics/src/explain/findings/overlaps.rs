@@ -35,7 +35,7 @@ pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
         ));
         findings.push((ObjectId::new(Kind::ServiceCidr.name(), "", &range.name), finding));
     }
-    // The API does not publish the nodes' ephemeral range, so an overlap with the assumed one is only a note.
+    // The API does not publish the nodes' ephemeral port range, so an overlap with the assumed range is only a note.
     for range in report.node_port_ranges.iter().filter(|range| !range.clashes.is_empty()) {
         let finding = Code::RangeOverlaps.note(format!(
             "NodePortRange {} ({}) {}. This assumes Linux's default ephemeral range.",

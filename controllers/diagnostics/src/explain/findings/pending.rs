@@ -10,9 +10,10 @@ use crate::explain::pending::{MissingValue, missing_values};
 use crate::explain::related::ObjectId;
 use crate::words::listed;
 
-/// One finding for all missing values. They are allocated together, so a shortage of one kind also holds back the others.
+/// Returns one finding for all missing cluster IPs and node ports. They are allocated together, so a shortage of one kind of value also
+/// delays the other kinds.
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
-    // A manifest has no UID, and gets its values when it is applied.
+    // Skip manifests, which have no UID. A manifest gets its cluster IPs and node ports when it is applied.
     case.object.metadata.uid.as_ref()?;
     let missing = missing_values(case.spec());
     let code = if missing.first()?.is_cluster_ip() { Code::NoClusterIP } else { Code::NoNodePort };
@@ -23,7 +24,7 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         missing.iter().filter(|value| !value.is_cluster_ip() || case.snapshot.knows_all_cidrs());
     let counted = case.lookup.capacity().shortage(case.object, labels.as_ref(), in_known_ranges.copied());
     let is_count_complete = labels.is_some() && missing.iter().all(|value| knows_usage(case, *value));
-    // An Event can outlast its cause, so it is used only if the objects are inconclusive.
+    // An Event can outlast its cause, so Events are used only if the input is too incomplete to count the free values.
     let shortage = if is_count_complete { counted } else { counted.or_else(|| reported_shortage(case)) };
     Some(match shortage {
         Some(Shortage { message, fix }) => code.problem(format!("{waiting} {message}")).with_fix(fix),
@@ -35,7 +36,7 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     })
 }
 
-/// Whether the input has the ranges of this kind of value, and the records of all allocations from them.
+/// Whether the input has the ranges from which `value` would be allocated, and the records of all allocations from those ranges.
 fn knows_usage(case: &Case<'_, '_>, value: MissingValue<'_>) -> bool {
     let snapshot = case.snapshot;
     if value.is_cluster_ip() {
@@ -45,7 +46,7 @@ fn knows_usage(case: &Case<'_, '_>, value: MissingValue<'_>) -> bool {
     }
 }
 
-/// The full range that the allocator has reported in the Service's last warning Event.
+/// The shortage that the allocator has reported, if the Service's last warning Event says that a range is full.
 fn reported_shortage(case: &Case<'_, '_>) -> Option<Shortage> {
     let event = case.snapshot.warnings.get(&ObjectId::service(case.key))?;
     let fix = match event.reason.as_str() {

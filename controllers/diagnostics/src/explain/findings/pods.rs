@@ -58,7 +58,7 @@ fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
     Some(if node_failure.is_some() { finding.with_fix(Fix::InspectNode) } else { finding })
 }
 
-/// Returns the reason from the pod's status and its latest warning Event, because only an Event explains why a probe or a mount fails.
+/// Describes why a pod is not ready, from its status and its latest warning Event. Only an Event explains why a probe or a mount fails.
 fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     let id = ObjectId { kind: "Pod".to_owned(), key: (case.key.0.clone(), pod.name.clone()) };
     let from_status = pod.message.trim_end_matches('.');
@@ -95,7 +95,8 @@ fn host_names(case: &Case<'_, '_>) -> Option<Finding> {
     case.explanation.service.headless.then(|| Code::HostnameNotPublished.note(message))
 }
 
-/// Reports a selector that matches two releases of one chart. They declare the same ports, so only their labels distinguish them.
+/// Reports a selector that matches the pods of two releases of one Helm chart. Both releases declare the same ports, so only the pods'
+/// labels distinguish them.
 fn mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
     let first = case.labels_of(case.pods.first()?)?;
     let key = ["app.kubernetes.io/instance", "release"].into_iter().find(|key| first.get(key).is_some())?;

@@ -1,6 +1,6 @@
-//! Target ports compared with the ports that the selected pods declare.
+//! Compares target ports with the ports that the selected pods declare.
 //!
-//! A missing named port is a problem, because no endpoint gets the port. A missing number is a warning, because a
+//! An undeclared port name is a problem, because no endpoint gets the port. An undeclared port number is only a warning, because a
 //! container may listen on a port that it does not declare.
 
 use super::{Application, Backends, Case, listeners};
@@ -12,7 +12,7 @@ use crate::explain::fix::Fix;
 use crate::target_ports;
 use crate::words::{counted, listed};
 
-/// Parts of the port names, and the port numbers, of common service meshes.
+/// The sidecars of common service meshes have these words in their port names, and use the port numbers in `SIDECAR_PORTS`.
 const SIDECAR_WORDS: [&str; 5] = ["dapr", "envoy", "istio", "linkerd", "proxy"];
 const SIDECAR_PORTS: [i32; 6] = [3500, 4191, 15020, 15021, 15090, 20200];
 
@@ -102,7 +102,7 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
             } else if gets_sidecars && SIDECAR_PORTS.contains(target) {
                 code.note(format!("{message} An injected sidecar may listen there."))
             } else if case.service.ports.iter().any(|other| group.ports.iter().any(|declared| serves(other, declared))) {
-                // Further ports, as for metrics, are often left undeclared.
+                // Another port of the Service does match. Additional ports, such as a metrics port, are often left undeclared.
                 code.note(message)
             } else {
                 code.warning(message)
@@ -111,7 +111,8 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
     })
 }
 
-/// Whether pods that lack a named port are another application, such as an exporter, rather than backends that do not name their port.
+/// Whether the pods that lack a named port belong to another application, such as an exporter. Otherwise they are real backends that only
+/// fail to name their port.
 fn is_selected_by_mistake(
     case: &Case<'_, '_>,
     port: &ServicePort,
@@ -126,13 +127,13 @@ fn is_selected_by_mistake(
         workload(other) == workload(group)
             || group.ports.iter().any(|declared| Some(declared.number) == number)
     };
-    // A Service may lead each of its ports to other pods.
+    // A Service may deliberately send each of its ports to different pods.
     let has_any_port =
         case.service.ports.iter().any(|port| group.ports.iter().any(|declared| is_target(port, declared)));
     !has_any_port && !with_port.iter().any(is_variant_of)
 }
 
-/// A name that two containers of one pod give to different ports.
+/// Reports a port name that two containers of one pod give to different ports.
 fn shadowed(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
     case.backends.iter().find_map(|group| {
         let mut matching = group.ports.iter().filter(|declared| serves(port, declared));
@@ -148,7 +149,7 @@ fn shadowed(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
     })
 }
 
-/// A Service port that leads to a declared port, but apparently not the intended one.
+/// Reports a Service port that leads to a declared container port, but apparently not to the intended container port.
 fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
     let group = case.backends.first()?;
     let reached = group.ports.iter().find(|declared| serves(port, declared))?;
@@ -175,7 +176,7 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
         .iter()
         .filter(|other| other.number != reached.number && other.protocol == port.protocol)
         .find(|other| !port.name.is_empty() && other.name == port.name && reached.name != port.name)?;
-    // One Service for each container port, all with a port named `http`, is a common pattern.
+    // It is common to have one Service for each container port, and to name the port `http` in all of these Services.
     let is_dedicated = case.service.ports.len() == 1
         && (is_auxiliary(&case.key.1) || !(is_auxiliary(&reached.name) || is_auxiliary(&port.name)));
     let same_container = |app: &Application<'_>| {
@@ -193,7 +194,7 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
     } else if swapped || is_auxiliary(&reached.name) != is_auxiliary(&port.name) {
         Some(Code::PortsCrossed.warning(message))
     } else {
-        // A port of another container is often a proxy in front of the named one.
+        // If the two ports belong to different containers, the reached port is often a proxy in front of the port with the matching name.
         case.applications.iter().any(same_container).then(|| Code::PortsCrossed.note(message))
     }
 }

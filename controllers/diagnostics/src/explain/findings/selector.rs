@@ -32,7 +32,7 @@ struct Candidate<'a> {
 }
 
 impl Candidate<'_> {
-    /// The workload, or the pod if it is a stored one.
+    /// Identifies the workload, or the pod itself if the candidate is a stored pod.
     fn id(&self) -> ObjectId {
         ObjectId::described(self.namespace, &self.description)
     }
@@ -50,9 +50,9 @@ pub(super) struct LabelIndex<'a> {
     by_namespace: HashMap<&'a str, Vec<usize>>,
     /// Workloads by namespace and the folder of their file.
     by_folder: HashMap<(&'a str, Option<&'a Path>), Vec<usize>>,
-    /// By namespace and label value.
+    /// Candidates by namespace and label value.
     by_value: HashMap<(&'a str, &'a str), Vec<usize>>,
-    /// By label key and value, across namespaces.
+    /// Candidates by label key and value, across all namespaces.
     by_label: HashMap<(&'a str, &'a str), Vec<usize>>,
 }
 
@@ -140,7 +140,8 @@ impl<'a> LabelIndex<'a> {
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let selector = case.service.selector.as_ref().filter(|_| case.explanation.counts.selected == 0)?;
     let related = &case.snapshot.related;
-    // Without Pods, the selector can only be compared with templates. Published endpoints prove that it is correct.
+    // If the input has no Pods, the selector can only be compared with pod templates. Published endpoints then prove that the selector is
+    // correct.
     if related.manual_endpoints.contains(case.key)
         || (!case.pods_known && (related.templates.is_empty() || case.snapshot.has_endpoints(case.service)))
     {
@@ -175,10 +176,10 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     let related = &case.snapshot.related;
     let id = ObjectId::service(case.key);
     let nearby = index.nearby(namespace, name, related.directory_of(&id), selector);
-    // At least as close as a selector in which every label has a typo.
+    // The best candidate counts as a typo if it scores higher than it would if every label of the selector had a typo.
     let typo = nearby.first().filter(|(score, _)| case.pods_known && *score > NEAR * selector.iter().len());
     let obvious = nearby.iter().filter(|(score, other)| is_obvious(case, selector, *score, other));
-    // Of equally good workloads, the one alongside the Service is the better evidence.
+    // Among equally good workloads, prefer the workload that is in the same folder as the Service.
     let intended =
         typo.into_iter().chain(obvious).min_by_key(|(_, other)| !related.are_alongside(&id, &other.id()));
     let describe = |other: &Candidate<'_>| related.qualified(other.namespace, &other.description);
@@ -259,8 +260,8 @@ fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'
     }
 }
 
-/// Whether the mistake is in the pod template of a manifest. That is reported separately, because the workload's own selector does not
-/// match the template either.
+/// Whether the mistake is in the pod template of a manifest rather than in the Service. The workload's own selector then does not match the
+/// template either, which is reported separately.
 fn is_rejected_for_labels(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
     let id = other.id();
     let workload_selector = other.template.and_then(|template| template.selector.as_ref());
@@ -277,7 +278,7 @@ fn has_target(case: &Case<'_, '_>, template: &Template) -> bool {
     targets.any(|target| template.ports.iter().any(|port| port.number == target))
 }
 
-/// Whether a workload has no Service, and its labels, its name or its ports suggest this one.
+/// Whether a workload has no Service, and its labels, its name or its ports suggest that this Service is meant for it.
 fn is_obvious(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> bool {
     other.lacks_service()
         && (2 * score > EXACT * selector.iter().len()
@@ -299,9 +300,9 @@ fn labels_itself(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) 
         })
 }
 
-/// The score of a label that matches.
+/// The similarity score for a label that matches the selector exactly.
 const EXACT: usize = 8;
-/// The score of a label that looks like a mistake, and of a workload named like the Service.
+/// The similarity score for a label that looks like a mistake, and for a workload that has the same name as the Service.
 const NEAR: usize = 7;
 
 fn similarity(selector: &Labels, service: &str, candidate: &Candidate<'_>) -> usize {

@@ -7,7 +7,7 @@ use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::related::ObjectId;
 
-/// One finding for each such pool. The evidence for a stored pool is its Ready condition.
+/// Returns one finding for each partly unusable pool. If a stored pool has a Ready condition, that condition decides.
 pub(crate) fn check(lookup: &Lookup<'_>) -> Vec<(ObjectId, Finding)> {
     let snapshot = lookup.snapshot;
     let origins = &lookup.origins;

@@ -5,10 +5,10 @@ use crate::cache::TargetPort;
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 
-/// Labels by which one application's variants differ.
+/// Labels that distinguish the variants of one application.
 const VARIANT_LABELS: [&str; 6] =
     ["version", "app.kubernetes.io/version", "track", "color", "variant", "canary"];
-/// Labels by which applications or their components differ.
+/// Labels that distinguish different applications, or the components of an application.
 const IDENTITY_LABELS: [&str; 6] =
     ["app", "app.kubernetes.io/name", "component", "app.kubernetes.io/component", "tier", "role"];
 
@@ -22,7 +22,8 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Detects a selector copied from another Service, which leaves the workload that has this Service's name without any Service.
+/// Detects a selector that was copied from another Service. The workload that has the same name as this Service is then left without any
+/// Service.
 fn namesake(case: &Case<'_, '_>) -> Option<Finding> {
     let (lookup, selected) = (case.lookup, case.applications.first()?);
     if selected.workload() == case.key.1 || !case.snapshot.has_all_services() {

@@ -1,6 +1,7 @@
 //! Where well-known images and commands listen unless they are configured otherwise.
 
-/// The ports of a public image, the main one first. A private image of the same name may differ, so it has none.
+/// The default ports of a well-known public image, the main port first. An image of the same name from a private registry may behave
+/// differently, so no ports are returned for it.
 pub(crate) fn image_ports(repository: &str) -> &'static [u16] {
     let registries = ["docker.io/", "library/", "gcr.io/", "k8s.gcr.io/", "registry.k8s.io/", "quay.io/"];
     match registries.iter().fold(repository, |name, prefix| name.trim_start_matches(prefix)) {
@@ -55,7 +56,7 @@ pub(super) fn is_base_image(repository: &str) -> bool {
     matches!(repository.rsplit('/').next(), Some("busybox" | "alpine" | "ubuntu" | "debian" | "centos"))
 }
 
-/// The server in a command line, if it listens on loopback by default and the line gives it no address.
+/// The server that a command line starts, if that server listens on loopback by default and the command line sets no other address.
 pub(super) fn loopback_server(command: &str) -> Option<&'static str> {
     let servers =
         ["flask run", "uvicorn ", "manage.py runserver", "ng serve", "artisan serve", "hugo server"];

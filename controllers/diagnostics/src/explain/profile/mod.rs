@@ -20,7 +20,7 @@ pub(crate) type ConfigMaps = HashMap<(String, String), BTreeMap<String, Settings
 /// The properties of an application that are inferred from its pod spec. The replicas of a workload share one profile.
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
-    /// Containers, then sidecars.
+    /// The regular containers, followed by the sidecars.
     pub containers: Vec<Container>,
     pub init_containers: Vec<Container>,
     /// The setting that makes the pod use its node's resolver.
@@ -37,14 +37,14 @@ pub(crate) struct Profile {
 #[derive(Debug)]
 pub(crate) struct Container {
     pub name: String,
-    /// Without tag or digest.
+    /// The image name, without its tag or digest.
     pub image: String,
     pub ports: Vec<u16>,
     pub probes: Vec<Probe>,
     pub identical_probes: bool,
     pub program: Program,
     pub settings: Settings,
-    /// The ConfigMaps that it reads: a name, and a key unless it reads all.
+    /// The ConfigMaps that the container reads. Each entry has the ConfigMap's name and a key, or `None` if the container reads all keys.
     pub config_maps: Vec<(String, Option<String>)>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Container {
 pub(crate) enum Program {
     /// The image's entrypoint.
     Image,
-    /// Only `sleep` or the like.
+    /// Only `sleep` or a similar command that keeps the container alive.
     Idle,
     /// A server that listens on loopback by default.
     Loopback(&'static str),
@@ -68,10 +68,10 @@ pub(crate) struct Probe {
     pub missing_name: Option<String>,
 }
 
-/// A container's settings together with those of its ConfigMaps.
+/// A container's own settings, together with the settings in the ConfigMaps that it reads.
 pub(crate) struct Configuration<'a> {
     parts: Vec<&'a Settings>,
-    /// Whether all of it is in the input.
+    /// Whether the input contains the container's whole configuration.
     pub complete: bool,
 }
 
@@ -126,13 +126,14 @@ impl Profile {
         }
     }
 
-    /// The container that a port is meant for: the one that declares it, or the only one.
+    /// The container that a port is meant for: the container that declares the port, or else the pod's only container.
     pub(crate) fn server(&self, port: u16) -> Option<&Container> {
         let declaring = self.containers.iter().find(|container| container.ports.contains(&port));
         declaring.or(self.containers.first().filter(|_| self.containers.len() == 1))
     }
 
-    /// Whether a running pod has the settings and probes of a manifest. Webhooks may have added more.
+    /// Whether this profile of a running pod has the settings and probes of a manifest. Additional containers are ignored, because webhooks
+    /// may have added them.
     pub(crate) fn includes(&self, manifest: &Self) -> bool {
         self.containers.iter().zip(&manifest.containers).all(|(running, wanted)| {
             (&running.settings.found, &running.probes, running.program)
@@ -215,7 +216,7 @@ impl Container {
         self.probes.iter().any(|probe| probe.field == field)
     }
 
-    /// Whether it reads one of these ConfigMaps.
+    /// Whether the container reads any of the ConfigMaps in `maps`.
     pub(crate) fn reads_any(&self, namespace: &str, maps: &ConfigMaps) -> bool {
         self.config_maps.iter().any(|(name, _)| maps.contains_key(&(namespace.to_owned(), name.clone())))
     }
@@ -274,7 +275,8 @@ impl<'a> Configuration<'a> {
         self.parts.iter().any(|part| part.numbers.contains(&port))
     }
 
-    /// The port of an address: its own, or that of the one matching setting, as `DB_PORT` is for `DB_HOST`.
+    /// The port of an address setting. If the address includes no port, the port is taken from the matching port setting, such as `DB_PORT`
+    /// for `DB_HOST`. If several such settings disagree, the result is `None`.
     pub(crate) fn port_of(&self, address: &Setting) -> Option<u16> {
         address.port.or_else(|| {
             let stem = ["host", "hostname", "server", "url", "address"]
@@ -291,7 +293,7 @@ impl<'a> Configuration<'a> {
         self.parts.iter().flat_map(|part| &part.prefixes).any(|variable| address.key.ends_with(variable))
     }
 
-    /// The settings that give a port of the container itself.
+    /// The settings that configure a port of the container itself, rather than a port of a server that it connects to.
     pub(crate) fn own_ports(&self) -> impl Iterator<Item = (&'a Setting, u16)> {
         let remote = self
             .settings()

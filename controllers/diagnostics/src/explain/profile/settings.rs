@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of settings that are used from one container or ConfigMap key.
 pub(super) const MAX_SETTINGS: usize = 200;
-/// Longer text is data rather than configuration.
+/// The maximum length of a text that is read. Longer text is assumed to be data rather than configuration.
 const MAX_TEXT: usize = 64 << 10;
-/// Longer words are not names of settings.
+/// The maximum length of a setting's name. Longer words are assumed not to be names.
 const MAX_NAME: usize = 100;
 
 /// Keys that set the main listen address.
@@ -19,9 +19,9 @@ const PORT_KEYS: &str = "apiport appport aspnetcorehttpports bindport flaskrunpo
     listenport port runserver secureport serverhttpport serverport simplehttpserver webport";
 /// Endings of keys whose value is a host name, even without a scheme or a port.
 const HOST_KEYS: &str = "addr address endpoint host hostname server uri url";
-/// Parts of keys for a listener other than the main one.
+/// A key that contains one of these words configures a listener other than the main listener.
 const SIDE_KEYS: &str = "admin cluster debug diagnostic gossip health metric peer probe prof stat telemetry";
-/// Parts of keys whose value the container does not connect to.
+/// If a key contains one of these words, its value is not an address that the container connects to.
 const PASSIVE_KEYS: &str =
     "allow callback cors external image issuer noproxy origin password public redirect secret token";
 /// Endings of keys whose value can be `USER:PASSWORD`, which looks like `HOST:PORT` if the password is a number.
@@ -31,19 +31,19 @@ const CREDENTIAL_KEYS: &str =
 /// The interpretation of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
-    /// A port of this server or of another. `main` if the key is a common one for the server's own.
+    /// A port of this server or of another server. `main` is true if the key is commonly used for a server's own main port.
     Port { main: bool },
     /// The server listens on loopback only.
     Loopback,
-    /// The container connects to `host`. Its URL's scheme may imply a port.
+    /// The container connects to `host`. `implied_port` is the default port of the URL's scheme, if the URL has no explicit port.
     Remote { host: String, implied_port: Option<u16> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Setting {
-    /// The name in lower case and without punctuation, after that of its section.
+    /// The setting's name in lower case and without punctuation, prefixed with the name of its section.
     pub key: String,
-    /// How to name it in a message.
+    /// The text that identifies the setting in a message.
     pub name: String,
     pub meaning: Meaning,
     pub port: Option<u16>,
@@ -52,15 +52,15 @@ pub(crate) struct Setting {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub found: Vec<Setting>,
-    /// Every number that could be a port, understood or not.
+    /// Every number in the text that could be a port, whether or not it belongs to a recognized setting.
     pub numbers: BTreeSet<u16>,
     /// The keys of variables that are used before a colon, as in `$upstream:3100` or `$(API):80`.
     pub prefixes: BTreeSet<String>,
-    /// Whether text was too long to be read.
+    /// Whether some settings may be missing, because a text was too long to be read or its source is not in the input.
     pub incomplete: bool,
 }
 
-/// Lower case without punctuation.
+/// Returns `name` in lower case and without punctuation.
 pub(crate) fn bare(name: &str) -> String {
     name.bytes().filter(u8::is_ascii_alphanumeric).map(|byte| char::from(byte.to_ascii_lowercase())).collect()
 }
@@ -100,7 +100,7 @@ impl Settings {
         let mut keys = Vec::new();
         for setting in &self.found {
             let Meaning::Remote { host, .. } = &setting.meaning else { continue };
-            // The name of a pod may precede that of the Service.
+            // The Service's name is the first label of the host, or the second label if the host starts with the name of a pod.
             let names = host.split('.').take(2);
             keys.extend(names.clone().map(|name| (home, name)).chain(host.split('.').skip(1).zip(names)));
         }
@@ -131,7 +131,7 @@ impl Settings {
         }
     }
 
-    /// Returns false if the text is too long.
+    /// Collects the numbers in `text`, and the variables that precede a port. Returns false if the text is too long to be read.
     fn read_numbers(&mut self, text: &str) -> bool {
         if text.len() > MAX_TEXT {
             self.incomplete = true;
@@ -150,7 +150,7 @@ impl Settings {
     }
 
     fn read_lines(&mut self, origin: &str, text: &str) {
-        // The open YAML or INI sections, each with the least indentation of its content.
+        // The YAML or INI sections that enclose the current line, each with the minimum indentation of its content.
         let mut sections: Vec<(usize, String)> = Vec::new();
         let mut upstreams = Vec::new();
         for line in text.lines() {
@@ -164,7 +164,7 @@ impl Settings {
             match words[..] {
                 [name] if content.starts_with('[') => sections = vec![(0, bare(name))],
                 [name] if content.ends_with([':', '{']) => sections.push((indent + 1, bare(name))),
-                // nginx resolves these names itself.
+                // The name of an nginx upstream is not a DNS name, because nginx resolves it itself.
                 ["upstream", name, ..] => upstreams.push(name),
                 _ => {}
             }
@@ -174,7 +174,7 @@ impl Settings {
                     continue;
                 }
                 let key = bare(before);
-                // In free text, a plain word is not treated as a host name unless its key indicates one.
+                // In free text, a plain word is treated as a host name only if its key suggests a host name.
                 if !(before.starts_with("--")
                     || key.ends_with("host")
                     || word.contains([':', '.'])
@@ -185,7 +185,7 @@ impl Settings {
                 }
                 let is_own = key.starts_with("listen") && matches!(section, "server" | "http");
                 let key = if is_own || section == "net" { key } else { format!("{section}{key}") };
-                // A word such as `--auth:value` is more than the name of a flag, so it must not be quoted.
+                // A word such as `--auth:value` contains a value in addition to the flag's name, so messages must not quote it.
                 let is_flag = before.starts_with("--") && !before.contains(':');
                 self.read_word(&key, if is_flag { before } else { origin }, word);
             }
@@ -223,10 +223,10 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     }
     let authority = rest.rsplit('@').next()?.split(['/', '?']).next()?;
     let (host, port_text) = authority.split_once(':').unwrap_or((authority, ""));
-    // Smaller numbers are more often versions, as in `postgres:16`.
+    // Numbers up to 20 are more often versions than ports, as in `postgres:16`.
     let port = port_text.parse().ok().filter(|port| *port > 20);
     if matches!(host, "" | "0.0.0.0" | "*" | "+") {
-        // Any other key, such as `--console-address`, may be for one of several listeners.
+        // Only a general key sets the main port. A more specific key, such as `--console-address`, may configure one of several listeners.
         let is_general = key.len() <= 1
             || [BIND_KEYS, PORT_KEYS, "http"].iter().any(|keys| any(keys, |known| known == key))
             || any("bind listen", |word| key.contains(word));
@@ -251,7 +251,7 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
             && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
     };
     let host = host.trim_end_matches('.');
-    // The remainder of a host such as `$(POD).web.shop.svc` after the variable.
+    // If the host starts with a variable, as in `$(POD).web.shop.svc`, only the part after the variable arrives here.
     let of_pods = host.strip_prefix('.').filter(|rest| rest.split('.').nth(2) == Some("svc"));
     if !is_address
         || host.len() > 253

@@ -11,7 +11,7 @@ const ESCAPES: [&str; 4] = ["if ", "|| true", "break", "exit 0"];
 #[derive(Debug)]
 pub(crate) struct Wait {
     pub host: String,
-    /// Whether a DNS record is enough.
+    /// Whether the wait ends as soon as the host has a DNS record, even if no server responds.
     pub resolves_only: bool,
 }
 

@@ -94,11 +94,11 @@ pub enum Holding {
     Pod,
 }
 
-/// The [`Unknown::kind`] for a cluster that does not use the default node port range.
+/// The [`Unknown::kind`] that reports an unknown node port range, for a cluster that does not use the default range.
 pub(crate) const PORT_RANGE: &str = "Node port range";
 
 impl Holding {
-    /// Whether the result is reliable even though the kinds in `unknown` are missing. If not, it is printed as `Unknown`.
+    /// Whether this state is reliable even though the kinds in `unknown` are missing. An unreliable state is printed as `Unknown`.
     #[must_use]
     pub fn is_certain(self, unknown: &[Unknown]) -> bool {
         let lacks = |kind: &str| unknown.iter().any(|unknown| unknown.kind == kind);

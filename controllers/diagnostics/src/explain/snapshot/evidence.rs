@@ -1,5 +1,6 @@
-//! Which conclusions a snapshot supports. A kind that was not read is unknown rather than empty, so each conclusion requires the objects
-//! that it is based on.
+//! Which conclusions a snapshot supports.
+//!
+//! If a kind was not read, its objects are unknown rather than absent. So each conclusion requires that the kinds it is based on were read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ impl Snapshot {
         space.into_iter().flat_map(|space| space.pods.pods_of(&service.name))
     }
 
-    /// Whether the pods that a Service selects would be in the snapshot if it had any.
+    /// Whether the snapshot is known to contain the Service's pods. If so, a Service without pods in the snapshot really selects no pods.
     pub(crate) fn knows_pods_of(&self, service: &Service) -> bool {
         if self.selected_pods(service).next().is_some() {
             return true;
@@ -62,8 +63,9 @@ impl Snapshot {
         })
     }
 
-    /// Whether a Service's pods are stored pods or come from manifests. The templates of stored workloads show labels
-    /// and ports, but not what should be published.
+    /// Whether the state of a Service's pods is known, because they are stored pods or are predicted from manifests.
+    ///
+    /// The templates of stored workloads are not enough. They show labels and ports, but not which endpoints should be published.
     pub(crate) fn knows_state_of_pods(&self, service: &Service) -> bool {
         let is_changed =
             || self.related.changed.contains(&(service.namespace.to_string(), service.name.to_string()));
@@ -84,15 +86,17 @@ impl Snapshot {
         self.related.pools.nodes.get(node)?.failure()
     }
 
-    /// Describes the failure of a pod's Node. A finished pod no longer depends on its Node, and the Node of a pod that is predicted from a
-    /// manifest is only an example.
+    /// Describes the failure of a pod's Node.
+    ///
+    /// Returns `None` for a finished pod, which no longer depends on its Node. Also returns `None` for a pod that is predicted from a
+    /// manifest, because its Node is only an example.
     pub(crate) fn node_failure_of(&self, namespace: &Text, pod: &Pod) -> Option<String> {
         let failure = self.node_failure(pod.node.as_deref()?)?;
         let key = (Arc::clone(namespace), Arc::clone(&pod.name));
         (!pod.finished && !self.related.predicted_pods.contains_key(&key)).then_some(failure)
     }
 
-    /// The known Nodes, for the report on ranges.
+    /// The known Nodes, in the form that the `ranges` report needs.
     pub(crate) fn node_objects(&self) -> Vec<core::Node> {
         self.related.pools.nodes.values().map(Node::to_object).collect()
     }
@@ -102,7 +106,7 @@ impl Snapshot {
         self.of_server && self.knows(Kind::Node) && self.related.pools.nodes.is_empty()
     }
 
-    /// Whether `probe` may be able to start pods. It cannot without nodes, or on the simulated nodes of the lab.
+    /// Whether `probe` may be able to start pods. Pods cannot start in a cluster without nodes, or on the simulated nodes of a lab cluster.
     #[must_use]
     pub fn may_run_pods(&self) -> bool {
         !self.lacks_nodes() && !self.related.pools.nodes.values().any(Node::is_simulated)
@@ -122,7 +126,8 @@ impl Snapshot {
 
     /// The API server's node port range, unless a NodePortRange represents it.
     ///
-    /// The API does not publish the range. Unless the user specifies it, it is the default range, widened to include the ports in use.
+    /// The API does not publish the range. Unless the user specifies the range, it is assumed to be the default range, widened to include
+    /// the ports in use.
     pub(crate) fn server_port_range(&self) -> Option<NodePortRange> {
         if self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE)) {
             return None;
@@ -154,7 +159,7 @@ impl Snapshot {
         )
     }
 
-    /// The labels of a namespace. `None` if they are unknown and a pool selects by them.
+    /// The labels of a namespace, for matching ServicePools. Returns `None` if the labels are unknown and a pool has a namespace selector.
     pub(crate) fn labels_for_pools(&self, namespace: &str) -> Option<BTreeMap<String, String>> {
         let needed = || self.pools.iter().any(|pool| pool.spec.namespace_selector.is_some());
         self.related.namespace_labels.get(namespace).cloned().or_else(|| (!needed()).then(BTreeMap::new))
@@ -174,7 +179,7 @@ impl Snapshot {
         self.related.profiles.get(&(Arc::clone(namespace), Arc::clone(&pod.name)))
     }
 
-    /// Whether a Service that the snapshot lacks is missing from its namespace, rather than not requested.
+    /// Whether all Services of the namespace were read. If so, a Service that is not in the snapshot does not exist.
     pub(crate) fn has_all_services(&self) -> bool {
         !self.of_server || !matches!(self.subject, Subject::Service { .. }) || self.lists_services
     }
@@ -213,7 +218,7 @@ impl Snapshot {
         self.lists_services = true;
     }
 
-    /// `pod web-1`, or the manifest that the pod is predicted from.
+    /// The name to use in messages: `pod web-1`, or the kind and name of the manifest that the pod is predicted from.
     pub(crate) fn describe_pod(&self, namespace: &Text, pod: &Pod) -> String {
         let manifest = self.related.predicted_pods.get(&(Arc::clone(namespace), Arc::clone(&pod.name)));
         manifest.map_or_else(|| format!("pod {}", pod.name), ToString::to_string)

@@ -15,15 +15,15 @@ use crate::objects::{EndpointsWire, MetaWire, PortWire, SliceWire, stored};
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// The annotated slices.
+    /// The slices that have the health check annotation.
     pub slices: BTreeMap<Key, EndpointSlice>,
-    /// Their names, by Service.
+    /// The names of the annotated slices, by Service.
     pub of_service: BTreeMap<Key, BTreeSet<String>>,
     /// The Services whose Endpoints object has the annotation, where it has no effect.
     pub annotated_endpoints: BTreeSet<Key>,
-    /// By Service, and then by the kind and name of the object.
+    /// The objects that list ready addresses without a health check, by Service and then by the kind and name of the object.
     pub unchecked: BTreeMap<Key, BTreeMap<String, Unchecked>>,
-    /// By slice.
+    /// The Events of each slice.
     pub events: BTreeMap<Key, Vec<SliceEvent>>,
     /// The controller's `--health-check-cidrs`, if the user gave them.
     pub cidrs: Option<Vec<IpNet>>,
@@ -39,7 +39,7 @@ pub(crate) struct SliceEvent {
 /// The ready addresses of a slice or an Endpoints object that has no health check.
 #[derive(Debug)]
 pub(crate) struct Unchecked {
-    /// Whether they come from an Endpoints object, directly or through a mirrored slice.
+    /// Whether the addresses come from an Endpoints object, directly or through a mirrored slice.
     pub is_from_endpoints: bool,
     pub port_names: Vec<String>,
     pub ready: Vec<IpAddr>,

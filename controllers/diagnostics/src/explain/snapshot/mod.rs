@@ -85,7 +85,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// The namespace that it is in, if it is in one.
+    /// The namespace of the subject, if the subject is namespaced.
     #[must_use]
     pub fn namespace(&self) -> Option<&str> {
         match self {
@@ -136,18 +136,19 @@ pub struct Snapshot {
     pub(super) pods: BTreeMap<(String, String), PodDetail>,
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
-    /// The history of changes, keyed by the object that it describes and by the kind and name of the changed object.
+    /// The change histories. The key has the object whose explanation shows the history, and the kind and name of the object that changed.
+    /// For example, a Service's explanation shows the changes of its slices.
     pub(super) histories: BTreeMap<(HistoryKey, String), HistoryWire>,
     pub(super) events: BTreeMap<HistoryKey, Vec<EventFacts>>,
     /// The latest warning Event of each pod, and of each Service or its Endpoints.
     pub(super) warnings: BTreeMap<ObjectId, EventFacts>,
     /// The names of the slices in `foreign`, by Service.
     pub(super) foreign_of: BTreeMap<Key, BTreeSet<String>>,
-    /// The EndpointSlices and Endpoints that list the subject, if that is an address, by Service.
+    /// If the subject is an address: for each Service, an EndpointSlice or Endpoints object that lists the address.
     pub(super) listed_in: BTreeMap<Key, String>,
     pub(crate) related: Related,
     pub(crate) health: health::Health,
-    /// When the input was finished, in seconds since 1970.
+    /// The time at which all input had been read, in seconds since 1970.
     pub(crate) now: i64,
     /// The namespaces for which the input has Endpoints or slices that the control plane wrote.
     pub(crate) published_in: BTreeSet<String>,
@@ -156,7 +157,7 @@ pub struct Snapshot {
     has_redacted_pods: bool,
     lists_services: bool,
     replicas: pods::Replicas,
-    /// Pods that are added to the index in [`Self::settle`], with their namespace and labels.
+    /// Pods that are not in the index yet, with their namespace and labels. [`Self::settle`] adds them.
     deferred: Option<Vec<(Text, Pod, Labels)>>,
     pub(crate) cidrs: Vec<ServiceCIDR>,
     pub(crate) addresses: BTreeMap<IpAddr, IPAddress>,
@@ -183,7 +184,7 @@ impl Snapshot {
         Self { of_server: true, ..Self::new(subject) }
     }
 
-    /// Keeps the history and Events of every Service under [`Subject::All`], for [`super::services`].
+    /// Keeps the history and Events of every Service if the subject is [`Subject::All`]. [`super::services`] needs them.
     pub fn keep_service_details(&mut self) {
         self.service_details |= self.subject == Subject::All;
     }
@@ -332,7 +333,7 @@ impl Snapshot {
         }
     }
 
-    /// Removes the IPAddress or NodePort of a value that its Service no longer has.
+    /// Removes the IPAddress or NodePort object of an address or port that its Service no longer uses.
     pub(crate) fn release(&mut self, value: Value) {
         match value {
             Value::Address(address) => drop(self.addresses.remove(&address)),
@@ -343,8 +344,8 @@ impl Snapshot {
     fn add_service(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
         let wire: ServiceWire = read(json)?;
         let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
-        // Every Service is kept, because any of them may hold an address or port that this one requests.
-        // The others may come as PartialObjectMetadata, for their names alone.
+        // Every Service is kept, because any Service may hold an address or port that the subject requests. Services outside the subject
+        // may arrive as PartialObjectMetadata, when only their names are needed.
         let concerned = self.subject.concerns(&key.0, &key.1);
         let mut object: Service = if concerned { read(json)? } else { read(json).unwrap_or_default() };
         object.metadata.managed_fields = None;
@@ -431,7 +432,8 @@ impl Snapshot {
             self.record_history((&key.0, &key.1), "Endpoints", &key.1, json)?;
         }
         self.published_in.insert(key.0);
-        // Unlike the controllers' cache, this keeps all addresses, because it cannot read them again when a selector is removed.
+        // Unlike the controllers' cache, a snapshot keeps all addresses of the Endpoints object, because it cannot read the object again
+        // when the Service's selector is removed.
         let (namespace, name) = self.index.names(&meta.namespace, &meta.name);
         let object = EndpointsObject::read(wire, &mut self.index.shared);
         self.index.endpoints_written(&namespace, &name, object);
@@ -478,7 +480,7 @@ impl Snapshot {
         Ok(())
     }
 
-    /// The pods that have an address, as `namespace/name`.
+    /// The pods that have the address `ip`, as `namespace/name`.
     pub(super) fn pods_with(&self, ip: IpAddr) -> Vec<String> {
         let mut found = Vec::new();
         for (namespace, space) in &self.index.namespaces {
@@ -501,7 +503,7 @@ impl Snapshot {
         managed.chain(foreign.map(|(_, name)| name.as_str()))
     }
 
-    /// Records who changed an object, under the object that this history describes.
+    /// Records who changed the object with this `kind` and `name`. The history is shown in the explanation of the object `described`.
     fn record_history(
         &mut self,
         (namespace, described): (&str, &str),
@@ -517,7 +519,7 @@ impl Snapshot {
 }
 
 fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Error> {
-    // Validating the text once is cheaper than validating each of its strings.
+    // Validating the whole text as UTF-8 once is cheaper than validating each of its strings.
     let decoded =
         std::str::from_utf8(json).map_or_else(|_| serde_json::from_slice(json), serde_json::from_str);
     decoded.or_else(|error| crate::objects::stored::from_repaired(json).map_err(|_| error))

@@ -21,7 +21,7 @@ use crate::objects::{
 };
 use crate::text::{Labels, Text};
 
-/// The restart count of a container at which a ready pod is reported.
+/// A ready pod is reported if one of its containers has restarted at least this many times.
 const MANY_RESTARTS: usize = 5;
 
 /// Profiles, keyed by the properties that the replicas of a workload share: namespace, name prefix, and labels or StatefulSet revision.
@@ -48,7 +48,7 @@ fn container_ports(spec: &PodSpecWire) -> impl Iterator<Item = &ContainerPortWir
     spec.containers.iter().chain(sidecars).flat_map(|container| &container.ports)
 }
 
-/// The ports of a pod's containers, then of its sidecars.
+/// The ports of a pod's regular containers, followed by the ports of its sidecars.
 pub(crate) fn declared_ports(spec: &PodSpecWire) -> Vec<NamedPort> {
     let declared = |port: &ContainerPortWire| NamedPort {
         name: port.name.as_str().into(),
@@ -80,7 +80,7 @@ impl Snapshot {
         self.related.changed.extend(services.map(|(name, _)| (fact.namespace.to_string(), name.to_string())));
     }
 
-    /// The index has the named ports, so only pods with an unnamed one need an entry.
+    /// Records all ports of a pod that has an unnamed port. Other pods need no entry, because the index already has the named ports.
     fn keep_ports(&mut self, wire: &PodWire, namespace: &Text, name: &Text) {
         let key = (Arc::clone(namespace), Arc::clone(name));
         if container_ports(&wire.spec).any(|port| port.name.is_empty()) {
@@ -90,7 +90,8 @@ impl Snapshot {
         }
     }
 
-    /// Reads the spec of a workload's first replica only.
+    /// Records a pod's profile and its restart count. The pod spec is parsed only for a workload's first replica, and the other replicas
+    /// share that profile.
     fn keep_profile(&mut self, namespace: &Text, pod: &Pod, labels: &Labels, json: &[u8]) {
         let key = (Arc::clone(namespace), Arc::clone(&pod.name));
         let workload = match labels
@@ -116,7 +117,7 @@ impl Snapshot {
         self.related.profiles.insert(key, Arc::clone(profile));
     }
 
-    /// `json` is the whole pod, if more than its labels matter.
+    /// Adds a pod to the snapshot. `json` is the whole pod, or `None` if only the pod's labels matter.
     fn insert_pod(&mut self, wire: &PodWire, json: Option<&[u8]>) {
         let (pod, labels) = Pod::read(wire, &mut self.index.shared);
         let namespace = self.index.shared.texts.text(&wire.metadata.namespace);
@@ -159,14 +160,16 @@ impl Snapshot {
             if is_subject {
                 self.record_history((&key.0, &key.1), "Pod", &key.1, json)?;
             }
-            // A status that was edited beyond repair only makes the explanation less specific.
+            // A pod status that cannot be decoded, for example after manual edits, is ignored. That only makes the explanation less
+            // specific.
             self.pods.extend(read::<PodDetailWire>(json).map(|detail| (key, PodDetail::from(detail))));
         }
         Ok(())
     }
 
-    /// Removes the messages about pods, for a reader who may not see pod specs. The kubelet quotes commands and their
-    /// output, and admission quotes the values that it rejects. Call it once all objects are added.
+    /// Removes the messages about pods, for a user who is not allowed to see pod specs. Call this once all objects are added.
+    ///
+    /// The messages can reveal a pod spec: the kubelet quotes commands and their output, and admission quotes the values that it rejects.
     pub fn omit_pod_messages(&mut self) {
         for failure in self.related.templates.values_mut().filter_map(|template| template.failure.as_mut()) {
             "see its condition ReplicaFailure.".clone_into(failure);
@@ -186,7 +189,8 @@ impl Snapshot {
         }
     }
 
-    /// Call once all objects are added. If Nodes are unknown, those that pods and slices name are assumed to exist.
+    /// Completes the index. Call this once all objects are added. If the Nodes were not read, the nodes that pods and slices name are
+    /// assumed to exist.
     pub fn settle(&mut self) {
         if !self.knows(Kind::Node) {
             self.assume_nodes();

@@ -100,7 +100,7 @@ impl PodDraft {
 }
 
 impl Draft {
-    /// All objects but slices. Nodes 4 and 5, which pods may be bound to, do not exist.
+    /// A snapshot with all objects except the slices. Pods may be bound to nodes 4 and 5, which do not exist.
     fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::new(Subject::Service { namespace: "n".into(), name: "s".into() });
         for (number, zone) in self.zones.iter().enumerate() {

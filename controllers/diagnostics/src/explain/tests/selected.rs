@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// An object selected by labels gets the same explanation as one selected by name, regardless of the order in which objects are added.
+/// An object gets the same explanation whether it is selected by labels or by name, regardless of the order in which objects are added.
 #[test]
 fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
     let managed = |object: &Value, manager: &str, time: &str| {

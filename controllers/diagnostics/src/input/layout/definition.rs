@@ -1,4 +1,4 @@
-//! One definition of an object: the names by which others find it, and the names that it refers to.
+//! One definition of an object in a file: the names by which other objects find it, and the names that it refers to.
 
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
@@ -17,13 +17,13 @@ use crate::keys;
 pub(super) struct Definition {
     pub id: ObjectId,
     pub role: Role,
-    /// A position among the files.
+    /// The position of the definition's file in the list of files.
     pub file: usize,
     pub line: usize,
     pub is_stored: bool,
     pub omits_namespace: bool,
     pub json: Vec<u8>,
-    /// The same for identical definitions.
+    /// A hash of the content, which is the same for identical definitions.
     pub digest: u64,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum Role {
     Pool,
     /// Any other kind that makes a reference or is the target of one.
     Linked,
-    /// It may affect any object without a reference, as a Namespace or an operator's resource does.
+    /// An object that may affect other objects although they do not refer to it, such as a Namespace or an operator's custom resource.
     Ambient,
     Unrelated,
 }
@@ -59,7 +59,7 @@ impl Role {
     }
 }
 
-/// A key of the index. A label is `key=value`, and the empty label stands for any.
+/// A key of the index. A label is written as `key=value`, and the empty label stands for any label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Name {
     Service(Key),
@@ -70,7 +70,7 @@ pub(super) enum Name {
     Pods(Key),
     /// Services, by namespace and the first label of their selector.
     Selectors(Key),
-    /// NetworkPolicies, in the same way.
+    /// NetworkPolicies, by namespace and the first label of their pod selector.
     Policies(Key),
     /// Workloads, by namespace and the words of their name.
     Namesakes(Key),
@@ -90,13 +90,14 @@ pub(super) enum Name {
 pub(super) struct Links {
     pub names: Vec<Name>,
     pub references: Vec<Name>,
-    /// Objects of which the rules need only a few, to suggest what a wrong reference was meant for.
+    /// Names for which the rules need only a few of the matching objects, to suggest which object a wrong reference was meant for.
     pub hints: Vec<Name>,
-    /// A workload's pod labels, or the labels that a Service or a NetworkPolicy selects, and then the empty label.
+    /// A workload's pod labels, or the labels that a Service or a NetworkPolicy selects. The empty label comes last.
     pub labels: Vec<String>,
 }
 
-/// Omits the labels that controllers add to pods, because no template has them.
+/// Returns the labels in `map` as `key=value`, followed by the empty label. Labels that controllers add to pods are omitted, because no
+/// template has them.
 fn labels(map: &Value) -> Vec<String> {
     let is_generated =
         |key: &str| ["/pod-name", "/pod-index", "job-name"].iter().any(|end| key.ends_with(end));
@@ -109,8 +110,10 @@ impl Definition {
         strict::parse(&self.json).unwrap_or_default()
     }
 
-    /// The identity that this definition shares with its alternatives. Workloads `web-dev` in `dev/` and `web-prod` in `prod/` are
-    /// alternatives, unless their pod labels let a selector choose the environment.
+    /// The identity that this definition shares with the alternative definitions of the same object.
+    ///
+    /// For example, the workloads `web-dev` in `dev/` and `web-prod` in `prod/` are alternatives, unless their pod labels name the
+    /// environment so that a selector can tell them apart.
     pub(super) fn identity(&self, file: &File) -> ObjectId {
         let mut id = self.id.clone();
         if self.role == Role::Workload
@@ -219,7 +222,7 @@ impl Definition {
 }
 
 impl Links {
-    /// Makes the definition refer to all others that have this name too.
+    /// Gives the definition this name, and makes it refer to all other definitions that have the same name.
     fn share(&mut self, name: Name) {
         self.names.push(name.clone());
         self.references.push(name);

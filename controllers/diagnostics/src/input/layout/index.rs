@@ -1,4 +1,4 @@
-//! The index of a repository's definitions, which resolves each reference to the nearest ones.
+//! The index of a repository's definitions. It resolves each reference to the definitions that are nearest in the folder tree.
 //!
 //! A definition is identified by its position in the input, and an object by the position of its first definition.
 
@@ -9,8 +9,9 @@ use foldhash::{HashMap, HashSet};
 use super::definition::{Definition, Links, Name, Role};
 use super::file::File;
 
-/// The maximum number of hints taken for one name on each side of a file, in path order.
-const HINTS: usize = 16;
+/// The maximum number of definitions that one hint takes from the files before the referring file, and again from the files after it, in
+/// path order.
+const MAX_HINTS_PER_SIDE: usize = 16;
 
 /// For each object, the distinct definitions that references resolve to.
 pub(super) type Resolved = BTreeMap<usize, Vec<usize>>;
@@ -22,7 +23,7 @@ pub(super) struct Index<'a> {
     objects: &'a [usize],
     links: Vec<Links>,
     by_object: HashMap<usize, Vec<usize>>,
-    /// In the order of paths.
+    /// The definitions that have each name, sorted by the path of their file.
     by_name: HashMap<Name, Vec<usize>>,
 }
 
@@ -49,7 +50,7 @@ impl<'a> Index<'a> {
         &self.files[self.definitions[definition].file]
     }
 
-    /// The definitions of an object that are not for another environment than `from`.
+    /// The definitions of `object` that the definition `from` can refer to. Definitions for a different environment are left out.
     pub(super) fn visible(&self, from: usize, object: usize) -> impl Iterator<Item = usize> {
         self.by_object[&object].iter().copied().filter(move |to| self.file(from).sees(self.file(*to)))
     }
@@ -64,7 +65,8 @@ impl<'a> Index<'a> {
         self.by_name.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether the definition `to` matches a reference. A name contains only one label of a selector, so this compares the others.
+    /// Whether the definition `to` matches a reference. A name contains only one label of a selector, so this function compares the
+    /// remaining labels.
     fn matches(&self, from: usize, name: &Name, to: usize) -> bool {
         let (referrer, other) = (&self.links[from], &self.links[to]);
         let has_labels = match name {
@@ -75,14 +77,17 @@ impl<'a> Index<'a> {
         has_labels && self.file(from).sees(self.file(to))
     }
 
-    /// The nearest definitions of the objects that a reference matches in any of their definitions.
+    /// Finds the objects that have any definition which matches a reference, and returns the nearest definitions of those objects.
     fn targets(&self, from: usize, name: &Name) -> Vec<usize> {
         let matching = self.named(name).iter().filter(|to| self.matches(from, name, **to));
         let objects: BTreeSet<usize> = matching.map(|to| self.objects[*to]).collect();
         objects.into_iter().flat_map(|object| self.nearest(from, object)).collect()
     }
 
-    /// Omits the targets that are nearer to a different definition of the referring object, unless no other is as close.
+    /// Returns the targets that belong with the definition `from`.
+    ///
+    /// A target is omitted if it is nearer to a different definition of the referring object. It is still kept if it is nearer to `from`
+    /// than all the targets that do belong with `from`.
     fn own_targets(&self, from: usize, name: &Name, targets: &[usize]) -> Vec<usize> {
         let is_copy = |other: usize| self.is_copy(from, other);
         let (mut kept, others): (Vec<usize>, Vec<usize>) =
@@ -91,7 +96,7 @@ impl<'a> Index<'a> {
         let best = kept.iter().map(closeness).max();
         kept.extend(others.into_iter().filter(|to| Some(closeness(to)) > best));
         if matches!(name, Name::Pods(_)) {
-            // Examples that reuse names also reuse labels, so their selectors stop at the nearest match.
+            // Example manifests that reuse object names also reuse labels, so their selectors match only the nearest workloads.
             let nearest = kept.iter().filter(|to| self.matches(from, name, **to)).map(closeness).max();
             let is_example = self.has_variants(from);
             kept.retain(|to| Some(closeness(to)) >= nearest || !(is_example || self.has_variants(*to)));
@@ -99,7 +104,7 @@ impl<'a> Index<'a> {
         kept
     }
 
-    /// Whether the object has a different definition for the same environment.
+    /// Whether the object that is defined at `position` has another, different definition for the same environment.
     fn has_variants(&self, position: usize) -> bool {
         self.visible(position, self.objects[position]).any(|other| {
             self.file(other).environment == self.file(position).environment && !self.is_copy(position, other)
@@ -110,19 +115,19 @@ impl<'a> Index<'a> {
         self.definitions[one].digest == self.definitions[other].digest
     }
 
-    /// A few of the objects with a name, from the files around `from`.
+    /// Returns a few of the objects that have `name`, from the files that are next to the file of `from` in path order.
     fn around(&self, from: usize, name: &Name) -> Vec<usize> {
         let all = self.named(name);
         let (before, after) =
             all.split_at(all.partition_point(|to| self.file(*to).path < self.file(from).path));
         let matches = |to: &&usize| self.matches(from, name, **to);
-        // Any policy may be the one that allows some traffic.
-        let limit = if matches!(name, Name::Policies(_)) { all.len() } else { HINTS };
+        // Policies are not limited, because any one of them may allow the traffic in question.
+        let limit = if matches!(name, Name::Policies(_)) { all.len() } else { MAX_HINTS_PER_SIDE };
         let before = before.iter().rev().filter(matches).take(limit);
         before.chain(after.iter().filter(matches).take(limit)).map(|to| self.objects[*to]).collect()
     }
 
-    /// Where to look for the object that was meant by a reference which matches nothing.
+    /// For a reference that matches nothing, returns the names under which the intended object may be found.
     fn guesses(&self, from: usize, name: &Name) -> Vec<Name> {
         match name {
             Name::Pods(_) => self.links[from].labels.iter().cloned().map(Name::AnyPods).collect(),
@@ -148,12 +153,13 @@ impl<'a> Index<'a> {
                 }
                 let kept = self.own_targets(from, name, &targets);
                 for to in targets.into_iter().filter(|to| !subject_objects.contains(&self.objects[*to])) {
-                    // An entry that stays empty keeps a hint from adding the object.
+                    // The entry is created even if it stays empty, because that keeps a hint from adding the object later.
                     let known = resolved.entry(self.objects[to]).or_default();
                     if kept.contains(&to) && !known.iter().any(|other| self.is_copy(*other, to)) {
                         known.push(to);
                         match name {
-                            // The addresses in a ConfigMap are those of the workload that reads it.
+                            // The workload that reads a ConfigMap connects to the addresses in it, so follow the ConfigMap's references
+                            // too.
                             Name::ConfigMap(_) => pending.push(to),
                             Name::Pods(_) | Name::Service(_) | Name::AnyService(_) => {
                                 hints.extend(self.surroundings(to));

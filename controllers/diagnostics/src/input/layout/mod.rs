@@ -1,10 +1,10 @@
-//! Decides with which other objects, and in which namespace, each object of a repository is checked.
+//! Decides for each object of a repository which other objects it is checked with, and in which namespace.
 //!
-//! A repository may define an object several times, but the rules read a snapshot that has each object once. So each
-//! snapshot gets some objects to check, and the definitions that the index resolves their references to.
+//! A repository may define an object several times, but the rules read a snapshot that has each object only once. So the repository is
+//! split into several snapshots. Each snapshot gets some objects to check, and the definitions that their references resolve to.
 //!
-//! A rule that follows a new kind of reference must add it to `definition.rs`. A cluster dump is not indexed. It comes from one
-//! cluster, and is too large to keep in memory twice.
+//! A rule that follows a new kind of reference must add that reference to `definition.rs`. A cluster dump is not indexed, because it comes
+//! from a single cluster and is too large to keep in memory twice.
 
 mod definition;
 mod file;
@@ -47,30 +47,30 @@ pub struct Layout {
 pub struct Set {
     objects: Vec<usize>,
     files: Vec<String>,
-    /// The fingerprints of the objects, unless they are the whole input.
+    /// The fingerprints of the objects, or `None` if the set is the whole input.
     members: Option<HashSet<u64>>,
     view: View,
     findings: Vec<(ObjectId, Finding)>,
-    /// By file, the namespace of objects that have none, and whether it is a guess.
+    /// For each file, the namespace to use for objects that have no namespace, and whether that namespace is a guess.
     pub(super) namespaces: HashMap<String, (String, bool)>,
-    /// The folders that Argo CD or Flux applies, and that the input has.
+    /// The folders of the input that Argo CD or Flux applies.
     pub(super) local_folders: Arc<namespaces::Folders>,
 }
 
 impl Set {
-    /// The objects to add, as positions among those given to [`Layout::add`].
+    /// The objects to add, as positions in the sequence of objects that was given to [`Layout::add`].
     #[must_use]
     pub fn objects(&self) -> &[usize] {
         &self.objects
     }
 
-    /// The files that have those objects. An [`Input`] skips their other objects.
+    /// The files that contain the set's objects. An [`Input`] skips the other objects in these files.
     #[must_use]
     pub fn files(&self) -> &[String] {
         &self.files
     }
 
-    /// Whether it is the whole input, as an [`Input`] reads it without [`Input::arrange`].
+    /// Whether the set is the whole input with no adjustments, so that an [`Input`] reads the same objects without [`Input::arrange`].
     #[must_use]
     pub fn is_plain(&self) -> bool {
         self.members.is_none() && self.namespaces.is_empty() && self.local_folders.is_empty()
@@ -86,7 +86,7 @@ fn fingerprint(file: &str, json: &[u8]) -> u64 {
 }
 
 impl Input {
-    /// Prepares for the objects of a set.
+    /// Prepares the input to read the objects of `set`, and to skip the other objects of the files.
     pub fn arrange(&mut self, mut set: Set) {
         self.snapshot.related.view = std::mem::take(&mut set.view);
         for (id, finding) in set.findings.drain(..) {
@@ -128,14 +128,16 @@ impl Layout {
         });
     }
 
-    /// Whether the input is a dump, so that there is no need to add its other objects.
+    /// Whether the input is a dump of a cluster. If so, the caller need not add the remaining objects.
     #[must_use]
     pub fn is_dump(&self) -> bool {
         self.stored > MAX_STORED
     }
 
-    /// Resolves the references. Objects without a namespace are in `namespace`, unless it was not chosen by the user and
-    /// the files suggest another.
+    /// Resolves the references, and returns the sets of objects to check together.
+    ///
+    /// Objects without a namespace are put in `namespace`. If the user did not choose `namespace` (`is_chosen` is false), a namespace that
+    /// the files suggest takes precedence.
     #[must_use]
     pub fn sets(mut self, namespace: &str, is_chosen: bool) -> Vec<Set> {
         file::assign_environments(&mut self.files);
@@ -151,7 +153,7 @@ impl Layout {
         let set = |Selection { subjects, targets, mut view }| {
             let file = |position: &usize| &self.files[self.definitions[*position].file];
             let mut all = [&subjects[..], &targets].concat();
-            // Copies of a Service take the place of the first, so the same Service loses a conflict in every set.
+            // Every copy of a Service is sorted at the position of the first definition, so the same Service loses a conflict in every set.
             all.sort_by_key(|position| (objects[*position], *position));
             all.dedup();
             view.context = targets.iter().map(|position| file(position).name.clone()).collect();
@@ -184,7 +186,7 @@ impl Layout {
         selections.into_iter().filter(|selection| !selection.subjects.is_empty()).map(set).collect()
     }
 
-    /// For each definition, the position of the first one to which it is an alternative, or else its own.
+    /// Maps each definition to its object. An object is identified by the position of the first of its alternative definitions.
     fn objects(&self) -> Vec<usize> {
         let (mut first, mut exposed) = (HashMap::default(), HashMap::default());
         let object = |position: usize| {
@@ -192,11 +194,12 @@ impl Layout {
             if matches!(definition.role, Role::Ambient | Role::Unrelated) {
                 return position;
             }
-            // A manifest is applied on top of a stored object, so it is not an alternative to it.
+            // A manifest is applied on top of a stored object, so the two are not alternatives.
             *first
                 .entry((definition.identity(&self.files[definition.file]), definition.is_stored))
                 .or_insert_with(|| {
-                    // Services of different types that expose the same pods on the same node port are variants of one.
+                    // Services of different types that expose the same pods on the same node port count as alternative definitions of one
+                    // Service.
                     let value =
                         if definition.role == Role::Service { definition.value() } else { Value::Null };
                     let spec = &value["spec"];
@@ -227,7 +230,8 @@ impl Layout {
 
     fn select(&self, objects: &[usize]) -> Vec<Selection> {
         let index = Index::new(&self.files, &self.definitions, objects);
-        // The files of a folder are equally near to everything, unless they define the same object.
+        // The files of a folder are equally near to all other files, so they are checked together. The exception is a file that defines the
+        // same object as another file of its folder.
         let has_rival = |position: &usize| {
             let mut others = index.visible(*position, objects[*position]).map(|other| index.file(other));
             others.any(|other| {
@@ -249,7 +253,8 @@ impl Layout {
             }
         }
         let mut selections = Vec::new();
-        // The places of an environment that involve no alternatives can share one snapshot.
+        // A place is a group of files that are checked together. The places of an environment can share one snapshot if none of the objects
+        // involved has alternative definitions.
         let mut shared: BTreeMap<_, Selection> = BTreeMap::new();
         for ((_, environment, _), subjects) in places {
             let resolved = index.resolve(&subjects);
@@ -271,7 +276,7 @@ impl Layout {
         selections
     }
 
-    /// Selects one definition of each object. If several are equally near, `turn` chooses among them.
+    /// Selects one definition of each object. If several definitions are equally near, `turn` chooses among them.
     fn take_turn(&self, subjects: &[usize], resolved: &index::Resolved, turn: usize) -> Selection {
         let mut selection = Selection { subjects: subjects.to_vec(), ..Selection::default() };
         selection.view.is_repeat = turn > 0;
@@ -302,7 +307,7 @@ impl Layout {
         findings
     }
 
-    /// The one finding for a Service that several files define, and the definition to report it for.
+    /// The single finding for a Service that several files define, with the position of the definition to report it on.
     fn duplicate(&self, mut copies: Vec<usize>) -> Option<(usize, Finding)> {
         copies.dedup_by_key(|position| self.definitions[*position].file);
         let last = *copies.last().filter(|_| copies.len() > 1)?;
@@ -310,7 +315,8 @@ impl Layout {
         let name = |position: usize| format!("{}:{}", file(position).name, self.definitions[position].line);
         let selector =
             |position: usize| self.definitions[position].value().pointer("/spec/selector").cloned();
-        // Separate files are usually alternatives, unless one was copied for other pods and kept the name.
+        // Definitions in separate files are usually alternatives. But different selectors in the same folder suggest that a file was copied
+        // for other pods and the Service was not renamed.
         let mut first_in_folder = HashMap::default();
         for &position in &copies {
             let first = *first_in_folder

@@ -1,4 +1,7 @@
-//! The namespace of manifests that have none: where Argo CD or Flux applies them, or the only one that their folder names.
+//! Chooses a namespace for manifests that have no namespace.
+//!
+//! It is the namespace to which Argo CD or Flux applies them. Otherwise, if the other manifests in their folder all name the same
+//! namespace, that namespace is used.
 
 use foldhash::{HashMap, HashSet};
 use serde_json::Value;
