@@ -13,13 +13,13 @@ impl From<&PlaceArgs> for Place {
     }
 }
 
-/// The error's message, with a next step for an unreachable server or a missing kubeconfig.
+/// Returns the error's message. If the server is unreachable or no kubeconfig was found, the message also says what to do next.
 pub(crate) fn with_next_step(error: &ClusterError) -> String {
     // Outside a pod, advice about a pod's environment only misleads.
     if matches!(error, ClusterError::InCluster(InClusterError::ReadEnvironmentVariable(_)))
         && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none()
     {
-        // The commands that read this file by default would have used it.
+        // Commands that read `~/.kube/config` by default would have used it. So if the file exists, this command ignores it.
         let has_default_file = std::env::home_dir().is_some_and(|home| home.join(".kube/config").is_file());
         if has_default_file && std::env::var_os("KUBECONFIG").is_none_or(|files| files.is_empty()) {
             return "no kubeconfig found: this command ignores ~/.kube/config, so that it never changes a cluster by accident; \
@@ -32,7 +32,7 @@ pub(crate) fn with_next_step(error: &ClusterError) -> String {
     }
     let message = error.to_string();
     let unreachable = matches!(error, ClusterError::Unreachable { .. } | ClusterError::Silent { .. });
-    // An address from a pod's environment comes with its own advice.
+    // If the server's address came from a pod's environment, the error already includes advice.
     if unreachable && !error.has_address_hint() {
         message + "; check that it is running and that the kubeconfig's context points to it"
     } else {

@@ -37,23 +37,23 @@ use service_telemetry::process_metrics;
 pub use service_telemetry::{admin, levels, logfmt, logs, otlp, trace};
 
 /// The conventional exit status for a usage error.
-const WRONG_USE: u8 = 2;
+const BAD_USAGE: u8 = 2;
 /// The exit status for any other failure.
 const FAILED: u8 = 1;
 /// How long the process waits at exit for blocked threads, such as one that waits for a credential plugin.
-const LAST: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the command in the process's arguments.
 pub fn main() -> ExitCode {
     main_with(std::env::args_os())
 }
 
-/// Like [`main`], for a binary whose `--version` names this commit. An empty one counts as unknown.
+/// Like [`main`], for a binary whose `--version` names this commit. An empty `commit` counts as unknown.
 pub fn main_built_from(commit: Option<&str>) -> ExitCode {
     dispatch(std::env::args_os().collect(), commit)
 }
 
-/// Runs the command in these arguments. The first one is the program's name.
+/// Runs the command in these arguments. The first argument is the program's name.
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     dispatch(arguments.into_iter().collect(), None)
 }
@@ -90,9 +90,9 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
             async { Box::pin(cmd::announce::run(*args, &flags.levels)).await.map(|()| true) },
             |error| log_fatal(error, FAILED),
         ),
-        Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
-        Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), WRONG_USE),
-        Ok((args::Action::Verify(args), _)) => run_to_completion(cmd::verify::run(&args), WRONG_USE),
+        Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), BAD_USAGE),
+        Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), BAD_USAGE),
+        Ok((args::Action::Verify(args), _)) => run_to_completion(cmd::verify::run(&args), BAD_USAGE),
         Ok((args::Action::InstallCrds(args), _)) => {
             run_to_completion(async { cmd::install_crds::run(&args).await.map(|()| true) }, FAILED)
         }
@@ -103,9 +103,9 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
         }
         Err(error) if error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             let _ = error.print();
-            ExitCode::from(WRONG_USE)
+            ExitCode::from(BAD_USAGE)
         }
-        Err(error) => complain(&args::usage_error(&error, &command, &arguments), WRONG_USE),
+        Err(error) => complain(&args::usage_error(&error, &command, &arguments), BAD_USAGE),
     }
 }
 
@@ -144,7 +144,7 @@ fn run_and_report<E: std::fmt::Display>(
         Err(error) => return report(&format!("cannot start threads: {error}")),
     };
     let result = runtime.block_on(command);
-    runtime.shutdown_timeout(LAST);
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
     result.map_or_else(|error| report(&error.to_string()), |passed| ExitCode::from(u8::from(!passed)))
 }
 
@@ -153,20 +153,20 @@ fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return complain(&format!("cannot start threads: {error}"), FAILED),
     };
-    let compares = matches!(cli.command, args::Command::Diff(_));
-    let for_programs =
+    let is_diff = matches!(cli.command, args::Command::Diff(_));
+    let has_structured_log =
         cli.command.logging().is_some_and(|logging| logging.log_format != args::LogFormat::Text);
     let ended = runtime.block_on(cmd::run_with(cli.command, flags));
-    runtime.shutdown_timeout(LAST);
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
     // As with diff(1), status 1 means that there are differences, and status 2 means an error.
     let failed = match &ended {
         Err(cmd::CommandError::Differences(_)) => FAILED,
-        _ if compares => WRONG_USE,
+        _ if is_diff => BAD_USAGE,
         _ => FAILED,
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if for_programs || (!compares && error.stops_a_component()) => {
+        Err(error) if has_structured_log || (!is_diff && error.stops_a_component()) => {
             log_fatal(&error.to_string(), failed)
         }
         Err(error) => complain(&error.to_string(), failed),

@@ -6,6 +6,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Builds without a checkout, such as the image's, set SCM_COMMIT.
+    // Builds without a Git checkout, such as the build of the container image, set SCM_COMMIT.
     service_controller_manager::main_built_from(option_env!("SCM_COMMIT").or(service_commit::checked_out!()))
 }

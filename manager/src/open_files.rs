@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// macOS reports no hard limit, but rejects a soft limit above its `OPEN_MAX`.
+/// The soft limit to set if there is no hard limit. macOS reports no hard limit, but rejects a soft limit above its `OPEN_MAX`.
 const WITHOUT_HARD_LIMIT: u64 = 10_240;
 
 /// Raises the soft limit to the hard limit, as Go programs do. containerd 2 starts containers with a soft limit of 1,024, which a
@@ -11,7 +11,8 @@ pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let highest = limit.maximum.unwrap_or(WITHOUT_HARD_LIMIT);
     if limit.current.is_some_and(|current| current < highest) {
-        // Most commands work with the old limit, and the others report the socket that they cannot open.
+        // A failure is ignored. Most commands work with the old limit, and a command that reaches the limit reports the socket that it
+        // cannot open.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(highest), ..limit });
     }
 }

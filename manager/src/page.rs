@@ -17,14 +17,14 @@ pub(crate) const LINGER: Duration = Duration::from_mins(1);
 pub(crate) const ROOT: &str = "/page";
 /// The non-resource path that represents the whole web UI in authorization requests to the API server.
 const PATH: &str = "/page/";
-/// The sign-in message in the lab, whose API server also serves the links.
+/// The sign-in message in the lab. The lab's API server also issues sign-in links, so kubectl can get a new link.
 const SIGN_IN_TO_LAB: &str = "the web UI requires the lab's token or the link that the lab printed; \
     `kubectl get --raw /page/link` prints another";
-/// The sign-in message for `run`, whose port kubectl does not reach.
+/// The sign-in message for `run`. kubectl does not reach the port of `run`, so the message suggests a token instead of a link.
 const SIGN_IN_TO_RUN: &str = "the web UI requires the token of a user who may get the path /page/; \
     `kubectl create token NAME` prints one for a service account";
 
-/// The limits to which the web UI scales EndpointSlices.
+/// The maximum sizes of EndpointSlices, which the web UI uses to show how full a slice is.
 pub(crate) fn slice_limits(sync: &SyncArgs) -> SliceLimits {
     SliceLimits::new(
         sync.max_endpoints_per_slice.get().into(),

@@ -43,8 +43,9 @@ pub(crate) fn on_signal_or_hangup() -> io::Result<CancellationToken> {
     Ok(token)
 }
 
-/// Whether SIGHUP is known not to be ignored. Installing a handler would defeat `nohup`, and only Linux exposes the ignored signals without
-/// unsafe code.
+/// Whether SIGHUP would end this process, which means that the signal is not ignored. Returns false if that is unknown.
+///
+/// Installing a handler for an ignored SIGHUP would defeat `nohup`. Only Linux shows which signals are ignored without unsafe code.
 fn is_ended_by_hangup() -> bool {
     const HANGUP_BIT: u128 = 1;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();

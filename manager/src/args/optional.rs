@@ -1,4 +1,5 @@
-//! The flags of controllers that the released argument types lack. Most are for controllers that run only when `--controllers` names them.
+//! Controller flags that the public argument types cannot gain without a breaking change. Most of these flags configure controllers that
+//! run only when `--controllers` names them.
 
 use clap::Args;
 use ipnet::IpNet;

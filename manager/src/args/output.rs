@@ -1,6 +1,7 @@
-//! `-o yaml` for `ranges` and `logs`, `-o wide` for `logs`, and `-o` for `diff`.
+//! Adds `-o yaml` to `ranges` and `logs`, `-o wide` to `logs`, and the `-o` flag to `diff`.
 //!
-//! Their argument types are public and exhaustive, so the binary adds these values and reads them from the matches.
+//! The argument types of these commands are public and exhaustive, so extending them would break callers. Instead, the binary adds the
+//! formats to clap's command definition and reads them from clap's `ArgMatches`.
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Command, ValueEnum};
@@ -14,11 +15,11 @@ pub(super) fn add_flag(command: Command) -> Command {
     command.arg(flag.default_value("text").value_parser(["text", "json", "yaml"]))
 }
 
-/// A format that a released enum lacks.
+/// An output format that the command's public format enum has no variant for.
 pub(super) struct AddedFormat {
     name: &'static str,
     help: &'static str,
-    /// The value that the released field gets in its place.
+    /// The existing variant that is stored in the public `output` field when this format is requested.
     released: &'static str,
 }
 
@@ -41,7 +42,7 @@ pub(super) fn add_formats<T: ValueEnum + Send + Sync + 'static>(
     command.mut_arg(ID, |flag| flag.value_parser(parser))
 }
 
-/// The `-o` of the subcommand, if it is `text`, `json` or `yaml`.
+/// The value of the subcommand's `-o` flag, if that value is `text`, `json` or `yaml`.
 pub(super) fn requested(matches: &ArgMatches) -> Option<ExplainFormat> {
     let name = matches.subcommand()?.1.try_get_raw(ID).ok()??.next()?;
     ExplainFormat::from_str(name.to_str()?, false).ok()

@@ -1,4 +1,4 @@
-//! The flags that locate the API server. Interactive commands find it in the same way as kubectl.
+//! The flags that locate the API server. Interactive commands find the server in the same way as kubectl.
 
 use std::path::PathBuf;
 

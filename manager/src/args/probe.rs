@@ -7,7 +7,7 @@ use service_api::names::{dns_label, dns_subdomain};
 
 use super::{ColorMode, ExplainFormat, GoDuration, LoggingArgs, PlaceArgs, check::FailOn};
 
-/// The BusyBox of Kubernetes' own tests, pinned by the digest of its multi-architecture index.
+/// The BusyBox image that Kubernetes' own tests use, pinned by the digest of its multi-architecture index.
 pub(super) const IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.36.1-1@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9";
 
 #[derive(Debug, Args)]
@@ -58,7 +58,7 @@ pub(crate) struct ProbeArgs {
     pub(crate) logging: LoggingArgs,
 }
 
-/// The namespace, if there is one, and the name.
+/// Parses a Service argument into its namespace, if the argument has one, and its name.
 fn service(text: &str) -> Result<(Option<String>, String), String> {
     let text =
         ["svc/", "service/", "services/"].iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);

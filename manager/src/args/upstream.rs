@@ -1,4 +1,5 @@
-//! Command lines that were copied from kube-controller-manager: the flags that `run` accepts for them, and a correction for the rest.
+//! Handles command lines that were copied from kube-controller-manager. `run` accepts some of that program's flags for compatibility. For
+//! the other flags, this module suggests a corrected command.
 
 use std::{ffi::OsString, str::FromStr};
 
@@ -6,11 +7,12 @@ use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
 
 use super::{Controller, ControllerSelection};
 
-/// The port that all examples use. The default port is also that of kube-controller-manager, which exits if it cannot listen there.
+/// The secure port that all examples use. The default port is not suggested, because kube-controller-manager has the same default and exits
+/// if it cannot listen on it.
 const SUGGESTED_PORT: u16 = 10270;
 /// The flags that must not be copied. With kube-controller-manager's values, this program would disable the controllers that it is meant to
 /// take over, and would use the same port and Lease.
-const NOT_SHARED: [&str; 4] =
+const FLAGS_NOT_TO_COPY: [&str; 4] =
     ["--controllers", "--secure-port", "--leader-elect-resource-name", "--leader-elect-resource-namespace"];
 
 /// The flags of kube-controller-manager that `run` does not have. `*` matches any suffix.
@@ -61,7 +63,8 @@ impl UpstreamFlags {
     }
 }
 
-/// If the arguments of `run` include a flag that only upstream has, returns a message with every error and the corrected command.
+/// If the arguments of `run` include a flag that only kube-controller-manager has, returns a message that lists every error and ends with
+/// the corrected command.
 pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<String> {
     let words: Vec<&str> = arguments.iter().map(|word| word.to_str()).collect::<Option<_>>()?;
     let [program, "run", words @ ..] = &words[..] else { return None };
@@ -124,7 +127,7 @@ fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
         return Vec::new();
     }
 
-    let removed = flags.extract_if(.., |flag| NOT_SHARED.contains(&name(flag)));
+    let removed = flags.extract_if(.., |flag| FLAGS_NOT_TO_COPY.contains(&name(flag)));
     let removed = removed.map(|flag| format!("'{}'", name(&flag))).collect();
     let port = if given_port == Some(SUGGESTED_PORT) { SUGGESTED_PORT + 1 } else { SUGGESTED_PORT };
     flags.push(format!("--controllers={}", Controller::ENDPOINTS.map(Controller::name).join(",")));
@@ -154,7 +157,8 @@ fn name(flag: &str) -> &str {
     if flag.starts_with("-v") { "--v" } else { flag.split_once('=').map_or(flag, |(name, _)| name) }
 }
 
-/// Whether an unknown flag is upstream's. A misspelling of one of ours may match a pattern too, and is left to clap's suggestion.
+/// Whether an unknown flag belongs to kube-controller-manager. A misspelled flag of `run` may also match a pattern in `INAPPLICABLE`. For
+/// such a flag this returns false, so that clap suggests the correct spelling.
 fn is_inapplicable(flag: &str, run: &Command) -> bool {
     let name = flag.trim_start_matches('-');
     let mut ours = run.get_arguments().filter_map(Arg::get_long);
@@ -166,7 +170,8 @@ fn is_inapplicable(flag: &str, run: &Command) -> bool {
         .any(|pattern| pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix)))
 }
 
-/// Adds a flag. Upstream allows repetitions: lists are joined, and otherwise the last value wins.
+/// Adds `flag` to `kept`. kube-controller-manager allows a flag to be repeated: the values of a list flag are joined, and for any other
+/// flag the last value wins.
 fn keep(kept: &mut Vec<String>, flag: String, run: &Command) {
     let long = name(&flag).strip_prefix("--");
     let is_list = long == Some("controllers")
@@ -200,7 +205,7 @@ mod tests {
     const ENDPOINTS: &str =
         "--controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller";
 
-    /// The flags of the suggested command, which must be valid and must drop nothing silently.
+    /// Returns the flags of the suggested command. Asserts that the command is valid, and that the message mentions every given flag.
     fn suggestion(given: &str) -> String {
         let arguments: Vec<OsString> = format!("scm run {given}").split(' ').map(Into::into).collect();
         let message = correction(&Program::command(), &arguments).unwrap();

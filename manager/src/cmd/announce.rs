@@ -59,11 +59,11 @@ async fn connect_and_serve(
     let watched = Watched { requests, renewed: Arc::clone(&settings.renewed) };
     let place = cluster::Place { file: args.kubeconfig, context: args.connection.context, server: None };
     let client = cluster::connect_with(place, watched, args.connection.kube_api_content_type).await?;
-    // The port is shared with the process that this one replaces, so it is bound only when it can be served immediately.
+    // The port is shared with the process that this process replaces, so it is bound only once requests can be served immediately.
     let ServingArgs { bind_address, secure_port, authorization_always_allow_paths, .. } = args.serving;
     let admin = admin::bind_shared(bind_address, secure_port, certificate.server_config()?)?;
-    // The kernel prefers a socket with the exact address. Without this one, a previous process that listens on 127.0.0.1
-    // would answer all of the kubelet's probes, and a broken replacement would seem ready.
+    // The kernel prefers a socket that is bound to the exact address over a wildcard socket, so 127.0.0.1 is bound too. Otherwise, a
+    // previous process that listens on 127.0.0.1 would answer all of the kubelet's probes, and a broken replacement would seem ready.
     let mut ports = Vec::new();
     if bind_address.is_unspecified() {
         let port = admin.address().port();

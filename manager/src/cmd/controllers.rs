@@ -29,7 +29,7 @@ pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Sett
     }
 }
 
-/// The controller, if kube-controller-manager has it too.
+/// Converts a controller to its counterpart in the runtime, if kube-controller-manager has this controller too.
 const fn in_set(controller: Controller) -> Option<controller::Controller> {
     match controller {
         Controller::EndpointSlice => Some(controller::Controller::Slices),
@@ -60,7 +60,7 @@ const fn ledger_controller(controller: Controller) -> Option<controller::Control
     }
 }
 
-/// The settings of the ledger's controllers, which share the metrics, the limits and the election of `shared`.
+/// Builds the settings of the ledger's controllers. They use the same metrics, rate limits and leader election as `shared`.
 pub(super) fn ledger_settings(
     selection: &ControllerSelection,
     node_ports: NodePortRange,
@@ -93,7 +93,8 @@ pub(super) const fn repair(mode: RepairMode) -> allocation::Repair {
     }
 }
 
-/// All enabled controllers. `is_enabled` selects those that only [`ControllerId`] names.
+/// Builds the set of all enabled controllers. `is_enabled` decides about the optional controllers, which have a [`ControllerId`] but no
+/// `Controller` variant.
 pub(super) fn set(
     settings: Settings,
     ledger: allocation::Settings,
@@ -122,7 +123,7 @@ pub(super) fn set(
     set
 }
 
-/// Logs the controllers of this process, and warns if the list looks like the one for kube-controller-manager.
+/// Logs the controllers of this process. Warns if `--controllers` seems to have been copied from kube-controller-manager.
 pub(super) fn log_enabled(set: &ControllerSet, selection: &ControllerSelection) {
     let enabled =
         selection.enabled().filter(|&one| in_set(one).is_some() || ledger_controller(one).is_some());
@@ -150,7 +151,7 @@ pub(super) fn warn_of_foreign_controllers(selection: &ControllerSelection) {
     }
 }
 
-/// Warns about controllers that are named, but are part of the lab's API server.
+/// Warns about controllers that `--controllers` names, but that run only inside the lab's API server.
 pub(super) fn warn_of_lab_only(selection: &ControllerSelection) {
     let lab_only =
         [Controller::GarbageCollector, Controller::Namespace, Controller::ServiceAccount, Controller::RootCa];

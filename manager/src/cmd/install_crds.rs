@@ -1,4 +1,4 @@
-//! `install-crds`: applies the CRDs that this binary was built with. It never deletes or downgrades one.
+//! `install-crds`: applies the CRDs that this binary was built with. It never deletes or downgrades a CRD.
 
 use std::{
     io::{self, Write as _},

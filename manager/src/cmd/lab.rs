@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// How long the lab's controllers wait before they remove a terminating ServiceCIDR that is no longer in use.
-const LAB_GRACE: Duration = Duration::from_secs(1);
+const SERVICE_CIDR_GRACE: Duration = Duration::from_secs(1);
 const KUBECONFIG: &str = "kubeconfig";
 const DEMO_NODES: usize = 3;
 const DEMO_ZONES: [&str; 2] = ["zone-a", "zone-b"];
@@ -107,7 +107,7 @@ pub(super) async fn run(
     let controllers_task = tokio::spawn(run_controllers(&args, optional, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
         let access = Access { kubeconfig: &place.file, nodes: node_count };
-        // The demo's Service has no class.
+        // The demo's Service has no load balancer class, so a controller that is limited to a class leaves it pending.
         let load_balancers =
             match (has_load_balancers && optional.load_balancer.class().is_none(), args.network) {
                 (false, _) => LoadBalancers::Pending,
@@ -131,15 +131,16 @@ pub(super) async fn run(
     Ok(controllers_result?)
 }
 
-/// Whether an optional controller runs. Only the demo adds load-balancer-controller to `*`, because the controller writes a
-/// condition to every LoadBalancer Service, which a plain cluster does not.
+/// Whether an optional controller runs. `*` includes load-balancer-controller only in the demo, because that controller writes a condition
+/// to every LoadBalancer Service, and Services in a plain cluster have no such condition.
 fn is_enabled(args: &LabArgs, controller: ControllerId) -> bool {
     let selection = &args.controllers.selection;
     let by_default = controller == ControllerId::LoadBalancer && args.demo && selection.has_star();
     selection.mention(controller).unwrap_or(by_default)
 }
 
-/// Makes the API server warn about objects that this lab stores but does not act on, and name the flag that changes that.
+/// Makes the API server warn about objects that this lab stores but does not act on. Each warning names the flag that makes the lab act on
+/// them.
 fn warn_of_idle_kinds(args: &LabArgs, node_count: usize, registry: &registry::Registry) {
     if node_count == 0 {
         for (group, resource) in WORKLOADS {
@@ -147,7 +148,7 @@ fn warn_of_idle_kinds(args: &LabArgs, node_count: usize, registry: &registry::Re
             registry.warn_on_create(group, resource, warning);
         }
     }
-    // With an explicit selection, the controller may well run in another process.
+    // If the user selected the controllers explicitly, load-balancer-controller may be running in another process, so there is no warning.
     let selection = &args.controllers.selection;
     if selection.has_star() && !args.demo && selection.mention(ControllerId::LoadBalancer).is_none() {
         let warning = "this lab does not assign load balancer addresses; start it with \
@@ -161,7 +162,7 @@ fn warn_of_idle_kinds(args: &LabArgs, node_count: usize, registry: &registry::Re
     }
 }
 
-/// Creates the CRD of LoadBalancerPool, unless the data directory already has one.
+/// Creates the CRD of LoadBalancerPool, unless the data directory already contains that CRD.
 async fn install_pool_definition(client: Client) {
     match Api::all(client).create(&PostParams::default(), &crds::load_balancer_definition()).await {
         Ok(_) => {}
@@ -221,8 +222,8 @@ fn run_controllers(
     shutdown: CancellationToken,
 ) -> impl Future<Output = Result<(), service_controllers::error::Error>> + use<> {
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
-    // The lab's allocator sees every change to a range immediately.
-    settings.service_cidr_grace = LAB_GRACE;
+    // A short grace period is enough, because the lab's allocator sees every change to a range immediately.
+    settings.service_cidr_grace = SERVICE_CIDR_GRACE;
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
     let mut ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
     ledger.controllers.extend(lab_ledger_controllers(args));
@@ -288,7 +289,7 @@ fn nodes(args: &LabArgs) -> nodes::Settings {
     nodes::Settings { count, zones }
 }
 
-/// The nodes stored in the data directory, unless it has none or the flags specify others.
+/// The nodes that are stored in the data directory. Returns `None` if no nodes are stored, or if the flags specify nodes or zones.
 fn resumed_nodes(args: &LabArgs, bound: &Bound) -> Option<Vec<nodes::SimulatedNode>> {
     if args.nodes > 0 || !args.zones.is_empty() {
         return None;
@@ -297,7 +298,7 @@ fn resumed_nodes(args: &LabArgs, bound: &Bound) -> Option<Vec<nodes::SimulatedNo
     Some(nodes::stored(bound.api(), families.as_deref())).filter(|stored| !stored.is_empty())
 }
 
-/// The families of nodes and pods: those of the Service ranges, in their order.
+/// The IP families of nodes and pods. They are the families of the Service ranges, in the same order.
 fn families(args: &LabArgs) -> Vec<Family> {
     ranges(args).iter().map(|range| Family::of(range.addr())).collect()
 }
@@ -342,7 +343,7 @@ fn remote_access_hint(known: &[SocketAddr], port: u16) -> String {
     )
 }
 
-/// The location of the kubeconfig. A temporary directory is removed when this is dropped.
+/// The location of the kubeconfig. If the file is in a temporary directory, dropping this value removes that directory.
 struct KubeconfigPlace {
     file: PathBuf,
     _temporary: Option<PrivateDirectory>,

@@ -18,9 +18,10 @@ use crate::args::{ColorMode, Controller, LabArgs};
 use crate::logs::Line;
 use crate::paint::Paint;
 
-/// The rows of the timeline: three pods and the replacement of one.
+/// The number of rows in the timeline: three pods, and a fourth pod that replaces one of them.
 const TIMELINE_ROWS: usize = 4;
-/// The controller logs a write only after it is stored. This pause lets it do so, and gives the final state a few columns.
+/// The controller logs a write only after the write is stored. This pause gives it time to do so, and makes the final state a few columns
+/// wide in the timeline.
 const PAUSE_BEFORE_TIMELINE: Duration = Duration::from_millis(500);
 
 pub(super) struct Demo<'a> {
@@ -39,7 +40,7 @@ impl Demo<'_> {
         if self.args.controllers.selection.enables(Controller::EndpointSlice) {
             tokio::time::sleep(PAUSE_BEFORE_TIMELINE).await;
             self.show_log(&mut out)?;
-            // One node has no room for that many pods, and with --network each would be a process.
+            // A single node has no room for the many pods of this step, and with --network each pod would be a process.
             if self.access.nodes > 1 && !self.args.network {
                 demo::show_slicing(api, &mut out).await?;
             }
@@ -47,7 +48,7 @@ impl Demo<'_> {
         demo::suggest_with(&mut out, self.access, &program(), Some(&self.link), announced)
     }
 
-    /// Prints the line about the pod that left the Service `hello`, and the timeline of all its EndpointSlice writes.
+    /// Prints the log line about the pod that left the Service `hello`, and a timeline of all the EndpointSlice writes for that Service.
     fn show_log(&self, out: &mut impl Write) -> io::Result<()> {
         let captured: Vec<CapturedLine> = serde_json::from_str(&self.reconciles.since(0))?;
         let lines: Vec<Line> = captured
@@ -62,7 +63,7 @@ impl Demo<'_> {
             builder.push(&log_line(line, 0));
         }
         let mut timeline = builder.build(Some(Timestamp::now().as_millisecond())).grouped(TIMELINE_ROWS);
-        // The only mark would be the creation of the Service, which is not worth a row and a legend.
+        // The only change that the timeline would mark is the creation of the Service, which is not worth a row and a legend.
         timeline.changes.clear();
         writeln!(out, "The reconciliation log (--v 1) has each step, and logs --timeline draws them:")?;
         writeln!(out, "demo/hello {}: {}\n", left.message, left.field("decision").unwrap_or_default())?;

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::node_proxy::{self, NodeRules, Running};
 use crate::args::LoadBalancerFlags;
 
-/// Ports of a node's proxy, each in its own namespace.
+/// The listen addresses of a node's proxy. All proxies can use the same ports, because each runs in its own network namespace.
 const HEALTH: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 10256);
 const METRICS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 10249);
 const SYNC_PERIOD: Duration = Duration::from_secs(30);

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::LoadBalancerFlags;
 
-/// Has no values on this system.
+/// An empty enum, because no network can be created on this system.
 pub(super) enum Network {}
 
 /// The system has no network namespaces.

@@ -13,15 +13,15 @@ use tokio_util::sync::CancellationToken;
 use super::private_directory::PrivateDirectory;
 
 /// The delay before a program that exited is restarted.
-const PAUSE: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// A node and the settings of its proxy.
 pub(super) struct NodeRules {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Its network namespace.
+    /// The node's network namespace.
     pub namespace: Namespace,
-    /// The settings of its proxy.
+    /// The settings of the node's proxy.
     pub settings: agent::Settings,
 }
 
@@ -122,7 +122,7 @@ impl NodeRules {
         let why = ended.unwrap_or_else(|error| error.to_string());
         tracing::error!(node = self.node, why, "the node's proxy exited; restarting it");
         tokio::select! {
-            () = tokio::time::sleep(PAUSE) => {}
+            () = tokio::time::sleep(RESTART_DELAY) => {}
             () = shutdown.cancelled() => {}
         }
     }

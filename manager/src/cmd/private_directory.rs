@@ -45,7 +45,7 @@ impl Drop for PrivateDirectory {
     }
 }
 
-/// Removes the directories whose process has exited. Those of other users, and those that cannot be removed, are skipped.
+/// Removes the directories whose process has exited. Skips the directories of other users, and any directory that cannot be removed.
 pub(super) fn remove_abandoned(within: &Path) {
     let Ok(entries) = std::fs::read_dir(within) else { return };
     for entry in entries.filter_map(Result::ok) {

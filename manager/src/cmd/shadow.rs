@@ -32,7 +32,7 @@ use crate::{
 
 /// How often lasting differences are logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// How often `diff` checks its lists.
+/// How often `diff` checks whether its caches are filled and its watches work.
 const POLL: Duration = Duration::from_millis(100);
 /// How long a watch or a reconcile may keep failing before `diff` gives up.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -165,7 +165,8 @@ fn incomplete(reason: &str) -> CommandError {
     CommandError::NotCompared
 }
 
-/// The resources of which a watch has skipped an object. A metric's labels can be listed only by encoding it.
+/// The resources for which a watch has skipped an object that it could not decode. This parses the encoded metrics, because there is no
+/// other way to list a metric's labels.
 fn undecodable_resources(registry: &Registry) -> Vec<String> {
     let mut text = String::new();
     // Writing to a string cannot fail.

@@ -43,7 +43,7 @@ fn pod_namespace(args: &WebhookArgs, context: Option<&str>) -> Option<String> {
     kube::Config::incluster().ok().filter(|_| !has_kubeconfig).map(|config| config.default_namespace)
 }
 
-/// Serves until the shutdown delay after a signal is over.
+/// Serves admission requests until a signal arrives and the shutdown delay has passed.
 pub(super) async fn run(
     mut args: WebhookArgs,
     flags: WebhookFlags,

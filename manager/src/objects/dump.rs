@@ -21,7 +21,7 @@ pub(crate) fn read_all(paths: &[PathBuf], sink: &mut Sink<'_>) -> Result<Summary
     Ok(summary)
 }
 
-/// The paths of a comma-separated list, unless a file has exactly that name.
+/// Splits a comma-separated list into paths. If a file has exactly that name, including the commas, the list is not split.
 pub(crate) fn split_paths(list: &std::path::Path) -> Vec<PathBuf> {
     match list.to_str() {
         Some(text) if !list.exists() => text.split(',').map(PathBuf::from).collect(),

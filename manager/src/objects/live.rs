@@ -36,12 +36,12 @@ impl ObjectRequest {
         Self { query: self.query.selected(by, selector), ..self }
     }
 
-    /// Only the metadata.
+    /// Requests only the objects' metadata.
     pub(crate) fn metadata(self) -> Self {
         Self { query: self.query.metadata(), ..self }
     }
 
-    /// Only the metadata of at most `limit` objects.
+    /// Requests only the metadata of at most `limit` objects.
     pub(crate) fn names(self, limit: usize) -> Self {
         Self { query: self.query.metadata().first(limit), ..self }
     }

@@ -1,4 +1,5 @@
-//! The commands' view of [`service_client::source`]: progress and notes for files, queries by kind for servers.
+//! Wraps [`service_client::source`] for the commands. It adds progress and notes when files are read, and queries by kind when a server is
+//! read.
 
 pub(crate) mod dump;
 pub(crate) mod live;

@@ -78,7 +78,7 @@ impl Dataplane {
         }
     }
 
-    /// The missing kernel options that keep a family from being synced.
+    /// Returns an error that names the missing kernel options, if they keep an IP family from being synced.
     pub(super) fn obstacle(&self) -> Option<RunError> {
         match self {
             Self::Nftables { syncer, .. } => syncer.obstacle(),
@@ -172,8 +172,8 @@ impl Dataplane {
         syncer.notified(Instant::now());
     }
 
-    /// Deletes emptied chains before the process exits. kube-proxy does not rewrite an existing endpoint chain, so after a rollback an
-    /// empty one would lose that endpoint's traffic.
+    /// Deletes emptied chains before the process exits. kube-proxy does not rewrite an existing endpoint chain, so after a rollback to
+    /// kube-proxy, an empty chain would lose that endpoint's traffic.
     pub(super) async fn finish(&mut self) {
         const GRACE: Duration = Duration::from_secs(1);
         let Self::Nftables { syncer, .. } = self else { return };

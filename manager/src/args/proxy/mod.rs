@@ -18,9 +18,9 @@ use crate::levels::Level;
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
 pub(crate) const METRICS_PORT: u16 = 10249;
-/// The value of an empty bind address, which disables the server.
+/// The placeholder to which an empty bind address is parsed. It disables the server.
 pub(crate) const DISABLED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-/// The value of an empty `--cluster-cidr`.
+/// The placeholder to which an empty `--cluster-cidr` is parsed.
 pub(crate) const NO_CIDR: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 32));
 
 /// Parses `IP:PORT`, `IP` or an empty string.
@@ -35,7 +35,7 @@ fn cidr(text: &str) -> Result<IpNet, ipnet::AddrParseError> {
     if text.is_empty() { Ok(NO_CIDR) } else { text.trim().parse() }
 }
 
-/// kube-proxy's `--vmodule` names Go files. Any value is accepted, and only its presence is used.
+/// Makes `--vmodule` accept any value, because kube-proxy's values name Go source files. The proxy only notes that the flag was given.
 fn any_vmodule(arg: Arg) -> Arg {
     let given = Level::new(Controller::ALL[0].into(), 0);
     arg.value_name("LIST").help("Has no effect").value_parser(move |_: &str| Ok::<_, String>(given))

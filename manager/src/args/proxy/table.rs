@@ -4,7 +4,9 @@ use std::sync::LazyLock;
 
 use clap::{Arg, ArgAction, ArgMatches};
 
-/// Name, value name, configuration field (if any) and help. A field that starts with a dot is in the proxy mode's section.
+/// A flag's name, its value name, the configuration field that it overrides (or an empty string), and its help text.
+///
+/// A field that starts with a dot is relative to the configuration section of the proxy mode, such as `iptables`.
 type Row = (&'static str, &'static str, &'static str, &'static str);
 
 #[rustfmt::skip]
@@ -102,11 +104,11 @@ pub(super) fn definitions() -> impl Iterator<Item = Arg> {
     })
 }
 
-/// A flag of the table that was given.
+/// A flag that was given on the command line, with its value.
 #[derive(Debug, Clone)]
 pub(crate) struct ProxyFlag {
     pub(crate) name: &'static str,
-    /// The configuration field that it overrides, or empty.
+    /// The configuration field that the flag overrides. Empty if the flag has no such field.
     pub(crate) field: &'static str,
     pub(crate) value: String,
 }

@@ -27,7 +27,7 @@ pub(crate) enum KustomizeError {
 #[derive(Default)]
 pub(super) struct Found {
     pub all: Vec<Kustomization>,
-    /// The kustomizations that no other one uses as a base.
+    /// The kustomizations that no other kustomization uses as a base.
     pub top_level: Vec<Kustomization>,
 }
 
@@ -52,7 +52,8 @@ pub(super) fn find(args: &CheckArgs, is_excluded: &dyn Fn(&Path) -> bool) -> Res
         let all = source::all_kustomizations(root, is_excluded)
             .map_err(|error| KustomizeError::Search(name_of(root), error))?;
         let top_level = source::top_level(&all);
-        // With -f, the same command serves repositories with and without kustomizations.
+        // Finding no kustomization is not an error if -f is given too, so one command works for repositories with and without
+        // kustomizations.
         if top_level.is_empty() && args.filename.is_empty() {
             return Err(KustomizeError::NotFound(name_of(root)));
         }
@@ -69,7 +70,7 @@ pub(super) async fn render(
     kustomization: &Kustomization,
     enable_helm: bool,
 ) -> Result<Result<Vec<u8>, String>, KustomizeError> {
-    // An absolute path cannot be taken for a flag or a URL.
+    // kubectl cannot mistake an absolute path for a flag or a URL.
     let directory = std::path::absolute(kustomization.directory())
         .map_err(|error| KustomizeError::Search(name_of(kustomization.directory()), error))?;
     let mut kubectl = tokio::process::Command::new("kubectl");
@@ -112,9 +113,9 @@ pub(super) fn rendered_charts(kustomization: &Kustomization) -> HashSet<PathBuf>
     charts.chain(bases.flat_map(|base| rendered_charts(&base))).collect()
 }
 
-/// The end of kubectl's error, which has the cause. What precedes it may quote a chart's values.
+/// Returns the end of kubectl's error message, which states the cause. The earlier text is dropped, because it may quote a chart's values.
 fn cause(errors: &str) -> Option<String> {
-    // Deprecation warnings come first, as comments.
+    // kubectl first prints deprecation warnings, on lines that start with `#`.
     let text = errors.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join(" ");
     // Some builds of kubectl print the error as a log line.
     let text = text.split_once(r#""command failed" err="#).map_or(&*text, |(_, cause)| cause);

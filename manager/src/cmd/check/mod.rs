@@ -24,7 +24,7 @@ use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
 use crate::trace::{self, TraceError};
 
-/// Why nothing, or not everything, was checked.
+/// Why the check could not run, or is incomplete.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckError {
     #[error(transparent)]
@@ -59,8 +59,8 @@ pub(crate) async fn run(args: &CheckArgs) -> Result<bool, CheckError> {
     } else {
         None
     };
-    let of_context = client.as_ref().map_or("default", Client::default_namespace);
-    let namespace = args.namespace.as_deref().unwrap_or(of_context).to_owned();
+    let context_namespace = client.as_ref().map_or("default", Client::default_namespace);
+    let namespace = args.namespace.as_deref().unwrap_or(context_namespace).to_owned();
     let mut sources = Sources::new(args, &namespace);
     let batches = sources.read().await?;
 
@@ -73,17 +73,17 @@ pub(crate) async fn run(args: &CheckArgs) -> Result<bool, CheckError> {
         has_pools: false,
         lacks_pools: false,
     };
-    let is_only = batches.len() == 1;
+    let is_only_batch = batches.len() == 1;
     let mut reports = Vec::new();
     for batch in batches {
-        reports.push(run.check(sources.input(batch), &namespace, is_only).await?);
+        reports.push(run.check(sources.input(batch), &namespace, is_only_batch).await?);
     }
     run.report.merge_sets(reports, &|file| sources.is_rendered(file));
     if run.has_pools && run.lacks_pools {
         run.report.add_unknown_pools();
     }
     let mut unread = sources.unread;
-    // A file for another tool fails for each of its documents.
+    // A file that is meant for another tool gives an error for each of its documents. Only the first error is kept.
     unread.dedup_by(|next, first| next.file == first.file && next.line.is_some());
     for unread in unread {
         run.failures += usize::from(unread.is_failure);
@@ -92,12 +92,12 @@ pub(crate) async fn run(args: &CheckArgs) -> Result<bool, CheckError> {
     run.finish()
 }
 
-/// The results of the inputs that are checked separately.
+/// The combined results of one `check` command, which may check several inputs separately.
 struct Run<'a> {
     args: &'a CheckArgs,
     client: Option<Client>,
     report: CheckReport,
-    /// The unread paths that make the check incomplete.
+    /// The number of unread paths that make the check incomplete.
     failures: usize,
     /// Whether any input has Services, in scope or not.
     has_services: bool,
@@ -123,7 +123,7 @@ impl Run<'_> {
         &mut self,
         mut input: Input,
         namespace: &str,
-        is_only: bool,
+        is_only_batch: bool,
     ) -> Result<CheckReport, CheckError> {
         let args = self.args;
         let mut scope = Scope::default();
@@ -145,7 +145,7 @@ impl Run<'_> {
         self.has_services |= snapshot.index.namespaces.values().any(|space| !space.services.is_empty());
         self.has_pools |= snapshot.has_load_balancer_pools();
         self.lacks_pools |= snapshot.has_load_balancers() && !snapshot.has_load_balancer_pools();
-        if is_only {
+        if is_only_batch {
             // The process is about to exit, and freeing a large snapshot takes a noticeable share of the run.
             std::mem::forget(snapshot);
         }
@@ -182,7 +182,7 @@ impl Run<'_> {
         outcome
     }
 
-    /// What the run covered and what it left out, each with the way to check it.
+    /// Describes what the run covered and what it left out. Each omission names the flag or command that controls it.
     fn scope(&self) -> String {
         let args = self.args;
         let (source, omitted) = match (&self.client, args.has_manifests()) {
@@ -226,7 +226,7 @@ impl Run<'_> {
     }
 }
 
-/// Adds the cluster's objects to the manifests in `input`, if there are any.
+/// Adds the cluster's objects to `input`, which may already contain manifests.
 async fn add_cluster(
     args: &CheckArgs,
     client: &Client,

@@ -1,4 +1,4 @@
-//! Findings in SARIF 2.1.0, which code scanning services show next to the lines of a change.
+//! Formats findings as SARIF 2.1.0. Code scanning services show such findings next to the changed lines.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ const SCHEMA: &str =
     "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 
-/// `is_complete` is false if the command failed, or could not read a path.
+/// Builds the SARIF log. `is_complete` is false if the command failed, or could not read a path.
 pub(super) fn log(report: &CheckReport, is_complete: bool) -> Value {
     let codes: BTreeSet<&str> = report.findings.iter().map(|finding| finding.code).collect();
     let rules: Vec<Value> =
@@ -57,7 +57,7 @@ fn physical(file: &str, line: Option<usize>) -> Value {
     json!({"artifactLocation": {"uri": uri}, "region": {"startLine": line.unwrap_or(1).max(1)}})
 }
 
-/// In SARIF, braces mark placeholders and `[text](address)` is a link.
+/// Builds a SARIF message and escapes its text, because in SARIF braces mark placeholders and `[text](address)` is a link.
 fn message(text: &str) -> Value {
     json!({"text": text.replace('{', "{{").replace('}', "}}").replace("](", "] (")})
 }

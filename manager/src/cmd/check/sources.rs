@@ -19,9 +19,9 @@ pub(super) struct Unread {
     pub file: String,
     pub line: Option<usize>,
     pub message: String,
-    /// Whether it fails the run. A chart does not, because no flag would read it.
+    /// Whether the unread path fails the run. An unread Helm chart is not a failure, because no flag would make `-f` read it.
     pub is_failure: bool,
-    /// Whether no kustomization uses the path. If so, it cannot supply an object that the others lack.
+    /// Whether the path was skipped because no kustomization uses it. Such a path cannot explain why an object is missing from the input.
     is_unused: bool,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum Batch {
 /// The objects of `-f` and `-k`.
 pub(super) struct Sources<'a> {
     args: &'a CheckArgs,
-    /// The namespace of manifests that have none.
+    /// The namespace for manifests that do not specify a namespace.
     namespace: &'a str,
     layout: Layout,
     /// The objects, in the order in which they were added to the layout. The objects of a dump are not kept.
@@ -58,7 +58,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Reads everything, and resolves the references.
+    /// Reads all files and kustomizations, resolves the references between their objects, and returns the batches to check.
     pub(super) async fn read(&mut self) -> Result<Vec<Batch>, CheckError> {
         let found = kustomize::find(self.args, &|path| is_excluded(&self.args.exclude, path))?;
         let whole = Batch::Whole(Box::new(self.read_files(&found.all)?));
@@ -100,12 +100,12 @@ impl<'a> Sources<'a> {
                     set.objects().iter().map(|position| &self.objects[*position]).collect();
                 input.arrange(*set);
                 for item in items {
-                    // Only objects that could be added the first time were kept.
+                    // The error can be ignored, because an object is kept only if adding it succeeded when it was first read.
                     let _ = self.add(&mut input, item.as_item());
                 }
                 if !self.args.from_server {
                     load::cover(&mut input, &Summary::default());
-                    // Services count as known even in a set without any, so that its routes to missing Services are reported.
+                    // Services count as known even if the set has no Service, so that the set's routes to missing Services are reported.
                     input.snapshot().know(Kind::Service);
                 }
                 input
@@ -182,7 +182,8 @@ impl<'a> Sources<'a> {
         let progress = Progress::new("objects read");
         let sink: &mut Sink<'_> = &mut |item| {
             progress.add(1);
-            // It may be a disabled patch, and it would lack the namespace and labels that the kustomization adds.
+            // Skip a file that lies in a kustomization's folder but is not listed there. The file may be a disabled patch, and its objects
+            // would lack the namespace and labels that the kustomization adds.
             let folder = Path::new(item.file).ancestors().skip(1).find(|folder| !folder.ends_with("patches"));
             if folder.is_some_and(|folder| is_in(&transforming, folder)) {
                 unlisted.insert(item.file.to_owned());
@@ -219,7 +220,7 @@ impl<'a> Sources<'a> {
         Ok(input)
     }
 
-    /// Stops listing as unread the charts in these directories, which `-f` skipped and `-k` has rendered.
+    /// Removes the charts in these directories from the list of unread paths. `-f` skipped these charts, but `-k` has since rendered them.
     fn forget_charts(&mut self, charts: &HashSet<PathBuf>) {
         self.unread.retain(|unread| {
             let path = Path::new(&unread.file).canonicalize().unwrap_or_default();

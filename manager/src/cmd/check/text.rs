@@ -1,4 +1,4 @@
-//! Findings as text.
+//! Formats findings as text.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use service_controllers::words::counted;
 
 use crate::paint::{Paint, Style};
 
-/// The findings and gaps, then the summary. A run without problems also states its scope.
+/// Formats the findings, the gaps in the input, and then the summary. If the run found no problem, the text also states its scope.
 pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String {
     let mut out = findings(&report.findings, paint);
     for unread in &report.unread {
@@ -33,7 +33,8 @@ pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String 
     out
 }
 
-/// The gaps in this input, excluding the causes that no manifest or object can show.
+/// The gaps in the input, which are the facts that the check needed but could not read. Possible causes of failure that no manifest or
+/// object could show are left out.
 pub(super) fn gaps(report: &CheckReport) -> impl Iterator<Item = &Unknown> {
     report.unknown.iter().filter(|unknown| !unknown.is_next_step() && unknown.kind != "Cluster")
 }
@@ -67,7 +68,7 @@ fn summary(report: &CheckReport) -> String {
     format!("{checked}{}.{}", part(": ", &totals, ""), part(" Not checked: ", &unchecked, "."))
 }
 
-/// `Service default/web`.
+/// Names the object of a finding, as in `Service default/web`.
 pub(super) fn object(finding: &Diagnostic) -> String {
     let slash = if finding.namespace.is_empty() { "" } else { "/" };
     format!("{} {}{slash}{}", finding.kind, finding.namespace, finding.name)
@@ -77,7 +78,7 @@ fn place(file: &str, line: Option<usize>) -> String {
     line.map_or_else(|| file.to_owned(), |line| format!("{file}:{line}"))
 }
 
-/// Groups the findings that differ only in their place, in the order of their first occurrence.
+/// Groups the findings that differ only in their file and line. The groups are in the order of their first occurrence.
 fn copies(findings: &[Diagnostic]) -> Vec<(&Diagnostic, Vec<String>)> {
     let mut groups = Vec::new();
     let mut positions = HashMap::new();
@@ -92,7 +93,7 @@ fn copies(findings: &[Diagnostic]) -> Vec<(&Diagnostic, Vec<String>)> {
     groups
 }
 
-/// One paragraph for each finding, with all of its places.
+/// Formats one paragraph for each distinct finding, with every file and line at which it occurs.
 pub(in crate::cmd) fn findings(findings: &[Diagnostic], paint: Paint) -> String {
     let mut out = String::new();
     for (finding, places) in copies(findings) {

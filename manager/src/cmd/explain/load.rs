@@ -38,7 +38,7 @@ const RELATED: [Resource; 9] = [
     ("monitoring.coreos.com", "ServiceMonitor", "servicemonitors"),
 ];
 
-/// Cluster-scoped kinds that refer to Services. They are read only for all namespaces.
+/// Cluster-scoped kinds that refer to Services. They are read only when the command covers all namespaces.
 const CALLERS: [Resource; 3] = [
     ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
     ("admissionregistration.k8s.io", "MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
@@ -100,7 +100,8 @@ pub(in crate::cmd) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> R
 /// Records which kinds the files cover.
 pub(in crate::cmd) fn cover(input: &mut Input, summary: &Summary) {
     for kind in Kind::ALL {
-        // An empty list shows that the cluster has no such objects. A manifest gives no information about the cluster.
+        // Even an empty list in a dump covers its kind, because it shows that the cluster has no such objects. A manifest does not cover
+        // its kind, because it gives no information about the cluster.
         if summary.has(kind.group(), kind.name()) && !input.has_manifest(kind) {
             input.snapshot().know(kind);
         } else if is_relevant(input.snapshot().subject(), kind) {
@@ -139,7 +140,7 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     loader.load(requests(&subject)).await?;
     if matches!(subject, Subject::Address(_)) {
         use service_controllers::keys::{MANAGED_BY, SLICE_MANAGER};
-        // The controller's own slices list only pods, which are already loaded.
+        // The EndpointSlice controller's slices are skipped, because they list only pods, and the matching pods are already loaded.
         let manual = format!("{MANAGED_BY}!={SLICE_MANAGER}");
         loader
             .load_optional(vec![
@@ -253,7 +254,7 @@ impl<'a> Loader<'a> {
         self.target.lock().put(Object::new(group, kind, item.json))
     }
 
-    /// Reads the snapshot once its pods are indexed.
+    /// Indexes the snapshot's pods, and then calls `read` with the snapshot.
     fn settled<T>(&self, read: impl FnOnce(&Snapshot) -> T) -> T {
         let mut target = self.target.lock();
         target.input().snapshot().settle();
@@ -279,7 +280,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Loads objects that only improve a message.
+    /// Loads objects that are needed only to improve a message. A failed request is not an error.
     async fn load_optional(&self, queries: Vec<ObjectRequest>) {
         for query in queries {
             if let Err(error) = self.fetch(&query).await {
@@ -295,7 +296,7 @@ impl<'a> Loader<'a> {
         !matches!(source::fetch(self.client, &query, &mut |_: Item<'_>| Ok(())).await, Ok(Fetched::NotFound))
     }
 
-    /// Loads the load balancer pools. Most clusters have none, and most users may not list them, so neither is reported.
+    /// Loads the load balancer pools. Most clusters have no such pools, and most users may not list them, so neither case is an error.
     async fn pools(&self) {
         let requests = pools::KINDS.map(|[group, version, kind, resource]| async move {
             let query = Query::list(format!("/apis/{group}/{version}/{resource}"));
@@ -343,7 +344,8 @@ impl<'a> Loader<'a> {
                 source::fetch(self.client, &query, &mut |item: Item<'_>| self.put(group, kind, item)).await;
             let is_extension = !matches!(group, "" | "apps" | "networking.k8s.io");
             let why = match fetched {
-                // Namespaces matter only to pools, and the snapshot reports it separately if a pool needs their labels.
+                // A forbidden list of Namespaces is not recorded here. Only pools need Namespaces, and the snapshot itself reports when a
+                // pool needs their labels.
                 Ok(Fetched::Refused(why))
                     if kind != "Namespace" && (!is_extension || self.serves(group).await) =>
                 {
@@ -384,7 +386,7 @@ fn namespaced(namespace: Option<&str>) -> Vec<ObjectRequest> {
     kinds.into_iter().map(|kind| ObjectRequest::all(kind, namespace)).chain([warnings]).collect()
 }
 
-/// Searches other namespaces for the selectors that match nothing in their own.
+/// Returns requests that search all namespaces for pods, one for each Service selector that matches no pod in `namespace`.
 fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<ObjectRequest> {
     let space = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
     let names = space.into_iter().flat_map(|space| space.services.keys());
@@ -483,7 +485,8 @@ fn requests(subject: &Subject) -> Vec<ObjectRequest> {
     }
 }
 
-/// The required and the optional requests that depend on the Service: its allocation records, and the warnings for its pods.
+/// Returns the requests that can be built only once the Service is loaded: first the required ones, for its allocation records, and then
+/// the optional ones, such as the request for its pods' warning Events.
 fn follow_up_requests(snapshot: &Snapshot) -> (Vec<ObjectRequest>, Vec<ObjectRequest>) {
     let (mut required, mut optional) = (Vec::new(), Vec::new());
     let Subject::Service { namespace, name } = snapshot.subject() else { return (required, optional) };

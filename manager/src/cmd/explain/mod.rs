@@ -29,7 +29,7 @@ pub enum ExplainError {
     /// A request to the API server failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// `-A` with anything but all Services.
+    /// `-A` was given with a subject other than all Services.
     #[error("--all-namespaces works only for services without a name: `explain services -A`")]
     AllNamespaces,
     /// The object does not exist.
@@ -53,7 +53,7 @@ pub enum ExplainError {
     Unknown {
         /// Its kind and name.
         what: String,
-        /// The reason why they cannot be read.
+        /// The reason why objects of this kind cannot be read.
         why: String,
     },
 }
@@ -66,7 +66,7 @@ fn suggestion(what: &str, near: &[String]) -> String {
     }
 }
 
-/// Explains and prints.
+/// Loads the objects that the subject needs, and prints the explanation.
 pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), CommandError> {
     if let Some((kind, name)) = range::target(&args.target)
         && args.selector.is_none()
@@ -115,7 +115,7 @@ async fn in_other_namespaces(client: &kube::Client, subject: &Subject) -> Vec<St
         .selected("fieldSelector", &format!("metadata.name={name}"))
         .names(MAX_SUGGESTIONS);
     let mut found = Vec::new();
-    // A failed search only loses the suggestion.
+    // The error is ignored, because a failed search only means that no suggestion is shown.
     let _ = fetch(client, &request, &mut |item| {
         let object: serde_json::Value = serde_json::from_slice(item.json)?;
         found.extend(object["metadata"]["namespace"].as_str().map(|namespace| format!("{namespace}/{name}")));
@@ -125,7 +125,7 @@ async fn in_other_namespaces(client: &kube::Client, subject: &Subject) -> Vec<St
     found
 }
 
-/// The explanation of an address or port as a JSON value. An uncertain `holding` is printed as `Unknown`.
+/// Converts the explanation of an address or port to JSON. Unless `certain` is true, the field `holding` is set to `Unknown`.
 fn with_certainty(explanation: &impl Serialize, certain: bool) -> serde_json::Value {
     let mut value = serde_json::to_value(explanation).unwrap_or_default();
     if !certain {

@@ -1,4 +1,5 @@
-//! `explain nodeportrange` and `explain servicepool`. The public [`Subject`] cannot gain variants for them.
+//! `explain nodeportrange` and `explain servicepool`. They are handled separately, because adding variants to the public [`Subject`] would
+//! break callers.
 
 use service_controllers::explain::{Kind, Question, Snapshot, Subject, range};
 
@@ -9,7 +10,7 @@ use crate::cmd::CommandError;
 use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
 
-/// The kind and the name, if the arguments are `KIND NAME` or `KIND/NAME` with one of these kinds.
+/// Returns the kind and the name, if the arguments are `KIND NAME` or `KIND/NAME` and the kind is NodePortRange or ServicePool.
 pub(super) fn target(arguments: &[String]) -> Option<(Kind, &str)> {
     let (word, name) = match arguments {
         [kind, name] => (kind.as_str(), name.as_str()),

@@ -39,16 +39,16 @@ impl ProcessEvent {
 
 /// Chooses the lines that show when the controllers were not working, to be printed among an object's own lines.
 ///
-/// Between two lines of the object, each event is printed at most twice, so a crash loop shows its start and its end.
-/// Nothing is printed before the object has a line.
+/// Between two lines about the object, each kind of event is printed at most twice, so a crash loop shows only its start and its end.
+/// Nothing is printed until the first line about the object arrives.
 #[derive(Debug, Default)]
 pub(super) struct Interruptions {
     has_matched: bool,
     /// The events that were printed since the object's last line.
     printed: Vec<ProcessEvent>,
-    /// The latest line of each event that has not been printed, oldest first.
+    /// The latest unprinted line for each kind of event, oldest first.
     held: Vec<(ProcessEvent, Line)>,
-    /// The number of lines that a later one replaced.
+    /// The number of held lines that were dropped, because a later line for the same kind of event replaced them.
     omitted: u64,
 }
 
@@ -85,12 +85,13 @@ impl Interruptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
     Selected,
-    /// It has the right time and level, but another subject.
+    /// The line has the requested time and level, but is about another subject.
     OtherSubject,
     Excluded,
 }
 
-/// A [`Selection`] with an end, which also follows an address to the Service that it was allocated to.
+/// A [`Selection`] with an end time. If the user selected an address, the filter also selects the lines about the Service to which that
+/// address was allocated.
 pub(super) struct Filter {
     pub(super) selection: Selection,
     until: Option<Timestamp>,
@@ -99,7 +100,8 @@ pub(super) struct Filter {
     /// All conditions but `--object`.
     any_object: Selection,
     address: Option<IpAddr>,
-    /// The last Service that had `address`. It is still followed after a release, because a client may keep using the old address.
+    /// The last Service that had `address`. Its lines are still selected after it has released the address, because a client may keep using
+    /// the old address.
     holder: Option<String>,
 }
 

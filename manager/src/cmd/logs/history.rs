@@ -80,7 +80,7 @@ pub(super) struct History {
     names: ObjectNames,
     address: Option<IpAddr>,
     namespace: Option<String>,
-    /// Until a Service matches, it only records when the controllers were running.
+    /// Builds the timeline. Until a Service matches, the builder only records when the controllers were running.
     builder: Builder,
     /// The first Service that matched, as `NAMESPACE/NAME`.
     service: Option<String>,
@@ -102,7 +102,7 @@ impl History {
         }
     }
 
-    /// Adds the next line of the input with the index `source`. Returns whether it matches `--object`.
+    /// Adds the next log line. `source` is the index of the input that the line came from. Returns whether the line matches `--object`.
     pub(super) fn push(&mut self, line: &Line, source: usize) -> bool {
         let is_match = self.record_service(line);
         self.builder.push(&log_line(line, source));
@@ -160,7 +160,7 @@ impl History {
     }
 }
 
-/// A line as the timeline reads it.
+/// Converts a log line to the type that the timeline builder reads.
 pub(in crate::cmd) fn log_line(line: &Line, source: usize) -> LogLine<'_> {
     let Line { time, level, message, fields } = line;
     LogLine { at: time.as_millisecond(), level: *level, message, fields, source, number: 0 }

@@ -1,4 +1,4 @@
-//! Merges logs by time. It holds one entry of each, so its memory does not grow with their length.
+//! Merges logs by time. Only one entry of each log is held at a time, so memory use does not grow with the length of the logs.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,8 @@ pub(super) struct Merge<'a> {
     /// The next entry of each input, by its time and the input's index. An unrecognized entry has no time and sorts
     /// first, so a stack trace stays with the line before it.
     heads: BTreeMap<(Option<Timestamp>, usize), Entry>,
-    /// The inputs that lack a head. Reading them is deferred, so that a stream's line is printed before the next arrives.
+    /// The inputs that have no entry in `heads`. They are read only when the next entry is requested, so that a line from a stream is
+    /// printed without waiting for the line after it.
     to_read: Vec<usize>,
     /// The read errors. A failed input does not stop the others, because a log rotation can remove a file or leave a partial archive.
     pub(super) errors: Vec<ReadError>,
@@ -44,7 +45,8 @@ impl<'a> Merge<'a> {
         Self { to_read: (0..inputs.len()).collect(), heads: BTreeMap::new(), inputs, errors }
     }
 
-    /// Returns the oldest remaining entry with the index and the file of its input. Calls `before_waiting` before a read that may block.
+    /// Returns the oldest remaining entry, with the index and the path of the input that it came from. Calls `before_waiting` before a read
+    /// that may block.
     pub(super) fn next_entry(
         &mut self,
         mut before_waiting: impl FnMut(),

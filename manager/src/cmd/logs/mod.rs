@@ -43,7 +43,7 @@ use crate::{
 const KINDS: [&str; 10] =
     ["svc", "service", "services", "po", "pod", "pods", "ep", "endpoints", "endpointslice", "endpointslices"];
 
-/// The width of a terminal that does not report its own.
+/// The width to assume for a terminal that does not report its width.
 const DEFAULT_WIDTH: usize = 80;
 
 /// A log that cannot be read.
@@ -125,7 +125,7 @@ fn print(
     Ok(())
 }
 
-/// Prints the selected lines of all files. Unrecognized ones, such as a panic, are included unless a subject is selected.
+/// Prints the selected lines of all files. Unrecognized lines, such as a panic message, are printed too unless a subject is selected.
 fn print_lines<'a>(
     merge: &mut Merge<'a>,
     filter: &mut Filter,
@@ -187,7 +187,8 @@ fn draw(
     if let Ok(text) = &text {
         io::stdout().write_all(text.as_bytes()).map_err(CommandError::Output)?;
     }
-    // An unreadable or foreign input is the likely reason for a missing Service, so it is reported first.
+    // If the Service was not found, the likely reason is an input that is unreadable or from another program. Such inputs are reported
+    // first.
     check_inputs(merge)?;
     print_notes(summary.notes(true));
     text.map(drop).map_err(|error| SelectError::from(error).into())
@@ -210,7 +211,7 @@ fn print_notes(notes: impl IntoIterator<Item = String>) {
 /// The output format of lines.
 struct Format {
     form: Form,
-    /// The default format, which takes the place of `form` for recognized lines.
+    /// The formatter of the default output. If it is set, it formats the recognized lines instead of `form`.
     story: Option<Story>,
     prefix: &'static str,
 }
@@ -253,7 +254,7 @@ fn terminal_width() -> Option<usize> {
 /// The objects that `--object` may refer to.
 fn named(args: &LogsArgs) -> Option<ObjectNames> {
     let object = args.object.clone()?;
-    // `svc/web` may also be an object in the namespace `svc`, so both readings match.
+    // `svc/web` may also mean the object `web` in the namespace `svc`, so both interpretations match.
     let is_kind = object.namespace.as_deref().is_some_and(|prefix| {
         // `kubectl get -o name` appends the API group.
         let prefix = prefix.trim_end_matches(".discovery.k8s.io");
@@ -266,7 +267,8 @@ fn named(args: &LogsArgs) -> Option<ObjectNames> {
 
 /// The namespace, and the Services and pods in it that match `--selector`.
 async fn selected(args: &LogsArgs) -> Result<(String, ObjectNames), CommandError> {
-    // The client logs its warnings about the kubeconfig. A program that embeds this command may already have a log.
+    // Logging is started because the client logs warnings about the kubeconfig. The error is ignored, because a program that embeds this
+    // command may already have started logging.
     let logging = LoggingArgs { verbosity: 0, vmodule: Vec::new(), log_format: LogFormat::Text };
     let _ = trace::start(&logging, true, None);
     let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;

@@ -44,7 +44,7 @@ pub(super) struct Story {
     paint: Paint,
     /// The width of the terminal. In a pipe, nothing is wrapped and every entry has its date and level, for `grep` and `sort`.
     width: Option<usize>,
-    /// The date that a terminal was last given as a heading.
+    /// The date that was last printed as a heading. Only output to a terminal has such headings.
     date: Option<Date>,
 }
 
@@ -126,14 +126,14 @@ fn is_problem(line: &Line) -> bool {
     line.level <= Level::WARN
 }
 
-/// The message with the decision, and with the error of a problem.
+/// The line's message and its decision. For a warning or an error, the text of the error is included too.
 fn headline(line: &Line) -> String {
     let errors = ERRORS.into_iter().filter(|_| is_problem(line));
     let details = ["decision"].into_iter().chain(errors).filter_map(|name| line.field(name));
     [line.message.as_str()].into_iter().chain(details).collect::<Vec<_>>().join(": ")
 }
 
-/// The fields that have no place of their own and are worth showing, each as ` key=value`.
+/// Formats the fields that are worth showing and are not shown elsewhere in the entry, each as ` key=value`.
 fn other_fields(line: &Line) -> String {
     let (has_object, is_problem) = (line.object().is_some(), is_problem(line));
     let is_omitted = |name: &str| {

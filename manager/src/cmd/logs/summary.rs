@@ -11,7 +11,7 @@ use crate::{args::LogsArgs, logs::Entry};
 
 /// The maximum number of controllers that a hint names.
 const HINTED_CONTROLLERS: usize = 20;
-/// The threads of one process can log slightly out of order.
+/// How far a line's time may go backwards without a note, because the threads of one process can log slightly out of order.
 const TOLERATED_DISORDER: SignedDuration = SignedDuration::from_secs(1);
 /// journalctl prints these in place of a long or coloured message.
 const JOURNAL_PLACEHOLDERS: [&str; 3] = [r#""MESSAGE":null"#, r#""MESSAGE" : null"#, " blob data]"];
@@ -25,7 +25,7 @@ pub(super) struct Summary<'a> {
     pub(super) omitted_interruptions: u64,
     unrecognized: u64,
     omitted_by_journal: u64,
-    /// Whether a line was recognized, for each file that is not empty.
+    /// For each file that is not empty, whether any of its lines was recognized.
     files: BTreeMap<&'a Path, bool>,
     last_match: Option<Timestamp>,
     out_of_order: bool,

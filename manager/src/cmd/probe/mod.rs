@@ -144,7 +144,8 @@ fn dry_run(args: &ProbeArgs, plan: &Plan, template: &Template) -> String {
     printed(format, &json!({"apiVersion": "v1", "kind": "List", "items": items}), String::new)
 }
 
-/// Creation is never cancelled: a request in flight could create a pod after the clean-up.
+/// Creates the pods and collects their results. A signal never cancels the creation of a pod, because a request in flight could create the
+/// pod after the clean-up.
 async fn run_pods(
     args: &ProbeArgs,
     plan: &Plan,
@@ -168,7 +169,7 @@ async fn run_pods(
     };
     match recheck {
         Ok(recheck) => results.add_recheck(recheck),
-        // The findings then name the backend as a second cause.
+        // Without the second test, the findings name the backend as another possible cause.
         Err(error) => progress(&format!("warning: the endpoints were not tested again: {error}")),
     }
     Ok(results)
@@ -184,7 +185,7 @@ async fn connect(args: &ProbeArgs, plan: &Plan, pods: &Pods<'_>) -> Result<Resul
         match pods.inspect(plan, &task, &mut results).await {
             Ok(()) => {}
             Err(error) if error.is_unauthorized() => return Err(error.into()),
-            // Static pods, for example, take no ephemeral containers.
+            // Static pods, for example, do not accept ephemeral containers.
             Err(error) => results.inspection_error = Some(error.to_string()),
         }
     }

@@ -13,7 +13,7 @@ use super::ProbeError;
 use crate::objects::live::Fetched;
 
 /// The maximum number of pods that are read to find their nodes.
-const PODS: usize = 50;
+const MAX_PODS: usize = 50;
 
 /// Loads the objects for a probe. Returns `None` if the Service does not exist.
 pub(super) async fn load(
@@ -32,7 +32,7 @@ pub(super) async fn load(
     objects.nodes = optional(read(client, Query::list(Kind::Node.path(None))).await)?;
     if let (None, Some(selector)) = (&objects.nodes, selector) {
         let pods =
-            Query::list(Kind::Pod.path(Some(namespace))).selected("labelSelector", &selector).first(PODS);
+            Query::list(Kind::Pod.path(Some(namespace))).selected("labelSelector", &selector).first(MAX_PODS);
         objects.pods = optional(read(client, pods).await)?.unwrap_or_default();
     }
     Ok(Some(objects))

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{objects, progress};
 
-/// A few pods for a few seconds do not justify a watch, or the permission for one.
+/// The interval at which the pods are polled. Waiting a few seconds for a few pods does not justify a watch, or the permission to watch.
 const POLL: Duration = Duration::from_millis(400);
 
 #[derive(Debug, thiserror::Error)]
@@ -94,11 +94,12 @@ pub(crate) struct Pods<'a> {
     api: Api<Pod>,
     jobs: Api<Job>,
     template: Template,
-    /// Replaces the template's resources, if admission rejects those.
+    /// Replaces the template's resource requests and limits, if admission rejects the template's values.
     resources: Option<Value>,
     labels: BTreeMap<String, String>,
     deadline: Instant,
-    /// Whether the Job may exist. Like `started`, it is set before the request, because a failed request may still have taken effect.
+    /// Whether the Job may exist. Like `started`, this field is set before the request is sent, because a failed request may still have
+    /// taken effect.
     has_job: bool,
     started: usize,
     job_uid: Option<String>,
@@ -144,14 +145,17 @@ impl<'a> Pods<'a> {
     /// Checks that a task's pod can be created and removed, and creates the Job that will own the pods.
     pub(crate) async fn prepare(&mut self, task: &Task) -> Result<(), PodError> {
         self.choose_resources(task).await?;
-        // Nothing is created unless it can be removed. A request for a missing object tests the permission.
+        // Nothing is created unless it can be removed. Deleting a pod that does not exist yet tests the permission to delete.
         delete(&self.api, &self.template.pod_name(0)).await.map_err(failed("delete pods", NEEDS_PODS))?;
         self.job_uid = self.create_job().await?;
         Ok(())
     }
 
-    /// The template's small requests fit on a busy node, but a LimitRange may reject them. One that has a minimum or a maximum
-    /// also has defaults, and one that only limits the ratio admits requests that equal the limits.
+    /// Uses dry runs to find resource requests and limits that admission accepts.
+    ///
+    /// The template's small requests fit on a busy node, but a LimitRange may reject them. A LimitRange with a minimum or a maximum also
+    /// has defaults, so a pod without resources is tried next. A LimitRange that only restricts the ratio of limit to request admits
+    /// requests that equal the limits, so those are tried last.
     async fn choose_resources(&mut self, task: &Task) -> Result<(), PodError> {
         let dry_run = PostParams { dry_run: true, ..PostParams::default() };
         let error = match self.create_pod(&dry_run, self.next_pod(task)).await {
@@ -206,7 +210,8 @@ impl<'a> Pods<'a> {
         created.map(drop).map_err(failed("create pods", NEEDS_PODS))
     }
 
-    /// Returns the UID of the Job that removes the pods if the command is killed. The probe also works without it.
+    /// Creates the Job that removes the pods if the command is killed, and returns its UID. If the API server rejects the Job, this returns
+    /// `None` and the probe continues without a Job.
     async fn create_job(&mut self) -> Result<Option<String>, PodError> {
         let mut job = self.template.job();
         self.add_labels(&mut job);

@@ -11,7 +11,7 @@ use service_controllers::words::counted;
 use crate::cmd::check::text::findings;
 use crate::paint::{Paint, Style};
 
-/// A longer table shows only the targets with a failure.
+/// A table with more targets than this shows only the targets with a failure.
 const ROWS: usize = 16;
 
 pub(super) fn report(service: &str, report: &ProbeReport, paint: Paint) -> String {

@@ -1,4 +1,5 @@
-//! Configuration fields and flags as one set of values. Reading a value removes it, so the remaining values are those that had no effect.
+//! Holds configuration fields and flags as one set of values. Reading a value removes it from the set, so the values that remain at the end
+//! had no effect.
 
 use std::{collections::BTreeMap, str::FromStr, time::Duration};
 
@@ -66,7 +67,7 @@ impl Fields {
             json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"});
         let mut fields = Self { unread: BTreeMap::new(), ignored_gates: Vec::new(), effective };
         for (name, value) in document.and_then(Value::as_object).into_iter().flatten() {
-            // kind's configuration has metadata.
+            // The configuration that the tool kind generates has a `metadata` field.
             if !matches!(name.as_str(), "apiVersion" | "kind" | "metadata") {
                 fields.flatten(name.escape_debug().to_string(), value);
             }
@@ -145,7 +146,7 @@ impl Fields {
         self.read(path, default, "a duration such as 30s", |text| Some(text.parse::<GoDuration>().ok()?.0))
     }
 
-    /// Reads the named feature gates, each with its default. The others stay unread.
+    /// Reads the named feature gates, each with its default. Any other gate is recorded as a setting without effect.
     pub(super) fn gates<const N: usize>(
         &mut self,
         gates: [(&str, bool); N],
@@ -175,8 +176,9 @@ impl Fields {
         Ok(found)
     }
 
-    /// Returns the names of the unread values: the settings without effect, and the unknown fields. Generated files contain every field, so
-    /// zero values are omitted.
+    /// Returns the names of the unread values in two lists: the settings without effect, and the unknown fields.
+    ///
+    /// Generated files contain every field, so a known field with a zero value is not listed.
     pub(super) fn unread(&self) -> Result<(Vec<String>, Vec<String>), InvalidValue> {
         let (mut ignored, mut unknown) = (self.ignored_gates.clone(), Vec::new());
         for (path, given) in &self.unread {

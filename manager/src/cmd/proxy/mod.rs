@@ -42,7 +42,8 @@ use resolve::{Action, Resolved, resolve};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_POLL: Duration = Duration::from_secs(2);
-/// The delay before an edit that failed its check is retried. The cause may be temporary, such as an unreachable API server.
+/// The delay before an edited configuration that failed its check is checked again. The cause may be temporary, such as an unreachable API
+/// server.
 const CONFIG_RETRY: Duration = Duration::from_mins(1);
 /// The size limit of a ConfigMap.
 const CONFIG_LIMIT: u64 = 1 << 20;
@@ -176,10 +177,12 @@ fn read_config(file: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// Completes when the file has changed and the proxy would work after a restart. An edited ConfigMap reaches all nodes at the same time,
-/// so exiting for a mistake would freeze the rules of the whole cluster.
+/// Completes when the configuration file has changed and the proxy would work after a restart.
 ///
-/// Polling also sees a ConfigMap volume swap its symbolic link.
+/// An edited ConfigMap reaches all nodes at the same time. If the proxies exited after a faulty edit, no node in the cluster would update
+/// its rules.
+///
+/// The file is polled, which also detects when a ConfigMap volume swaps its symbolic link.
 async fn usable_edit(args: &ProxyArgs, flags: &[ProxyFlag], in_use: &str) -> PathBuf {
     let Some(file) = args.config.as_deref().filter(|file| file.is_file()) else {
         return std::future::pending().await;

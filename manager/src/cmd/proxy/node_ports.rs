@@ -37,7 +37,8 @@ impl NodePorts {
         Some(Self { addresses: NodePortAddresses::In(nets), with_primary })
     }
 
-    /// Whether 127.0.0.1 is among the addresses. A family without an entry is unrestricted.
+    /// Whether node ports are served on 127.0.0.1. If the list has no entry for an IP family, all addresses of that family serve node
+    /// ports.
     pub(super) fn covers_localhost(&self) -> bool {
         match &self.addresses {
             NodePortAddresses::Primary => false,
@@ -49,7 +50,7 @@ impl NodePorts {
         }
     }
 
-    /// Whether an entry names loopback itself, in any family.
+    /// Whether an entry explicitly names a loopback address of either family. A wider range that merely contains loopback does not count.
     pub(super) fn names_loopback(&self) -> bool {
         matches!(&self.addresses, NodePortAddresses::In(nets) if nets.iter().any(|net| net.addr().is_loopback()))
     }

@@ -121,7 +121,7 @@ pub(super) fn resolve(
     };
     options.forward_chain = mode != NFTABLES;
     options.ipvs.timeout = fields.duration("--ipvs-drain-timeout", "1h")?;
-    // The previous proxy may have used IPVS whatever this one's mode is.
+    // The previous proxy may have used IPVS, regardless of this proxy's mode.
     if fields.has(EXCLUDED) {
         match fields.read(EXCLUDED, json!([]), "comma-separated CIDRs", networks) {
             Ok(ranges) => options.ipvs.excluded = ranges,
@@ -146,7 +146,7 @@ pub(super) fn resolve(
         ContentType::default().as_str(),
         ContentType::CHOICES,
         |text| {
-            // kube-proxy accepts other encodings too. JSON works wherever they do.
+            // kube-proxy also accepts YAML and CBOR. Any server that supports those encodings supports JSON, so JSON is used instead.
             text.parse().ok().or_else(|| {
                 matches!(text, "application/yaml" | "application/cbor").then_some(ContentType::Json)
             })
@@ -179,7 +179,7 @@ pub(super) fn resolve(
     })
 }
 
-/// The section `ipvs` has no masquerade settings; that mode uses those of `iptables`.
+/// The configuration section that holds the masquerade settings. Mode `ipvs` has no such settings, and uses the section `iptables`.
 fn masquerade_section(section: &str) -> &str {
     if section == IPVS { IPTABLES } else { section }
 }
@@ -199,7 +199,7 @@ fn ipvs_options(fields: &mut Fields, options: &mut Options) -> Result<Vec<String
     Ok(warnings)
 }
 
-/// Sets the default scheduler of mode `ipvs`. The warning is about a scheduler that has no equivalent.
+/// Sets the default scheduler of mode `ipvs`. Returns a warning if the back end has no equivalent of the configured scheduler.
 fn ipvs_scheduler(fields: &mut Fields, options: &mut Options) -> Result<Option<String>, InvalidValue> {
     let name = fields.read("ipvs.scheduler", "rr", "a name", |text| Some(text.to_owned()))?;
     let backend = options.backend;
@@ -297,7 +297,8 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
     })
 }
 
-/// Decides on which addresses Services are reachable. The warning is about listed loopback addresses that will not be served.
+/// Decides on which addresses Services are reachable. Also returns a warning if `nodePortAddresses` lists loopback addresses that will not
+/// be served.
 fn frontends(
     fields: &mut Fields,
     mode: &str,
@@ -364,7 +365,7 @@ fn settings(
         health,
         metrics,
         bind_hard_fail: fields.boolean("bindAddressHardFail", false)?,
-        // Generated files have zero for the default.
+        // Generated configuration files use zero to mean the default.
         sync_period: if sync_period.is_zero() {
             SYNC_PERIOD
         } else {

@@ -8,7 +8,8 @@ use service_nodeproxy::{
 use super::*;
 use crate::args::{Cli, Command};
 
-/// Resolves flags with a file of these fields, if there are any. The file has two documents, like kubeadm's.
+/// Resolves `flags` together with a configuration file that contains `fields`, or without a file if `fields` is empty. The file has two
+/// YAML documents, as kubeadm's files do.
 fn resolved(flags: &str, fields: &str) -> Result<Resolved, InvalidValue> {
     let matches = Cli::command()
         .try_get_matches_from(["scm", "proxy"].into_iter().chain(flags.split_whitespace()))

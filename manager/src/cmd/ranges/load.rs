@@ -68,7 +68,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
             Fetched::Refused(message) => return Err(ListError::Denied(message)),
         }
     }
-    // Most clusters have no load balancer pools, and most users may not list them.
+    // Most clusters have no load balancer pools, and most users may not list them, so neither case is reported.
     for [group, version, _, resource] in pools::KINDS {
         let query = Query::list(format!("/apis/{group}/{version}/{resource}"));
         if let Err(error) = fetch(client, &query, &mut |item: Item<'_>| input.add(item)).await {
@@ -110,7 +110,7 @@ impl Input {
         Ok(())
     }
 
-    /// Gives Services without a namespace this one, and keeps only the last copy of each object.
+    /// Puts the Services that have no namespace into `namespace`, and keeps only the last copy of each object.
     pub(super) fn normalize(&mut self, namespace: &str) {
         let objects = &mut self.objects;
         for service in &mut objects.services {

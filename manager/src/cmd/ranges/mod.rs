@@ -14,7 +14,7 @@ use crate::args::{ExplainFormat, OutputFormat, RangesArgs};
 use crate::cluster::{self, Watched};
 use crate::output::{printed, to_stdout};
 
-/// Prints the report. `format` overrides the one in `args`.
+/// Prints the report. `format` overrides the output format in `args`.
 pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Result<(), CommandError> {
     let mut input = if args.dump.is_empty() {
         load::from_server(&cluster::connect_as_kubectl(&args.place, Watched::default()).await?).await?

@@ -37,7 +37,8 @@ pub(super) struct PoolValues {
     pub(super) bands: [BandUsage; 2],
 }
 
-/// Subtracts the values that are reserved or cooling down from the pools' free values, and returns their counts.
+/// Subtracts the values that are reserved or cooling down from the pools' free values. Returns the resulting counts for each pool and kind
+/// of value.
 fn split_free_values(
     report: &mut Report,
     objects: &Objects,
@@ -72,7 +73,7 @@ pub(super) struct Violation {
     pub(super) reason: &'static str,
     pub(super) message: String,
     pub(super) remedy: &'static str,
-    /// The pool permits it, with `fallback: Allowed`.
+    /// Whether the pool permits this value because it has `fallback: Allowed`.
     pub(super) fallback: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A report on ranges as tables and sentences.
+//! Formats a report on ranges as tables and sentences.
 
 use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
 use service_api::crds::Fill;
@@ -11,7 +11,7 @@ pub(super) fn render(report: &FullReport) -> String {
     lines.iter().map(|line| printable(line).into_owned() + "\n").collect()
 }
 
-/// Aligned columns and a blank line; nothing if there are no rows.
+/// Returns the lines of a table with aligned columns, followed by a blank line. Returns no lines if there are no rows.
 fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Vec<String> {
     let rows: Vec<[String; N]> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
     if rows.len() == 1 {

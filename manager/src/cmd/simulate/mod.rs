@@ -57,7 +57,7 @@ impl Target for Simulator {
     }
 }
 
-/// Simulates and prints.
+/// Runs the simulation and prints its result.
 pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), CommandError> {
     let client = if args.from_server {
         Some(cluster::connect_as_kubectl(&args.place, Watched::default()).await?)

@@ -1,4 +1,4 @@
-//! The requests of a run, in JSON. An unexpected response fails the step, and a missing response aborts the run.
+//! Sends the API requests of a `verify` run, as JSON. An unexpected response fails the step, and a missing response aborts the run.
 
 use std::fmt;
 use std::time::Duration;
@@ -25,10 +25,11 @@ pub(super) const SERVICE_POOLS: &str = "/apis/service-control-plane.io/v1alpha1/
 pub(super) const NODE_PORTS: &str = "/apis/service-control-plane.io/v1alpha1/nodeports";
 pub(super) const NODE_PORT_RANGES: &str = "/apis/service-control-plane.io/v1alpha1/nodeportranges";
 
-/// The pause between two checks doubles from the first of these to the second.
+/// The pause between two checks starts at `SHORTEST_PAUSE`, and doubles until it reaches `LONGEST_PAUSE`.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// A ResourceQuota's usage lags behind its creation, and behind the deletions of the previous step.
+/// How long a request that exceeds a quota is retried. A ResourceQuota's recorded usage lags behind the creation of the quota, and behind
+/// the deletions of the previous step.
 pub(super) const QUOTA_LAG: Duration = Duration::from_secs(3);
 
 /// An error response of the API server.
@@ -40,12 +41,13 @@ pub(super) struct Rejection {
 }
 
 impl Rejection {
-    /// Kubernetes reports this only in the text of a validation error.
+    /// Whether the requested address or port is already allocated. Kubernetes reports this only in the text of a validation error.
     pub(super) fn is_already_allocated(&self) -> bool {
         self.message.contains("already allocated")
     }
 
-    /// The ServiceAccount admission plugin has no reason code of its own.
+    /// Whether a pod was rejected because its ServiceAccount is missing. This checks the message, because the ServiceAccount admission
+    /// plugin has no reason code of its own.
     pub(super) fn lacks_service_account(&self) -> bool {
         self.message.contains("error looking up service account")
     }
@@ -88,7 +90,8 @@ impl Api {
         Self { timeout, ..self.clone() }
     }
 
-    /// A signal takes effect between requests, because a cancelled request could create an object after the clean-up.
+    /// Aborts the run if a signal has arrived. This is checked only between requests, because a request that is cancelled in flight could
+    /// create an object after the clean-up.
     pub(super) fn check_interrupted(&self) -> Outcome<()> {
         if self.interrupted.is_cancelled() {
             return Err(Stop::Abort("interrupted before verify finished".to_owned()));
@@ -96,7 +99,8 @@ impl Api {
         Ok(())
     }
 
-    /// Sends a request that the server may reject. It is repeated while it is throttled, and briefly if it exceeds a quota.
+    /// Sends a request that the server may reject. A throttled request is retried until the timeout, and a request that exceeds a quota is
+    /// retried briefly.
     pub(super) async fn send(&self, method: Method, path: &str, body: &Json) -> Outcome<Response> {
         let description = format!("{method} {path}");
         let abort = |why: String| Stop::Abort(format!("cannot {description}: {why}"));

@@ -1,4 +1,4 @@
-//! The pods behind the run's Services. They are `probe`'s pods, changed to sleep and to have a readiness that the run controls.
+//! The pods behind the run's Services. They are built like the pods of `probe`, but they only sleep, and the run controls their readiness.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub(super) struct Backends<'a> {
     pods: Mutex<Pods<'a>>,
     /// The names of the current step's pods.
     started: RefCell<Vec<String>>,
-    /// Why a pod could not start. Later steps do not wait for the same failure.
+    /// Why a pod could not start. Later steps report this reason immediately instead of waiting for the same failure.
     obstacle: OnceCell<String>,
 }
 
@@ -42,7 +42,8 @@ impl<'a> Backends<'a> {
         format!("{NAMESPACES}/{}/pods/{name}", self.template.namespace)
     }
 
-    /// The nodes that can run the pods. A control plane without any nodes is tested as far as possible.
+    /// The nodes that can run the pods. If the cluster has no nodes at all, the step is skipped, so that the other steps still test the
+    /// control plane.
     pub(super) async fn usable_nodes(&self) -> Outcome<Vec<Json>> {
         let mut nodes: Vec<Json> = self.api.list(Query::list("/api/v1/nodes")).await?;
         if nodes.is_empty() {
@@ -95,8 +96,10 @@ impl<'a> Backends<'a> {
         Ok(running)
     }
 
-    /// kube-apiserver rejects pods until a controller has given the new namespace its ServiceAccount. The lab needs no account, and
-    /// may never get one, so this tries a pod. Any other rejection is reported when the pod is created.
+    /// Waits until pods can be created. kube-apiserver rejects pods until a controller has created the new namespace's ServiceAccount.
+    ///
+    /// The lab does not require that account and may never create it, so this tries a dry run of a pod instead of looking for the account.
+    /// A rejection for any other reason is reported later, when the real pod is created.
     async fn wait_for_service_account(&self) -> Outcome<()> {
         let path = format!("{NAMESPACES}/{}/pods?dryRun=All", self.template.namespace);
         let mut pod = self.template.pod(0, &Task::default(), None);
@@ -122,13 +125,13 @@ impl<'a> Backends<'a> {
         container["command"] = json!(["sleep"]);
         container["args"] = json!([self.template.deadline.as_secs().to_string()]);
         container["ports"] = json!([{"name": PORT_NAME, "containerPort": port}]);
-        // The lab's simulated pods should do the same.
+        // These annotations make the lab's simulated pods behave in the same way.
         let annotations = &mut pod["metadata"]["annotations"];
         annotations["lab.service-controller-manager.io/start-after"] = "0s".into();
         annotations["lab.service-controller-manager.io/ends-after"] = "1h".into();
     }
 
-    /// Sets a pod's readiness gate, and waits until its kubelet has followed.
+    /// Sets a pod's readiness gate, and waits until the kubelet has updated the pod's Ready condition to match.
     pub(super) async fn set_ready(&self, pod: &Json, is_ready: bool) -> Outcome<()> {
         let (path, status) = (self.path(name_of(pod)), if is_ready { "True" } else { "False" });
         let patch = json!({"status": {"conditions": [{"type": READINESS_GATE, "status": status}]}});
@@ -171,7 +174,7 @@ fn is_usable(node: &Json) -> bool {
 }
 
 impl From<PodError> for Stop {
-    /// Leaves out the advice about flags that only `probe` has.
+    /// Converts the error without its advice about flags that only `probe` has.
     fn from(error: PodError) -> Self {
         Self::Blocked(match error {
             PodError::Request { action, source, .. } => {

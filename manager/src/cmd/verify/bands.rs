@@ -9,13 +9,15 @@ use service_allocators::pools::{Kind, Pools, Value};
 use service_allocators::{Family, NodePortRange, ServicePrefix, prefix};
 use service_api::crds::{self, Role, ServicePool};
 
-/// How much of each part of a band is searched. Before Kubernetes 1.33, only the first 65,536 addresses of an IPv6 range are usable.
-const SEARCHED: u128 = 65_000;
-/// The most values of one kind that a step holds.
+/// The maximum number of values that are searched in each part of a band. Before Kubernetes 1.33, only the first 65,536 addresses of an
+/// IPv6 range are usable.
+const MAX_SEARCHED: u128 = 65_000;
+/// The maximum number of addresses or ports of one kind that a step holds at the same time.
 pub(super) const MAX_HELD: usize = 5;
-/// A step must leave as many values to other clients as it holds.
+/// The number of free values that a run needs. A step must leave at least as many values to other clients as it holds itself.
 const HEADROOM: usize = 2 * MAX_HELD;
-/// With a cool-down, the values of all steps add up.
+/// The number of free values that a run needs in a pool with a cool-down. Released values stay unavailable there, so the needs of all steps
+/// add up.
 pub(super) const HEADROOM_WITH_COOL_DOWN: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
@@ -130,9 +132,9 @@ fn value(kind: Kind, number: u128) -> Option<Value> {
     }
 }
 
-/// The values with these numbers, in a rotation that `seed` chooses.
+/// The values with these numbers, starting at an offset that `seed` chooses and wrapping around at the end.
 fn rotated(kind: Kind, numbers: ops::Range<u128>, seed: u32) -> impl Iterator<Item = Value> {
-    let length = SEARCHED.min(numbers.end - numbers.start);
+    let length = MAX_SEARCHED.min(numbers.end - numbers.start);
     (0..length).filter_map(move |index| value(kind, numbers.start + (index + u128::from(seed)) % length))
 }
 
@@ -212,14 +214,15 @@ impl Bands {
         ranges
     }
 
-    /// Whether a value is in a range of the API server, and belongs to the same pool as the run's Services, or like them to none.
+    /// Whether a value is in a range of the API server, and belongs to the same pool as the run's Services. If those Services have no pool,
+    /// the value must not belong to any pool.
     fn is_usable(&self, value: Value) -> bool {
         self.server.iter().any(|range| range.contains(value))
             && self.pools.pool_of(value) == self.own_pool_name(value.kind())
     }
 
-    /// The usable values of a band. The band is cut wherever another range begins or ends, so that one value decides for a whole
-    /// part, however large that is.
+    /// The usable values of a band. The band is cut into parts wherever another range begins or ends. Checking the first value of a part
+    /// then shows whether the whole part is usable, however large it is.
     fn usable<'a>(&'a self, range: &Range, band: Band, seed: u32) -> impl Iterator<Item = Value> + use<'a> {
         let (kind, numbers) = (range.kind, range.band(band));
         let others = self.server.iter().chain(&self.pool_ranges).filter(|other| other.kind == kind);
@@ -233,9 +236,9 @@ impl Bands {
             .flat_map(move |part| rotated(kind, part, seed))
     }
 
-    /// The pool of the run's Services, if none of its values of this kind is usable.
+    /// The name of the pool of the run's Services, if that pool has no usable value of this kind.
     pub(super) fn unusable_pool(&self, kind: Kind) -> Option<&str> {
-        // A policy can hide the API server's range of node ports.
+        // The API server's node port range may be unknown, because a policy can deny the request that reveals it.
         let is_server_known = self.server.iter().any(|range| range.kind == kind);
         let has_values = |range: &Range| {
             self.usable(range, Band::Upper, 0).chain(self.usable(range, Band::Lower, 0)).next().is_some()
@@ -305,7 +308,7 @@ impl Bands {
         })
     }
 
-    /// Whether automatic allocation may choose this value. It uses a range's lower band only when the upper one runs out.
+    /// Whether automatic allocation may choose this value. The allocator uses a range's lower band only when the upper band runs out.
     pub(super) fn may_be_chosen(&self, value: Value) -> bool {
         let is_running_out = |range: &Range| {
             self.usable(range, Band::Upper, 0).filter(|value| self.is_free(*value)).nth(HEADROOM).is_none()

@@ -1,6 +1,7 @@
-//! Notices when the webhook cannot write its claims.
+//! Notices when the webhook cannot write its claims, which are the Lease entries by which a replica reserves an address or port.
 //!
-//! Its replicas may then choose one value twice, but too rarely for a step to see it. The webhook warns the client instead.
+//! Two replicas may then choose the same value, but too rarely for a step to observe it. The webhook also sends a warning to the client, so
+//! this module looks for that warning.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use super::outcome::{Outcome, Stop};
 pub(super) struct ClaimWarning(Arc<Mutex<Option<String>>>);
 
 impl ClaimWarning {
-    /// Wraps a client so that its responses are searched for the warning. kube's methods do not return headers.
+    /// Wraps a client so that its responses are searched for the warning. The wrapper is needed because kube's methods do not return
+    /// headers.
     pub(super) fn observe(&self, client: &Client) -> Client {
         let (inner, warning) = (client.clone(), self.clone());
         let service = service_fn(move |request: Request<Body>| {

@@ -15,8 +15,9 @@ use super::survey::Survey;
 use crate::args::VerifyArgs;
 use crate::cmd::probe::objects::assigns_users;
 
-/// The cluster removes the pods of a killed run after this many times `--timeout`, which is more than their steps can wait.
-const POD_LIFETIME: u32 = 30;
+/// The cluster removes the pods of a killed run after this multiple of `--timeout`, which is longer than the steps that use the pods can
+/// take.
+const POD_LIFETIME_IN_TIMEOUTS: u32 = 30;
 
 pub(super) struct Context<'a> {
     pub(super) args: &'a VerifyArgs,
@@ -44,7 +45,7 @@ impl<'a> Context<'a> {
         let mut template = Template::default();
         (template.name, template.namespace) = ("backend".to_owned(), name_of(namespace).to_owned());
         template.image.clone_from(&args.image);
-        template.deadline = args.timeout * POD_LIFETIME;
+        template.deadline = args.timeout * POD_LIFETIME_IN_TIMEOUTS;
         template.user_is_assigned = assigns_users(&api.client, name_of(namespace)).await;
         let labels = scratch::labels(name_of(namespace), &args.labels);
         Self {
@@ -61,7 +62,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The first step that needs the survey takes it, so a cluster that rejects Services fails steps instead of the run.
+    /// Returns the survey of how the cluster allocates. The survey is made when a step first needs it, so a cluster that rejects Services
+    /// fails individual steps instead of the whole run.
     pub(super) async fn survey(&self) -> Outcome<&Survey> {
         let take = || Survey::take(self.api, &self.services, self.installed, self.namespace);
         self.survey.get_or_init(take).await.as_ref().map_err(Stop::clone)
@@ -80,7 +82,8 @@ impl<'a> Context<'a> {
         self.first_obstacle.get_or_init(|| reason.to_owned());
     }
 
-    /// Appends a note to a step's description if node ports were left out. The run can then pass only if a policy forbids them.
+    /// Appends a note to a step's description if node ports were not tested. The run can then pass only if the reason is a policy that
+    /// forbids node ports, and not a shortage.
     pub(super) fn qualify(&self, survey: &Survey, detail: String) -> String {
         let Some(obstacle) = &survey.node_port_obstacle else { return detail };
         if let Stop::Blocked(shortage) = obstacle {

@@ -1,6 +1,7 @@
 //! Waits for the work of a controller that may not be running.
 //!
-//! A cluster does not publish which controllers it runs, so a missing one shows only as a timeout. The run waits for it once.
+//! A cluster does not publish which controllers it runs, so a missing controller shows only as a timeout. The run waits for that timeout
+//! only once for each controller.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,8 +11,10 @@ use super::api::Api;
 use super::outcome::{Outcome, Stop};
 use crate::args::Controller;
 
-/// A lab's controllers are often disabled, and otherwise respond within milliseconds. So until one has responded, the run waits
-/// for only a third of `--timeout`, but for at least this long, because `run` may still be starting.
+/// The minimum time to wait for a controller's first response in a lab, where a separate `run` process may still be starting.
+///
+/// A lab's controllers are often disabled, and otherwise respond within milliseconds. So the wait for a first response is only a third of
+/// `--timeout`, or this minimum if that is longer.
 const SHORTEST_WAIT_IN_A_LAB: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
@@ -31,7 +34,8 @@ impl<'a> Controllers<'a> {
         Self { api, is_lab, states: RefCell::default() }
     }
 
-    /// Repeats a check that passes once the controller has acted. If it never has, this step fails and later ones are blocked.
+    /// Repeats a check that passes once the controller has acted. If the check times out and the controller has never responded, this step
+    /// fails, and later steps that need the controller are blocked.
     pub(super) async fn wait_for<T>(
         &self,
         controller: Controller,

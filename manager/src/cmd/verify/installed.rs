@@ -24,14 +24,14 @@ const WORKLOADS: &[(&str, &str)] = &[
     ("deployments", LOAD_BALANCER),
     ("deployments", "service-shadow"),
     ("deployments", WEBHOOK),
-    // Before 0.4.0.
+    // The webhook was a StatefulSet before release 0.4.0.
     ("statefulsets", WEBHOOK),
 ];
 
 pub(super) struct Installed {
     pub(super) version: String,
     pub(super) is_lab: bool,
-    /// Whether the API server should call the webhook, which the lab never does.
+    /// Whether the API server should call the webhook. The lab's API server never calls webhooks.
     pub(super) has_webhook: bool,
     pub(super) has_ledger: bool,
     pub(super) workloads: Vec<Json>,
@@ -54,7 +54,8 @@ impl Installed {
             .any(|webhook| webhook["name"] == "mutate.service-control-plane.io");
         let mut optional = Vec::new();
         for name in [LEDGER, LOAD_BALANCER, ENDPOINT_HEALTH] {
-            // The binding also shows a controller that runs outside the cluster. Its CRDs and its Lease would outlive an uninstall.
+            // The ClusterRoleBinding also reveals a controller that runs outside the cluster. The controller's CRDs and Lease are not used
+            // as evidence, because they remain after an uninstall.
             let binding =
                 api.get(&format!("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/{name}")).await?;
             if has_workload(name) || !binding.is_null() {
@@ -71,7 +72,7 @@ impl Installed {
         })
     }
 
-    /// Announcers count too, because they have nothing to announce without the controller.
+    /// Whether the load balancer is installed. Announcers count as evidence too, because they are of no use without the controller.
     pub(super) fn has_load_balancer(&self) -> bool {
         self.optional.contains(&LOAD_BALANCER)
             || self.workloads.iter().any(|workload| name_of(workload) == ANNOUNCER)
@@ -81,7 +82,7 @@ impl Installed {
         self.optional.contains(&ENDPOINT_HEALTH)
     }
 
-    /// Whether our workload is configured to run this one of upstream's controllers.
+    /// Whether this project's Deployment is configured to run `controller` in place of kube-controller-manager.
     pub(super) fn replaces(&self, controller: &str) -> bool {
         let workloads = self.workloads.iter().filter(|workload| name_of(workload) == CONTROLLERS);
         workloads
@@ -110,7 +111,8 @@ pub(super) async fn workloads(api: &Api) -> Outcome<Vec<Json>> {
     Ok(found)
 }
 
-/// A workload's `--service-node-port-range`. Returns nothing if the value is not in its manifest, as with a ConfigMap.
+/// A workload's `--service-node-port-range`. Returns `None` if the manifest does not show the value, for example because the value comes
+/// from a ConfigMap.
 pub(super) fn node_port_range(workload: &Json) -> Option<NodePortRange> {
     let container = &workload["spec"]["template"]["spec"]["containers"][0];
     let arguments = items(&container["command"]).chain(items(&container["args"]));

@@ -43,7 +43,7 @@ use crate::paint::Paint;
 use crate::shutdown;
 use crate::trace::{self, TraceError};
 
-/// kube-apiserver gives up on a write after 34 s, so a request that is abandoned later creates nothing.
+/// kube-apiserver gives up on a write after 34 s. A request that times out later than that can no longer create an object.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// A lab removes a namespace in less time than this, unless its namespace controller is disabled.
 const NAMESPACE_REMOVAL_IN_A_LAB: Duration = Duration::from_secs(3);
@@ -134,7 +134,7 @@ fn exclusion(args: &VerifyArgs, step: &Step) -> Option<&'static str> {
     }
 }
 
-/// Gives every selected step a result, however the run ends.
+/// Runs the selected steps, and adds a result for each of them to `report`, even if the run ends early.
 async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), VerifyError> {
     let steps = select(args)?;
     let result = run_in_namespace(args, &steps, report).await;
@@ -201,7 +201,7 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
             Some(reason) => Err(Stop::skip(reason)),
             None => (step.run)(context).await,
         };
-        // A missing claim also explains why a step failed.
+        // The webhook's warning about an unwritten claim replaces even a failure, because it explains why the step failed.
         let outcome = match outcome {
             Err(abort @ Stop::Abort(_)) => Err(abort),
             outcome => api.claim_warning.check().and(outcome),
@@ -238,7 +238,8 @@ fn record(args: &VerifyArgs, report: &mut Report, step: StepReport) {
     report.add(step);
 }
 
-/// Once the deletions are accepted the cluster completes them by itself, so a slow one is only a warning.
+/// Deletes the run's objects. Once the deletions are accepted, the cluster completes them by itself, so a slow deletion causes only a
+/// warning.
 async fn clean_up(
     args: &VerifyArgs,
     api: &Api,
@@ -263,7 +264,8 @@ async fn clean_up(
     Ok(())
 }
 
-/// Prints progress, on standard error if standard output is for a program. A closed pipe must not prevent the clean-up.
+/// Prints progress. It goes to standard error if standard output has a machine-readable format. Write errors are ignored, because a closed
+/// pipe must not prevent the clean-up.
 fn show(args: &VerifyArgs, text: &str) {
     let _ = match args.output {
         VerifyFormat::Text => to_stdout(text),

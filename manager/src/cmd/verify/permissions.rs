@@ -25,7 +25,8 @@ const COMMON: &[Permission] = &[
     (&["get"], "clusterrolebindings.rbac.authorization.k8s.io"),
 ];
 
-/// Names every missing permission. The scratch namespace is new, so only cluster-wide permissions apply to it.
+/// Aborts the run with a list of all missing permissions, if there are any. The scratch namespace is new, so only cluster-wide permissions
+/// apply to it.
 pub(super) async fn check(api: &Api, of_steps: impl Iterator<Item = &'static Permission>) -> Outcome<()> {
     let needed: BTreeSet<(&str, &str)> = of_steps
         .chain(COMMON)

@@ -45,7 +45,7 @@ pub(super) fn manifest(name: &str, extra_labels: &[(String, String)]) -> Json {
     })
 }
 
-/// The metadata of a run's ServicePool or ServiceCIDR. It is also removed if a user deletes the namespace.
+/// The metadata of a run's ServicePool or ServiceCIDR. The namespace owns the object, so deleting the namespace removes the object too.
 pub(super) fn owned_by(namespace: &Json, extra_labels: &[(String, String)]) -> Json {
     let name = name_of(namespace);
     let owner =
@@ -66,7 +66,7 @@ pub(super) async fn keep_alive(api: &Api, name: &str) -> Infallible {
     }
 }
 
-/// Aborts the run if its namespace was deleted, because every step would fail on a healthy cluster.
+/// Aborts the run if its namespace was deleted, because every step would then fail even on a healthy cluster.
 pub(super) async fn check_active(api: &Api, name: &str) -> Outcome<()> {
     let namespace = api.get(&format!("{NAMESPACES}/{name}")).await?;
     if namespace.is_null() || !namespace["metadata"]["deletionTimestamp"].is_null() {
@@ -90,13 +90,14 @@ pub(super) async fn release_values(api: &Api, name: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// Deletes everything of a run, without waiting for the namespace controller.
+/// Deletes all objects of a run, without waiting for the namespace controller.
 pub(super) async fn remove(api: &Api, name: &str) -> Outcome<()> {
     let released = release_values(api, name).await;
     api.delete(&format!("{NAMESPACES}/{name}")).await.and(released)
 }
 
-/// Removes the runs that expired before `now`. Returns when each of the others will expire, unless it is still running.
+/// Removes the runs that expired before `now`. Returns the namespace of each remaining run, with the time at which it will expire unless
+/// the run extends its lifetime.
 pub(super) async fn remove_expired(api: &Api, now: i64) -> Outcome<Vec<(String, i64)>> {
     let mut remaining = Vec::new();
     let list = api.get(&format!("{NAMESPACES}?labelSelector={RUN_LABEL}")).await?;
@@ -136,12 +137,13 @@ pub(super) async fn remove_killed(api: &Api, extra_labels: &[(String, String)]) 
     Ok(())
 }
 
-/// In seconds since 1970, on the API server's clock.
+/// An object's creation time in seconds since 1970, on the API server's clock.
 pub(super) fn created_at(object: &Json) -> Option<i64> {
     text(&object["metadata"]["creationTimestamp"]).parse().ok().map(Timestamp::as_second)
 }
 
-/// Returns nothing for a namespace that is already terminating, or that only has a copy of the label.
+/// The time at which a run's namespace expires. Returns `None` if the namespace is already terminating, or if its label was copied from
+/// another namespace.
 fn expiry(namespace: &Json) -> Option<i64> {
     let metadata = &namespace["metadata"];
     if metadata["labels"][RUN_LABEL] != metadata["name"] || !metadata["deletionTimestamp"].is_null() {

@@ -1,4 +1,4 @@
-//! The Services of the scratch namespace. Their pods listen on no port, so none serves traffic.
+//! The Services of the scratch namespace. Their pods listen on no port, so these Services serve no traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::outcome::{Outcome, Stop, ensure};
 use super::scratch::RUN_LABEL;
 use crate::args::Controller;
 
-/// Selects the pods of one step. It is not `app`, which a policy may require to have another value.
+/// The label that selects the pods of one step. The label `app` is not used, because a policy may require it to have another value.
 pub(super) const STEP_LABEL: &str = "service-control-plane.io/verify-step";
 
 pub(super) struct Services<'a> {
@@ -23,7 +23,7 @@ pub(super) struct Services<'a> {
     controllers: &'a Controllers<'a>,
     path: String,
     pub(super) labels: BTreeMap<String, String>,
-    /// The values that the run has had. They may be cooling down, so later steps do not request them.
+    /// The addresses and ports that the run's Services have held. They may be cooling down, so later steps do not request them.
     used: Mutex<BTreeSet<Value>>,
 }
 
@@ -51,8 +51,10 @@ impl<'a> Services<'a> {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "labels": self.labels}, "spec": spec})
     }
 
-    /// Shared clusters often forbid the types other than ClusterIP, which skips the step that needs one. A policy that denies a
-    /// ClusterIP Service would stop nearly every step, so it ends the run.
+    /// Sends a write for a Service, and handles a denial by a policy.
+    ///
+    /// Shared clusters often forbid Service types other than ClusterIP, so such a denial only skips the step. A policy that denies a
+    /// ClusterIP Service would stop nearly every step, so that denial ends the run.
     async fn write(&self, method: Method, suffix: &str, service: &Json) -> Outcome<Response> {
         let response = self.api.send(method, &format!("{}{suffix}", self.path), service).await?;
         if let Err(rejection) = &response
@@ -101,7 +103,7 @@ impl<'a> Services<'a> {
         self.api.delete(&self.path_of(name)).await
     }
 
-    /// Waits for the values of a Service, which the allocation controller adds only after it is stored.
+    /// Waits until a Service has its cluster IPs and node ports. The allocation controller adds them only after the Service is stored.
     pub(super) async fn allocated(&self, service: &Json) -> Outcome<Json> {
         let reread = async || {
             let current = self.api.get(&self.path_of(name_of(service))).await?;
@@ -144,7 +146,7 @@ pub(super) fn check_allocated(service: &Json) -> Outcome<()> {
     ensure(!needs_health_check || spec["healthCheckNodePort"].is_u64(), "a health check node port", "none")
 }
 
-/// The cluster IPs and then the node ports of a Service, including duplicates and those that its type should not have.
+/// The cluster IPs and then the node ports of a Service. This includes duplicates, and values that a Service of its type should not have.
 pub(super) fn values(service: &Json) -> Vec<Value> {
     let spec = &service["spec"];
     let addresses = items(&spec["clusterIPs"]).filter_map(|address| Value::parse(text(address)));

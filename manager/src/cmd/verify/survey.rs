@@ -15,9 +15,10 @@ use super::installed::Installed;
 use super::outcome::{Outcome, Stop};
 use super::services::{Services, headless, requesting, values};
 
-/// Some providers enabled this version before Kubernetes 1.33.
+/// The beta API of ServiceCIDRs, which some providers enabled before Kubernetes 1.33.
 const BETA_SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1beta1/servicecidrs";
-/// No range contains it, and no pool's rule applies to it. The API server allocates before it validates.
+/// A node port that no range contains and no pool's rule applies to. The API server allocates before it validates, so its rejection of this
+/// port names the node port range.
 const IMPOSSIBLE_PORT: u32 = 70_000;
 /// Limits the dry runs that look for values in their cool-down.
 const MAX_DRY_RUNS: usize = 1024;
@@ -32,7 +33,8 @@ pub(super) struct Survey {
     /// Whether the API server stores Services without values, and leaves them to the allocation controller.
     pub(super) allocates_later: bool,
     pub(super) bands: Bands,
-    /// Why the run cannot use node ports: a policy skips them, and a shortage blocks them. The steps then test only cluster IPs.
+    /// Why the run cannot use node ports: `Stop::Skip` if a policy forbids them, or `Stop::Blocked` if too few are free. The steps then
+    /// test only cluster IPs.
     pub(super) node_port_obstacle: Option<Stop>,
 }
 
@@ -114,7 +116,7 @@ impl Survey {
         self.families.iter().copied().chain(self.uses_node_ports().then_some(Kind::Port))
     }
 
-    /// The spec of a Service that gets one value of each of those kinds.
+    /// The spec of a Service that gets one value of each kind that the run uses.
     pub(super) fn needing_every_kind(&self) -> Json {
         let service_type = if self.uses_node_ports() { "NodePort" } else { "ClusterIP" };
         json!({"type": service_type, "ipFamilyPolicy": "PreferDualStack"})
@@ -149,8 +151,9 @@ async fn node_port_denial(services: &Services<'_>) -> Outcome<Option<String>> {
     }
 }
 
-/// A pool's status lists its cooling values only while the ledger runs, so repeated runs could use up the pool. Dry runs show
-/// whether enough values are really free.
+/// Uses dry runs to find the values that are cooling down, and marks them as taken.
+///
+/// A pool's status lists these values only while the ledger runs. Without this check, repeated runs could use up the pool.
 async fn find_cooling_values(services: &Services<'_>, bands: &mut Bands, kind: Kind) -> Outcome<()> {
     if !bands.cools_down(kind) {
         return Ok(());
@@ -195,7 +198,8 @@ async fn older_address_ranges(api: &Api, services: &Services<'_>, families: &[Ki
     Ok(ranges)
 }
 
-/// Requests a value outside every range. A dry run would not check the range.
+/// Requests a value outside every range, and parses the valid ranges from the rejection. The request is not a dry run, because a dry run
+/// would not check the range.
 async fn ranges_in_rejection<T: std::str::FromStr>(
     services: &Services<'_>,
     spec: Json,

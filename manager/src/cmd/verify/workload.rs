@@ -1,4 +1,4 @@
-//! Decides from its status and its pods whether a workload is healthy. It does no I/O.
+//! Decides whether a workload is healthy, from the workload's status and its pods. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -41,15 +41,17 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
         // If the new pods of a rollout cannot be created or scheduled, the old ones stay ready and would pass every step.
         Err(format!("{summary}, and {old} of an older revision"))
     } else if rolls_out && is_daemon_set && count("updatedNumberScheduled") == 0 {
-        // A DaemonSet's old pods are not counted, because a node that is off keeps its own.
+        // For a DaemonSet, one updated pod is enough, because a node that is switched off keeps its old pod.
         Err(format!("{summary}, and none of the latest revision"))
     } else {
         Ok(summary)
     }
 }
 
-/// A Deployment's evicted pod can stay long after its replacement has started. A DaemonSet's stays only while the controller
-/// backs off from a node on which its pods keep failing.
+/// Whether a pod is expected to be running.
+///
+/// A Deployment's evicted pod can stay long after its replacement has started, so it is ignored. A DaemonSet's failed pod counts, because
+/// it stays only while the controller backs off from a node on which the pods keep failing.
 fn should_run(pod: &Json, is_daemon_set: bool) -> bool {
     let has_ended = matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded");
     pod["metadata"]["deletionTimestamp"].is_null() && (is_daemon_set || !has_ended)

@@ -1,4 +1,5 @@
-//! Decides when the event loop drains IPVS, and when it maintains the firewall rules that kube-proxy had.
+//! Decides when the event loop drains the IPVS virtual servers that kube-proxy left behind, and when it maintains the firewall rules that
+//! kube-proxy used to maintain.
 
 use std::time::{Duration, Instant};
 
@@ -15,18 +16,20 @@ use crate::{
 
 /// The time between two steps of a drain.
 const DRAIN_PERIOD: Duration = Duration::from_secs(5);
-/// How soon a step follows a sync. Each step reads all virtual servers, so changes are batched.
+/// The maximum delay between a sync and the next step of the drain. Each step reads all virtual servers, so the delay batches changes.
 pub(super) const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
-/// Whether release 0.4.0 or mode `nftables` has served the node. Both can run without `KUBE-FORWARD`, so a new jump at the top
-/// would bypass the bans and network policies that are in force.
+/// Whether release 0.4.0 of this proxy, or this proxy in mode `nftables`, has served the node.
+///
+/// Both can run without `KUBE-FORWARD`. A new jump to that chain at the top of `FORWARD` would bypass the firewall bans and network
+/// policies that are in force.
 pub(super) fn has_standard_nat_chains(family: Family) -> bool {
     let has = |chain| migrate::has_chain(family, TABLE, chain);
     has("nat-prerouting") && !has("early/nat-prerouting")
 }
 
 impl Agent {
-    /// Call this whenever the proxy starts to serve the node.
+    /// Looks for IPVS state to drain, and takes the first step. Call this whenever the proxy starts to serve the node.
     pub(super) fn prepare_drain(&mut self) {
         if self.settings.proxy_name.is_some() {
             return;
@@ -38,7 +41,8 @@ impl Agent {
         self.step_drain();
     }
 
-    /// Also call this before the first sync, which can already remove kube-proxy's protection of the Service addresses.
+    /// Takes one step of the IPVS drain. Call this before the first sync too, because that sync can already remove kube-proxy's protection
+    /// of the Service addresses.
     pub(super) fn step_drain(&mut self) {
         // The previous process's rules already cover the node ports, which this process does not know until its caches are synced.
         if !self.synced.complete() {
@@ -52,7 +56,8 @@ impl Agent {
             && self.started.is_some()
             && !self.unmigrated.iter().any(|family| self.cluster.has_services(*family));
         let protected = drain.protect(known);
-        // A drain without its rules stops immediately. A read that was merely interrupted must not cause that.
+        // A drain ends immediately if its protective rules are missing. So the drain does not advance after a kernel error, which may only
+        // be an interrupted read.
         let must_retry = matches!(protected, Err(DrainError::Kernel(_)));
         let ended = if is_replaced && !must_retry { drain.advance(known) } else { Ok(false) };
         if matches!(ended, Ok(true)) {
@@ -62,7 +67,7 @@ impl Agent {
         self.drain_due = Instant::now() + DRAIN_PERIOD;
     }
 
-    /// Call this once another proxy serves the node.
+    /// Ends or cancels the drain, depending on whether kube-proxy may use IPVS. Call this once another proxy serves the node.
     pub(super) fn yield_drain(&mut self) {
         let result = match (self.drain.take(), self.handover.kube_proxy_may_use_ipvs()) {
             // In mode `iptables`, kube-proxy would never delete the virtual servers.
@@ -86,7 +91,7 @@ impl Agent {
         }
     }
 
-    /// Maintains the `KUBE-FORWARD` chain for the nftables back end. The iptables back end writes these rules together with its others.
+    /// Maintains the `KUBE-FORWARD` chain for the nftables back end. The iptables back end writes this chain together with its other rules.
     pub(super) async fn allow_forwarding(&mut self, is_start: bool) {
         let is_main_proxy = self.settings.proxy_name.is_none();
         if !(is_main_proxy && self.options.forward_chain && self.options.backend == Backend::Nftables) {

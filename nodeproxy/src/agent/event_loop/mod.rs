@@ -47,7 +47,8 @@ use takeover::Takeover;
 
 /// The maximum number of watch events that are handled between two syncs.
 const BATCH: usize = 1000;
-/// This is short, because load balancers drop the node while a health check node port is closed.
+/// The interval between attempts to bind a health check node port. It is short, because load balancers drop the node while the port is
+/// closed.
 const BIND_RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Agent {
@@ -80,7 +81,7 @@ pub(super) struct Agent {
     triggers: Vec<(Family, Timestamp)>,
     unserved: HashMap<ServiceKey, Vec<(Family, &'static str)>>,
     last_sync: Option<Instant>,
-    /// When the first sync of a family succeeded after the proxy took over.
+    /// When a sync first succeeded for any IP family after the proxy took over.
     started: Option<Timestamp>,
     /// The families that the last sync left out of date.
     lagging: Vec<Family>,
@@ -90,7 +91,7 @@ pub(super) struct Agent {
     /// When the drain takes its next step.
     drain_due: Instant,
     sysctls_applied: bool,
-    /// Whether a missing jump to `KUBE-FORWARD` belongs below the existing rules at the start.
+    /// Whether a jump to `KUBE-FORWARD` that is missing at start-up is added below the existing rules, instead of above them.
     appends_jump: bool,
 }
 
@@ -180,7 +181,8 @@ impl Agent {
                     self.handover.decide(finding).await;
                 },
                 () = sleep_until(self.drain_due.into()), if self.drain.is_some() => {
-                    // A step would delete the virtual servers that a returning kube-proxy has just created.
+                    // Check first whether kube-proxy has returned, because a drain step would delete the virtual servers that it has just
+                    // created.
                     self.handover.check(0);
                     if self.started.is_some() {
                         self.handover.check_thoroughly().await;
@@ -216,7 +218,7 @@ impl Agent {
         Ok(())
     }
 
-    /// The earliest time that the minimum sync period allows.
+    /// The earliest time at which the minimum sync period allows the next sync.
     fn next_sync(&self) -> Instant {
         self.last_sync
             .filter(|_| !self.dataplane.is_urgent())
@@ -243,7 +245,8 @@ impl Agent {
                     if let Seen::Object(slice) = &seen { Family::parse(&slice.address_type) } else { None };
                 let trigger = watches::trigger(&seen);
                 let touched = self.cluster.on_slice(seen);
-                // A relist repeats old trigger times. Trigger times have a resolution of one second.
+                // A relist repeats old trigger times, so times before `started` are ignored. The comparison uses whole seconds, which is
+                // the resolution of trigger times.
                 if let Some(started) = self.started
                     && !touched.is_empty()
                 {
@@ -295,7 +298,7 @@ impl Agent {
         self.node.info = info;
         let changed = match addresses::of_interfaces() {
             Ok(mut found) => {
-                // Every pod's interface has a link-local address; those must not cause full syncs.
+                // Every pod's interface has a link-local address. Changes to these addresses must not cause full syncs.
                 found.retain(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
                 std::mem::replace(&mut self.node.interfaces, found) != self.node.interfaces && !primary_only
             }
@@ -307,7 +310,7 @@ impl Agent {
         if self.synced.node {
             self.reporter.node(&self.cluster, self.node_problem());
         }
-        // Load balancers keep a node whose Node is missing for as long as its node ports work.
+        // If the Node object is missing, the machine stays eligible for load balancer traffic for as long as its node ports work.
         let is_closed = self.synced.node && primary_only && self.node.info.addresses.is_empty();
         self.health.set_eligible(!self.node.info.leaving && !is_closed);
         self.health.set_node_obstacle(self.node_obstacle());
@@ -375,7 +378,7 @@ impl Agent {
         let (full, took) = (self.full, start.elapsed());
         if self.started.is_none() || caught_up || became_complete {
             self.started.get_or_insert(now);
-            // Another program's transaction can interrupt the read.
+            // Try several times, because another program's transaction can interrupt the read of the previous proxy's rules.
             for _ in 0..3 {
                 self.migrate().await;
             }
@@ -404,8 +407,8 @@ impl Agent {
         }
     }
 
-    /// Removes the previous proxy's rules from the families that have this proxy's rules, unless they may belong to a newly started
-    /// kube-proxy.
+    /// Removes the previous proxy's rules from each IP family in which this proxy's rules are in place. Removes nothing if the rules may
+    /// belong to a newly started kube-proxy.
     async fn migrate(&mut self) {
         let families: Vec<Family> =
             self.unmigrated.iter().copied().filter(|family| !self.lagging.contains(family)).collect();
@@ -419,7 +422,7 @@ impl Agent {
             None => migrate::remove_rules(&families, backend, self.settings.rules.mark).await,
             Some(name) => {
                 let mut result = migrate::remove_named_rules(&families, name, backend).await;
-                // A named proxy of release 0.1 wrote the main table.
+                // In release 0.1, a proxy with `--service-proxy-name` wrote to the main proxy's table.
                 if self.handover.main_table_is_unused().await {
                     result = result
                         .and(families.iter().try_for_each(|family| migrate::remove_table(*family, None)));
@@ -466,7 +469,8 @@ impl Agent {
             self.udp.suspect_all();
         }
         let mut stale = self.udp.take_stale();
-        // A flow that is deleted before its rule changes returns to the old endpoint.
+        // Flows of a family that is not synced yet are deleted later. A flow that is deleted before its rule changes returns to the old
+        // endpoint.
         let postponed = stale.extract_if(.., |front, _| {
             self.lagging.contains(&match front {
                 Front::Address(ip, _) => Family::of(*ip),

@@ -62,14 +62,15 @@ impl Agent {
         self.udp = UdpServices::in_mode(self.options.mode);
         self.lagging.clear();
         self.triggers.clear();
-        // This closes the ports of Services that are deleted before the next sync.
+        // Marking these Services as changed makes the next sync close the health check node ports of any that have been deleted by then.
         self.changed.extend(self.ports.services().chain(self.unserved.keys()).cloned());
         self.series.metrics.refused.set(0);
         self.update_node_view();
         Ok(())
     }
 
-    /// Does the work of a waiting proxy whose caches are synced. A wrong pod range should be reported before the takeover.
+    /// Does the work of a proxy that waits for another proxy and has synced its caches. This includes checking the pod ranges, so that a
+    /// wrong range is reported before the takeover.
     pub(super) async fn stand_by(&mut self) {
         if self.takeover == Takeover::Unchecked {
             self.check_takeover().await;

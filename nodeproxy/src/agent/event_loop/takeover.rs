@@ -1,4 +1,4 @@
-//! Checks whether this proxy can replace the previous one, and makes the probes report it if it cannot.
+//! Checks whether this proxy can replace the previous proxy. If it cannot, the health probes report the reason.
 
 use super::Agent;
 use crate::{
@@ -16,7 +16,8 @@ pub(super) enum Takeover {
     /// The kernel does not support the rules, or the Node is unusable. Each resync checks this again.
     Impossible,
     Possible,
-    /// The kernel rejects Services that the previous proxy's rules may still serve, so these rules stay.
+    /// The kernel rejects this proxy's rules for some Services. The previous proxy's rules may still serve those Services, so they are
+    /// kept.
     Partial,
     Complete,
 }
@@ -71,7 +72,7 @@ impl Agent {
         before == Takeover::Partial && self.takeover != Takeover::Partial
     }
 
-    /// Call this before the first sync, while the previous proxy's rules are on the node.
+    /// Logs warnings about the node's setup. Call this before the first sync, while the previous proxy's rules are still on the node.
     pub(super) async fn log_node_warnings(&mut self) {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         for warning in node_warnings(known, &self.settings, &self.options).await {

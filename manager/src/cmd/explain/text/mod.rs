@@ -1,4 +1,4 @@
-//! Explanations as text. A long list is shortened, and shows its faulty entries first.
+//! Formats explanations as text. A long list is shortened, and shows its faulty entries first.
 
 mod others;
 
@@ -32,7 +32,7 @@ pub(super) fn service(
     }
     page.values(explanation);
     page.pods(explanation);
-    // The sibling components of a healthy Service are one label off by design.
+    // Near misses are hidden for a healthy Service, because the pods of the application's other components differ by one label on purpose.
     if explanation.counts.ready < explanation.counts.selected.max(1) {
         page.near_misses(&explanation.near_misses);
     }
@@ -75,7 +75,7 @@ impl Page {
         Self { out: String::new(), paint, show }
     }
 
-    /// The first line, with the object and a summary of it.
+    /// Prints the first line, which names the object and summarizes it.
     fn title(&mut self, what: &str, summary: &str) {
         let what = self.paint.text(Style::Bold, what);
         let colon = if summary.is_empty() { "" } else { ": " };
@@ -94,7 +94,7 @@ impl Page {
         }
     }
 
-    /// A line with a short list, if there is anything in it.
+    /// Prints a short list on one line, unless the list is empty.
     fn list(&mut self, what: &str, names: &[String]) {
         if !names.is_empty() {
             self.line(Style::Plain, &format!("{what}: {}", names.join(", ")));
@@ -308,7 +308,7 @@ impl Page {
     }
 }
 
-/// An object's creation is also its first manager's write. One row shows both.
+/// Merges an object's creation with the first write of its field manager, because the two are the same request.
 fn without_repeated_creations(changes: &[Change]) -> Vec<Change> {
     let mut rows = changes.to_vec();
     for created in changes.iter().filter(|change| change.operation == "Create") {

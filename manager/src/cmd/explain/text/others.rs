@@ -1,4 +1,4 @@
-//! Explanations of pods, slices, addresses, node ports, ranges and pools as text.
+//! Formats the explanations of pods, slices, addresses, node ports, ranges and pools as text.
 
 use service_controllers::explain::Kind;
 use service_controllers::explain::explanation::{PodExplanation, SliceExplanation};

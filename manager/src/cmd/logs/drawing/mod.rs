@@ -18,7 +18,7 @@ const WIDTH: usize = 80;
 const LABEL: usize = 24;
 /// The number of columns of the chart. The last one shows the state at the end.
 const COLUMNS: usize = WIDTH - LABEL - 1;
-/// The maximum number of rows of endpoints, and of entries in each list, unless everything is requested.
+/// The maximum number of endpoint rows in the chart, and of entries in each list. Neither limit applies with `-o wide`.
 const MAX_ROWS: usize = 16;
 const MAX_ENTRIES: usize = 10;
 /// A ready count that needs more than one digit is drawn as a share of the highest count.
@@ -27,7 +27,8 @@ const UNKNOWN: char = '?';
 const SECOND: Millis = 1000;
 const DAY: Millis = 24 * 60 * 60 * SECOND;
 
-/// One column of one row. Where several fall into a column, the one with the lowest rank is drawn, so rounding hides no outage.
+/// One character of the chart. If several states fall into the same column, the cell with the lowest rank is drawn, so that rounding never
+/// hides an outage.
 #[derive(Debug, Clone, Copy)]
 struct Cell {
     rank: u64,
@@ -36,7 +37,7 @@ struct Cell {
 }
 
 const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', style: Style::Plain };
-/// A time between two spans, in which the endpoint or the count did not exist. It outranks every ready cell.
+/// The cell for a time between two spans, when the endpoint or the count did not exist. It is drawn in preference to any ready cell.
 const ABSENT: Cell = Cell { rank: 1, ..EMPTY };
 
 /// Draws the chart with its heading and its lists. Unless `is_complete`, rows are grouped and lists are shortened.
@@ -96,7 +97,7 @@ fn axis(timeline: &Timeline) -> String {
     format!("|{first:half$}|{middle}{last:>rest$}|")
 }
 
-/// The columns that a period touches, which are at least one.
+/// The columns that a period touches. The range has at least one column.
 fn columns(timeline: &Timeline, start: Millis, end: Millis) -> RangeInclusive<usize> {
     let distance = |at: Millis| usize::try_from(at.min(timeline.end) - timeline.start).unwrap_or_default();
     let length = distance(timeline.end).max(1);
@@ -151,7 +152,7 @@ const fn state_cell(state: State) -> Cell {
     }
 }
 
-/// The mark of a change. A write of slices has none, because the endpoints' rows show it.
+/// The symbol that marks a change. A write of EndpointSlices has no symbol, because the endpoints' rows already show it.
 const fn mark(kind: ChangeKind) -> Option<Cell> {
     match kind {
         ChangeKind::Refusal | ChangeKind::Warning => {
@@ -204,7 +205,7 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
     let gap = |gap: &Period| {
         period(gap.start, gap.end, &format!("not covered by the log for {}", describe_length(gap.length())))
     };
-    // A row keeps its reason even if `--since` or `--until` has excluded the failure.
+    // A row still has its failure reason even if `--since` or `--until` has excluded the failure. Such a reason is not listed.
     let stays_ready = |row: &Row| {
         row.spans.last().is_some_and(|span| span.end >= timeline.end)
             && row.spans.iter().all(|span| matches!(span.value, State::Ready | State::Unknown))
@@ -225,7 +226,7 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
     ]
 }
 
-/// Says that the log has no outage, without implying that there was none while the count is unknown.
+/// Says that the log shows no outage. The wording does not rule out an outage at times when the ready count is unknown.
 fn describe_no_outage(timeline: &Timeline) -> &'static str {
     let is_always_known = |counts: &ReadyCount| {
         let ends = counts.spans.iter().skip(1).map(|next| next.start).chain([timeline.end]);

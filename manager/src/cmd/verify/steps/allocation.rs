@@ -180,7 +180,8 @@ pub(super) async fn create_concurrently(
     Ok(chosen)
 }
 
-/// Creates a Service that may get no values, and then returns why: the API server's rejection, or the allocation controller's Event.
+/// Creates a Service whose allocation may fail. If it fails, returns the reason, which is the API server's rejection or the message of the
+/// allocation controller's Event.
 pub(super) async fn allocation_failure(
     run: &Context<'_>,
     survey: &Survey,
@@ -241,7 +242,8 @@ async fn ensure_taken(run: &Context<'_>, name: &str, value: Value) -> Outcome<()
     }
 }
 
-/// Deletes a Service and requests each of its former values. The name stays, because a cool-down excludes other Services.
+/// Deletes a Service, and checks that each of its former values can be requested again. The new Service has the same name, because during a
+/// cool-down no other Service may have the value.
 async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Outcome<()> {
     for value in former {
         run.services.delete(name).await?;
@@ -250,7 +252,8 @@ async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Out
             response
                 .map_err(|rejection| Stop::fail(format!("{value} to be free again"), rejection.to_string()))
         };
-        // Another client can only have taken the value if it was released. That check lists all Services, so it is not polled.
+        // If another client's Service holds the value, the value must have been released. Finding that out lists all Services, so it is not
+        // repeated on every attempt.
         let judge = async |outcome: Outcome<Json>| match outcome {
             Err(Stop::Fail { .. }) if run.services.is_held_elsewhere(*value).await? => Ok(()),
             outcome => outcome.map(drop),
@@ -270,7 +273,7 @@ async fn ensure_recorded(run: &Context<'_>, name: &str, held: &[Value]) -> Outco
     run.api.eventually(async || check_records(run, name, held, false).await).await
 }
 
-/// The allocation controller records a requested value only after the API server has stored the Service.
+/// Waits for the record of a requested value, which the allocation controller creates only after the API server has stored the Service.
 pub(super) async fn wait_for_record(
     run: &Context<'_>,
     survey: &Survey,
@@ -284,7 +287,8 @@ pub(super) async fn wait_for_record(
     run.controllers.wait_for(Controller::ServiceAllocation, check).await
 }
 
-/// The allocation controller releases values after the update that drops them. Deleting the Service would hide a failure to do so.
+/// Waits until the allocation controller has released the values that an update removed from the Service. Call this before deleting the
+/// Service, because the deletion would hide a failure to release them.
 async fn wait_for_release(run: &Context<'_>, survey: &Survey, name: &str, former: &[Value]) -> Outcome<()> {
     if !survey.allocates_later {
         return Ok(());

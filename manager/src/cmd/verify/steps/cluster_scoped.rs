@@ -29,7 +29,7 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     let kind = if survey.uses_node_ports() {
         Kind::Port
     } else if survey.service_cidrs.len() > 1 {
-        // A dry run then returns a placeholder address, so it cannot show when the webhook has seen the pool.
+        // With several ServiceCIDRs, a dry run returns a placeholder address, so it cannot show when the webhook has seen the pool.
         return Err(match &survey.node_port_obstacle {
             Some(shortage @ Stop::Blocked(_)) => shortage.clone(),
             _ => Stop::skip("with several ServiceCIDRs, this step needs node ports"),
@@ -74,7 +74,7 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     Ok(run.qualify(survey, detail))
 }
 
-/// Returns Services with the values that a new one would get now. None of them exists afterwards.
+/// Returns sample Services that show which values a new Service would get now. None of the samples exists afterwards.
 async fn sample_services(run: &Context<'_>, survey: &Survey, kind: Kind) -> Outcome<Vec<Json>> {
     let name = "pool";
     if survey.allocates_later {

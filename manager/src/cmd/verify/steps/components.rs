@@ -1,7 +1,7 @@
 //! The steps that check whether the installed components run and respond.
 //!
-//! A ready pod may still lack its Lease or the permission to write. So each component is given a stale mark of its own, which it
-//! must remove. That takes no address or port, and has no effect outside the scratch namespace.
+//! A ready pod may still lack its Lease or the permission to write. So the steps plant a stale condition or annotation that the component
+//! owns, and check that the component removes it. This test uses no address or port, and has no effect outside the scratch namespace.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ use crate::cmd::verify::outcome::{Outcome, Stop, ensure};
 use crate::cmd::verify::services::{headless, values};
 use crate::cmd::verify::{installed, workload};
 
-/// Concurrent admission requests may reach several replicas. The API server prefers its open connections, so they need not reach all.
+/// The number of concurrent admission requests, which are meant to reach several webhook replicas. The API server prefers its open
+/// connections, so the requests may not reach every replica.
 pub(super) const WEBHOOK_CALLS: usize = 8;
 const MARKED_PORT: u16 = 999;
 
@@ -71,8 +72,10 @@ pub(super) async fn call_webhook(run: &Context<'_>) -> Outcome<()> {
     ensure_withdrawn("a create", run.services.try_dry_run(&service).await?)
 }
 
-/// The webhook fails open, and changes nothing while there is no rule. But it always withdraws a value that is marked as its
-/// own earlier choice, so a dry run with that mark shows whether it was called.
+/// Adds a node port to a Service, and marks the port as an earlier choice of the webhook.
+///
+/// The webhook fails open, and changes nothing while no rule applies, so an ordinary request does not show whether it was called. But the
+/// webhook always removes a value that has this mark, so a dry run of the marked Service does show it.
 fn with_marked_port(mut service: Json) -> Json {
     service["spec"]["ports"] = json!([{"port": 80, "nodePort": MARKED_PORT}]);
     service["status"] = status_with("service-control-plane.io/Chosen", &MARKED_PORT.to_string());
@@ -92,12 +95,14 @@ fn ensure_withdrawn(operation: &str, response: Response) -> Outcome<()> {
     )
 }
 
-/// The lab runs its controllers in its own process, so no workload shows which of them are enabled.
+/// Skips the step of a component that was not found. A lab gets a different reason, because it runs its controllers in its own process, so
+/// no workload shows which of them are enabled.
 fn skip_absent(run: &Context<'_>, reason: &str) -> Stop {
     Stop::skip(if run.installed.is_lab { "the lab does not report its optional controllers" } else { reason })
 }
 
-/// The Service is not a LoadBalancer, because a cloud provider could provision one that has no class.
+/// Checks that load-balancer-controller removes a stale condition. The test Service does not have the type LoadBalancer, because a cloud
+/// provider could provision a load balancer for such a Service if it has no class.
 pub(super) async fn load_balancer(run: &Context<'_>) -> Outcome {
     if !run.installed.has_load_balancer() {
         return Err(skip_absent(run, "the load balancer is not installed"));
@@ -113,7 +118,7 @@ pub(super) async fn load_balancer(run: &Context<'_>) -> Outcome {
     Ok("load-balancer-controller corrected the status of a Service".to_owned())
 }
 
-/// The slice has no endpoints, so nothing is probed.
+/// Checks that endpoint-health-controller removes a stale annotation. The test slice has no endpoints, so nothing is probed.
 pub(super) async fn endpoint_health(run: &Context<'_>) -> Outcome {
     if !run.installed.has_endpoint_health() {
         return Err(skip_absent(run, "the health checks are not installed"));

@@ -105,11 +105,11 @@ type MissingFlag = fn(&VerifyArgs) -> Option<&'static str>;
 pub(super) struct Step {
     pub(super) name: &'static str,
     pub(super) run: Run,
-    /// The command to run after a failure. The scratch namespace is gone by then.
+    /// The command that is suggested to the user after a failure. It cannot use the scratch namespace, which is gone by then.
     next: &'static str,
-    /// The same for a lab, whose components are not pods.
+    /// The command that is suggested instead in a lab, whose components are not pods.
     next_in_a_lab: &'static str,
-    /// What it needs beyond the permissions of every run.
+    /// The permissions that the step needs in addition to the permissions that every run needs.
     pub(super) permissions: &'static [Permission],
     /// Returns the reason to skip the step, if the user has to opt in and has not.
     pub(super) missing_flag: MissingFlag,
@@ -120,7 +120,7 @@ impl Step {
         Self { name, run, next, next_in_a_lab: next, permissions: &[], missing_flag: |_| None }
     }
 
-    /// The command to run after a failure.
+    /// The command that is suggested to the user after a failure.
     pub(super) fn next(&self, is_lab: bool) -> &'static str {
         if is_lab { self.next_in_a_lab } else { self.next }
     }

@@ -52,7 +52,8 @@ fn unusable_pool(survey: &Survey, pool: &str, kind: Kind) -> Stop {
     )
 }
 
-/// Creates a Service, which can succeed even if its pool is full, because the pool may fall back to other values.
+/// Checks that a new Service gets a value of this kind. That can succeed even if the Service's pool is full, because the pool may allow a
+/// fallback to values outside it.
 async fn ensure_allocatable(run: &Context<'_>, survey: &Survey, kind: Kind) -> Outcome<()> {
     match allocation_failure(run, survey, "ranges", needing(kind)).await {
         Ok(None) => run.services.delete("ranges").await,
@@ -120,7 +121,7 @@ pub(super) async fn node_port_range(run: &Context<'_>) -> Outcome {
     ))
 }
 
-/// The components take the cluster's IP families from the default ServiceCIDR.
+/// Checks that the default ServiceCIDR has the API server's IP families, because the components take the cluster's families from it.
 pub(super) async fn ip_families(run: &Context<'_>) -> Outcome {
     require_allocation_component(run)?;
     let survey = run.survey().await?;

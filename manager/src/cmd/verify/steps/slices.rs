@@ -15,9 +15,11 @@ use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
 use crate::cmd::verify::services::{STEP_LABEL, headless};
 
 const PORT: u16 = 8080;
-/// If two controllers run, either may be the first to write for one Service, but hardly for this many.
+/// The number of Services that are created to detect a second controller. If two controllers run, either may write first for a single
+/// Service, but the same controller is unlikely to be first for this many.
 const WRITER_SAMPLES: usize = 32;
-/// The slice controller sees a new Service before the allocation controller has updated it in about half of all cases or more.
+/// The number of Services that are created so that at least one is likely to reach the EndpointSlice controller before the allocation
+/// controller has given it a cluster IP. That happens to about half of all new Services, or more.
 const PENDING_SAMPLES: usize = 12;
 /// Proxies do not watch slices that have one of these labels.
 const IGNORED_LABELS: [&str; 2] = [HEADLESS, "service.kubernetes.io/service-proxy-name"];
@@ -38,8 +40,8 @@ pub(super) async fn endpoints_writer(run: &Context<'_>) -> Outcome {
     Ok(format!("Endpoints are written by {seen}"))
 }
 
-/// Returns the field managers of the objects that `read` finds for a Service. A Service without pods gets an empty object, so this needs no
-/// node.
+/// Returns the field managers of the objects that `read` finds for a Service. Even a Service without pods gets an empty EndpointSlice and
+/// Endpoints object, so this needs no node.
 async fn find_writers(
     run: &Context<'_>,
     controller: Controller,
@@ -58,7 +60,7 @@ async fn find_writers(
             Ok(objects)
         };
         written.extend(run.controllers.wait_for(controller, check).await?);
-        // Upstream's controller would pass every step in place of an installed one that does not work.
+        // If kube-controller-manager still ran this controller, every step would pass even if the installed replacement did not work.
         ensure(
             !(is_replaced && managers(&written).contains("kube-controller-manager")),
             format!("only the installed {CONTROLLERS} to run {name}"),
@@ -69,7 +71,8 @@ async fn find_writers(
     Ok(writers(&written))
 }
 
-/// The pod is ready before the Service exists, because a later change of the endpoints could repair a wrong label.
+/// Checks that a new Service's slice has no label that hides it from proxies. The pod is made ready before the Service is created, because
+/// a later change of the endpoints could repair a wrong label.
 pub(super) async fn slice_labels(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
     let step = "slice-labels";
@@ -89,7 +92,8 @@ pub(super) async fn slice_labels(run: &Context<'_>) -> Outcome {
     Ok("a new Service with a cluster IP has its ready pod in a slice that proxies watch".to_owned())
 }
 
-/// A slice inherits the labels of its Service, so a label that the Service has too is intended.
+/// Returns a label that makes proxies ignore the slice. A label that the Service has too is intended and is not returned, because a slice
+/// inherits the labels of its Service.
 fn label_that_hides(slice: &Json, service: &Json) -> Option<&'static str> {
     let has = |object: &Json, label: &str| !object["metadata"]["labels"][label].is_null();
     IGNORED_LABELS.into_iter().find(|label| has(slice, label) && !has(service, label))
@@ -249,7 +253,8 @@ fn describe_ports(slice: &Json, _endpoint: &Json) -> String {
     format!("port {}", listed(items(&slice["ports"]).map(|port| &port["port"])))
 }
 
-/// Our controllers use upstream's `managed-by` labels, so only the field managers tell the two apart.
+/// The field managers of these objects. Our controllers use the same `managed-by` labels as kube-controller-manager, so only the field
+/// managers show which program wrote an object.
 fn managers(objects: &[Json]) -> BTreeSet<&str> {
     let entries = objects.iter().flat_map(|object| items(&object["metadata"]["managedFields"]));
     entries.map(|entry| text(&entry["manager"])).collect()
