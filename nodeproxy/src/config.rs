@@ -28,16 +28,17 @@ impl Backend {
     }
 }
 
-/// The mode of kube-proxy whose behaviour the rules have. Traffic that works with kube-proxy must work in the same mode here.
+/// The mode of kube-proxy whose behaviour the rules reproduce. Traffic that works with kube-proxy must work in the same mode here.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mode {
-    /// Also blocks the unused ports of cluster IPs, and all other addresses of the ServiceCIDRs.
+    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs and the unallocated addresses of the ServiceCIDRs.
     #[default]
     Nftables,
     /// Blocks only ports that belong to a Service.
     Iptables,
-    /// Also blocks the unused ports of cluster IPs. On a node without an endpoint, a `Local` traffic policy uses those of other nodes.
+    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. On a node without an endpoint, a `Local` traffic
+    /// policy uses the endpoints of other nodes.
     Ipvs,
 }
 
@@ -51,16 +52,17 @@ pub enum LocalTraffic {
     ClusterCidrs(Vec<IpNet>),
     /// By a source address in the node's own pod CIDR.
     NodeCidr,
-    /// By the name of the bridge on which it arrives.
+    /// By the name of the bridge on which the traffic arrives.
     Bridge(String),
-    /// By the name prefix of the interface on which it arrives.
+    /// By the name prefix of the interface on which the traffic arrives.
     InterfacePrefix(String),
 }
 
 /// The addresses of the node that accept node port traffic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum NodePortAddresses {
-    /// The primary addresses of the Node. If it lists only one IP family, all addresses of the other family are used, as in kube-proxy.
+    /// The primary addresses of the Node. If the Node lists only one IP family, all addresses of the other family are used, as in
+    /// kube-proxy.
     #[default]
     Primary,
     /// All addresses except loopback.
@@ -94,15 +96,16 @@ impl Default for RuleSettings {
 }
 
 impl RuleSettings {
-    /// The planner serves node ports on 127.0.0.1, and guards that address, if a loopback range is listed. Adds or removes
-    /// such a range without affecting other addresses.
+    /// Adds a loopback range to the node port addresses, or removes it, without affecting other addresses. If such a range is listed, the
+    /// planner serves node ports on 127.0.0.1 and adds the rule that protects that address from other hosts.
     pub(crate) fn set_localhost_node_ports(&mut self, enabled: bool) {
         let mut nets = match &self.node_port_addresses {
             NodePortAddresses::Primary => return,
             NodePortAddresses::All => Vec::new(),
             NodePortAddresses::In(nets) => nets.clone(),
         };
-        // IPv4 always gets a range, matching everything or nothing, because having none means everything.
+        // A list without an IPv4 range selects every IPv4 address, so the loopback range must not decide whether the list has one. An IPv4
+        // range is therefore always added: 0.0.0.0/32 (no address) if the list had an IPv4 range, and otherwise 0.0.0.0/0 (every address).
         let prefix = if nets.iter().any(|net| net.addr().is_ipv4()) { 32 } else { 0 };
         nets.retain(|net| !is_localhost(net));
         nets.push(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, prefix).into());
@@ -125,11 +128,11 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    /// Returns the addresses of a family that accept node port traffic. `None` means that all local addresses do.
+    /// Returns the addresses of a family that accept node port traffic. `None` means that all local addresses accept it.
     pub fn node_port_ips(&self, settings: &RuleSettings, family: Family) -> Option<Vec<IpAddr>> {
         match &settings.node_port_addresses {
             NodePortAddresses::All => None,
-            // kube-proxy would open all addresses, also those of a Node that is still registering.
+            // A Node that is still registering has no addresses. kube-proxy would then open node ports on all addresses.
             NodePortAddresses::Primary if self.info.addresses.is_empty() => Some(Vec::new()),
             NodePortAddresses::Primary => self.info.primary(family).map(|ip| vec![ip]),
             NodePortAddresses::In(nets) => {

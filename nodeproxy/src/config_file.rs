@@ -87,14 +87,14 @@ pub enum ConfigFileError {
     },
 }
 
-/// Parses the fields of [`ConfigFile`]; [`document`] returns all of them.
+/// Parses the fields of [`ConfigFile`]; [`document`] returns all fields of the file.
 pub fn parse(text: &str) -> Result<ConfigFile, ConfigFileError> {
     serde_json::from_value(document(text)?).map_err(|error| ConfigFileError::Parse(error.to_string()))
 }
 
 /// The `KubeProxyConfiguration` among the YAML documents of a file, without its null fields.
 pub fn document(text: &str) -> Result<Value, ConfigFileError> {
-    // kube-proxy accepts a key that a script has appended to a file which already had it.
+    // kube-proxy accepts duplicate keys, which occur when a script appends a key that the file already has.
     let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
     let documents: Vec<Value> =
         serde_saphyr::from_str_multiple_with_options(text, options).map_err(|error| {

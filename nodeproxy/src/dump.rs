@@ -23,7 +23,7 @@ use crate::{
 pub enum OutputFormat {
     /// Input for `nft -f`.
     Nft,
-    /// Input for `iptables-restore`, with one headed section for each family.
+    /// Input for `iptables-restore`, with one section for each family, under a comment that names the program to run.
     Iptables,
     /// Input for `nft -j -f`.
     Json,
@@ -214,7 +214,7 @@ pub fn rules_with(
     };
     info.addresses.splice(0..0, options.node_ip);
     let rules = options.rules(&settings.rules, &info);
-    // The interfaces of another machine are unknown, so the addresses of its Node are used instead.
+    // The interfaces of another machine are unknown, so the addresses in its Node object are used instead.
     let node = NodeView { interfaces: info.addresses.clone(), info };
     let known = Known { cluster: &cluster, node: &node, settings: &rules };
     let mut text = String::new();

@@ -1,8 +1,8 @@
 //! The node proxy, which turns Services and EndpointSlices into the packet rules of one node.
 //!
 //! It manages the nftables table `kube-proxy` (families `ip` and `ip6`), deletes stale UDP conntrack entries, and serves the health check
-//! node ports of Services. Elsewhere it touches only what kube-proxy's modes `iptables` and `ipvs` create. It never writes a Service or a
-//! slice.
+//! node ports of Services. Outside that table, it touches only what kube-proxy's modes `iptables` and `ipvs` create. It never writes a
+//! Service or a slice.
 //!
 //! ```text
 //! watches -> track (small structs) -> plan (pure: one Service to its chains and elements)

@@ -1,4 +1,4 @@
-//! The proxy's metrics. Those that kube-proxy also has use its names.
+//! The proxy's metrics. Metrics that kube-proxy also exports have the same names as in kube-proxy.
 
 use std::{
     sync::{Arc, atomic::AtomicU64},
@@ -91,7 +91,7 @@ fn short() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
 }
 
-/// kube-proxy's buckets for programming latency, merged with the finer ones of a sync.
+/// kube-proxy's buckets for programming latency, merged with the finer buckets for the duration of a sync.
 fn long() -> Histogram {
     let mut buckets: Vec<f64> = exponential_buckets(0.001, 2.0, 15).collect();
     for (start, width, count) in [(0.25, 0.25, 2), (1.0, 1.0, 59), (60.0, 5.0, 12), (120.0, 30.0, 7)] {
@@ -123,7 +123,7 @@ impl Changes {
     }
 }
 
-/// All series. One sync covers every family, and is recorded under each.
+/// All series. One sync covers every family, and is recorded in the series of each family.
 #[derive(Debug, Clone)]
 pub(crate) struct Series {
     pub(crate) metrics: Metrics,

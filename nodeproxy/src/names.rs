@@ -14,18 +14,18 @@ pub type Name = Arc<str>;
 
 /// The comment of the table. It also identifies a table of this layout that another proxy wrote.
 pub const TABLE_COMMENT: &str = "rules for kube-proxy";
-/// kube-proxy's mode `iptables` creates this chain when it starts. We never do.
+/// kube-proxy's mode `iptables` creates this chain when it starts. This proxy never creates it.
 pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
-/// Mode `ipvs` has no canary, but each of its syncs creates this chain in the table `nat`. We never do.
+/// Mode `ipvs` has no canary, but each of its syncs creates this chain in the table `nat`. This proxy never creates it.
 pub(crate) const IPVS_CANARY: &str = "KUBE-LOAD-BALANCER";
 /// The name of the table, in the families `ip` and `ip6`.
 pub const TABLE: &str = "kube-proxy";
 /// The maximum length of a name after its prefix. The kernel's limit of 256 bytes must also fit the longest prefix and the final NUL.
-const LONGEST: usize = 240;
+const MAX_NAME_LENGTH: usize = 240;
 const HASH: usize = 8;
-const CUT: &str = "...";
+const TRUNCATION_SUFFIX: &str = "...";
 
-/// The table of a proxy. One with `--service-proxy-name` has its own, so that it coexists with the main proxy.
+/// The name of a proxy's table. A proxy with `--service-proxy-name` has its own table, so that it can coexist with the main proxy.
 pub(crate) fn table(proxy_name: Option<&str>) -> Name {
     proxy_name.map_or_else(|| TABLE.into(), |name| format!("{TABLE}-{name}").into())
 }
@@ -39,9 +39,9 @@ pub fn hash(text: &str) -> String {
 
 fn hashed(text: &str) -> String {
     let mut name = format!("{}-{text}", hash(text));
-    if name.len() > LONGEST {
-        name.truncate(LONGEST - CUT.len());
-        name.push_str(CUT);
+    if name.len() > MAX_NAME_LENGTH {
+        name.truncate(MAX_NAME_LENGTH - TRUNCATION_SUFFIX.len());
+        name.push_str(TRUNCATION_SUFFIX);
     }
     name
 }
@@ -76,7 +76,8 @@ pub fn of_service(chain: &str) -> bool {
     chain.contains('/')
 }
 
-/// Whether a chain belongs to one endpoint. kube-proxy 1.34 does not rewrite such a chain if it exists, so none may be left empty.
+/// Whether a chain belongs to one endpoint. kube-proxy 1.34 does not rewrite such a chain if it exists, so an endpoint's chain must never
+/// be left empty.
 pub(crate) fn of_endpoint(chain: &str) -> bool {
     chain.starts_with("endpoint-")
 }
@@ -109,6 +110,9 @@ mod tests {
         let key = ServiceKey::new(&"n".repeat(63), &"s".repeat(63));
         let place = Place { ip: "fd00:1111:2222:3333:4444:5555:6666:7777".parse().unwrap(), port: 65535 };
         let name = endpoint_base(&key, Protocol::Sctp, &"p".repeat(63), place);
-        assert!(name.len() <= LONGEST && !name.contains(':') && name.ends_with(CUT), "{name}");
+        assert!(
+            name.len() <= MAX_NAME_LENGTH && !name.contains(':') && name.ends_with(TRUNCATION_SUFFIX),
+            "{name}"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! The fields that the proxy reads from each kind, decoded directly from the API server's responses.
 //!
 //! The parser skips all other fields, above all `managedFields`, without allocating them. These types exist only while one event is
-//! handled, and contain no logic of the proxy. [`crate::track`] caches smaller ones.
+//! handled, and contain no logic of the proxy. [`crate::track`] caches smaller types.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -74,9 +74,10 @@ macro_rules! kind {
 const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
 /// The condition that an announcer sets once it has found no other host with these addresses.
 const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
-/// The reason of a true [`ASSIGNED_CONDITION`] if the Service keeps an address that a Node or a ServiceCIDR has.
+/// The reason of a true [`ASSIGNED_CONDITION`] if the Service keeps an address that belongs to a Node or lies in a ServiceCIDR.
 const EXCLUDED_REASON: &str = "AddressExcluded";
-/// Carries the result of these conditions among the annotations of a [`ServiceWire`]. The API server accepts no annotation with this key.
+/// An internal annotation of a [`ServiceWire`], which records that the conditions above show that the Service owns its addresses. A user
+/// cannot forge it, because the API server accepts no annotation with this key.
 const ASSIGNED_MARKER: &str = "status: AddressAssigned";
 
 /// A Service as it is decoded.
@@ -136,8 +137,8 @@ impl ServiceWire {
         self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
     }
 
-    /// Whether `load-balancer-controller` assigned the addresses and a node announces them. The annotation that names the pool is
-    /// no evidence, because the Service's author can write it.
+    /// Whether `load-balancer-controller` assigned the addresses and a node announces them. The annotation that names the pool does not
+    /// prove this, because the Service's author can write that annotation.
     pub(crate) fn has_assigned_addresses(&self) -> bool {
         self.annotation(ASSIGNED_MARKER).is_some()
     }

@@ -39,8 +39,8 @@ impl Listeners {
     }
 
     pub(super) fn follow(&mut self, role: Role) -> Result<(), BindError> {
-        // A starting kube-proxy can be detected only if one of its ports is free. Load balancers depend on the health port, so it is
-        // released only if there is no metrics port.
+        // A starting kube-proxy can be detected only if one of its ports is free. Load balancers depend on the health port, so the health
+        // port is released only if there is no metrics port.
         let health = role == Role::Serving || (role == Role::Listening && self.metrics.address.is_some());
         for (server, wanted) in [(&mut self.health, health), (&mut self.metrics, role == Role::Serving)] {
             if wanted {
@@ -52,7 +52,8 @@ impl Listeners {
         Ok(())
     }
 
-    /// Starts the servers of a waiting proxy that are configured with non-default ports, if those are free. It tries only once.
+    /// While the proxy waits, starts each server that is configured with a non-default port, if that port is free. Only the first call
+    /// tries to bind the ports.
     pub(super) fn start_spare(&mut self) {
         if std::mem::replace(&mut self.offered, true) {
             return;

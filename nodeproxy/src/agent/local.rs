@@ -10,7 +10,7 @@ use crate::{
     track::{NodeInfo, ServiceInfo, Slices},
 };
 
-/// The health check node port, with the number of ready local endpoints.
+/// Returns the Service's health check node port, with the number of ready local endpoints.
 pub(super) fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Option<Wanted> {
     let port = service.health_port?;
     let endpoints = service.cluster_ips.iter().map(|ip| {
@@ -25,7 +25,8 @@ pub(super) fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Opt
     Some(Wanted { port, endpoints: endpoints.collect() })
 }
 
-/// One entry for each port and `Local` traffic policy whose endpoints are all on other nodes.
+/// Returns the IP family and the policy's name for each Service port whose traffic policy is `Local` but whose endpoints are all on other
+/// nodes.
 pub(super) fn unserved(
     service: &ServiceInfo,
     slices: Option<&Slices>,

@@ -12,7 +12,7 @@ fn meta(metadata: ObjectMeta) -> kube::core::ObjectMeta {
     kube::core::ObjectMeta { finalizers: None, ..metadata.into() }
 }
 
-/// Kubernetes encodes the zero values in protobuf that it omits from JSON.
+/// Replaces a zero value with `None`. Kubernetes omits zero values from JSON, but includes them in protobuf.
 fn omit_zero<T: Default + PartialEq>(field: &mut Option<T>) {
     field.take_if(|value| *value == T::default());
 }

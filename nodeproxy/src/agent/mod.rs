@@ -83,13 +83,13 @@ pub struct Options {
     pub mode: Mode,
     /// The layout of the nftables rules.
     pub layout: RuleLayout,
-    /// The scheduler of the Services that select none.
+    /// The default scheduler, for Services that do not select a scheduler.
     pub scheduler: Scheduler,
     /// Overrides the Node's primary address of this family.
     pub node_ip: Option<IpAddr>,
     /// The sysctls to apply after the first sync. `route_localnet` also enables node ports on 127.0.0.1.
     pub sysctls: Sysctls,
-    /// Where `/startupz`, `/readyz`, `/livez` and `/metrics` are served, also while another proxy has the usual ports.
+    /// Where `/startupz`, `/readyz`, `/livez` and `/metrics` are served, even while another proxy holds the health and metrics ports.
     pub probes: Option<SocketAddr>,
     /// Adds the Node's primary addresses to [`NodePortAddresses::In`].
     pub primary_node_ports: bool,
@@ -168,7 +168,8 @@ pub fn check() -> Result<(), RunError> {
     Netlink::open()?.generation().map(|_| ())
 }
 
-/// Runs until the token is cancelled, and waits while another proxy serves the node. The rules stay unless kube-proxy runs.
+/// Runs until the token is cancelled, and waits while another proxy serves the node. On exit, the proxy leaves its rules in the kernel
+/// unless kube-proxy is running.
 pub async fn run(client: Client, settings: Settings, shutdown: CancellationToken) -> Result<(), AgentError> {
     run_with(client, settings, Options::default(), Registry::default(), shutdown).await
 }
@@ -193,7 +194,7 @@ pub async fn run_with(
     let listeners = Listeners::new(&settings, options.probes, routes, &thread.runtime)?;
     let mut agent = Agent::new(client, settings, options, health, series, listeners, &thread.runtime).await?;
     let result = Box::pin(agent.run(&shutdown)).await;
-    // The agent still holds the node's lock while the ports are closed, so a successor finds them free.
+    // The agent still holds the node's lock while the ports are closed, so the next proxy that gets the lock finds the ports free.
     thread.stop().await;
     result
 }

@@ -1,4 +1,4 @@
-//! Detects problems of the Node that keep the proxy from serving it, although the proxy can write rules. No I/O.
+//! Detects problems of the Node that keep the proxy from serving the node, even though the proxy can write rules. No I/O.
 
 use service_api::address::Family;
 

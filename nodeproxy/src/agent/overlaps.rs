@@ -1,4 +1,4 @@
-//! Finds pods and nodes inside a ServiceCIDR, which mode `nftables` cuts off. No I/O.
+//! Finds pod and node addresses inside a ServiceCIDR. Mode `nftables` drops new connections to such addresses. No I/O.
 
 use ipnet::IpNet;
 use service_api::address::Family;

@@ -18,7 +18,7 @@ pub(super) enum Mismatch {
     Endpoint(IpAddr, ServiceKey),
 }
 
-/// The first problem that a Service of this family reveals.
+/// Returns the first mismatch between `--cluster-cidr` and the node's pods that the Service `key` reveals in this IP family.
 pub(super) fn check(known: Known<'_>, key: &ServiceKey, family: Family) -> Option<Mismatch> {
     known.cluster.service(key)?.cluster_ip(family)?;
     if !matches!(known.settings.local_traffic, LocalTraffic::Unknown | LocalTraffic::ClusterCidrs(_)) {
@@ -38,8 +38,8 @@ pub(super) fn check(known: Known<'_>, key: &ServiceKey, family: Family) -> Optio
         .filter(|endpoint| endpoint.local)
         .map(|endpoint| endpoint.ip);
     // A pod on the host's network has an address of the node.
-    let of_node = |ip: &IpAddr| node.info.addresses.contains(ip) || node.interfaces.contains(ip);
+    let is_node_address = |ip: &IpAddr| node.info.addresses.contains(ip) || node.interfaces.contains(ip);
     local
-        .find(|ip| !nets.iter().any(|net| net.contains(ip)) && !of_node(ip))
+        .find(|ip| !nets.iter().any(|net| net.contains(ip)) && !is_node_address(ip))
         .map(|ip| Mismatch::Endpoint(ip, key.clone()))
 }

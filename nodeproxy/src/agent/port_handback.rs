@@ -1,7 +1,7 @@
 //! Passes the health check node ports to a returning kube-proxy.
 //!
-//! kube-proxy tries to bind them only after a sync, and syncs only after a change. We close them whenever it is about to
-//! try, and keep serving those that it missed.
+//! kube-proxy tries to bind these ports only after a sync, and syncs only after a change. This proxy closes the ports whenever kube-proxy
+//! is about to try, and then reopens the ports that kube-proxy did not bind.
 
 use std::{
     collections::BTreeSet,
@@ -12,13 +12,13 @@ use super::local;
 use crate::{endpoint::ServiceKey, health::HealthPorts, sync::Known};
 
 /// How long kube-proxy may take to sync, in addition to the minimum sync period.
-const SYNC: Duration = Duration::from_secs(2);
+const SYNC_ALLOWANCE: Duration = Duration::from_secs(2);
 /// How long kube-proxy may take to bind the ports after it has written its rules.
-const BIND: Duration = Duration::from_millis(500);
+const BIND_ALLOWANCE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct PortHandback {
-    /// The Services whose ports we closed, and kube-proxy may not have bound.
+    /// The Services whose ports this proxy has closed. kube-proxy may not have bound those ports yet.
     closed: BTreeSet<ServiceKey>,
     reopen_at: Option<Instant>,
 }
@@ -26,12 +26,12 @@ pub(super) struct PortHandback {
 impl PortHandback {
     /// Closes the ports before a sync that kube-proxy has not done yet.
     pub(super) fn close(&mut self, ports: &mut HealthPorts, min_sync_period: Duration) {
-        self.close_for(ports, SYNC + min_sync_period);
+        self.close_for(ports, SYNC_ALLOWANCE + min_sync_period);
     }
 
-    /// Closes the ports for a sync whose rules are already in the kernel.
+    /// Closes the ports when kube-proxy has already written the rules of a sync, and only has to bind the ports.
     pub(super) fn close_briefly(&mut self, ports: &mut HealthPorts) {
-        self.close_for(ports, BIND);
+        self.close_for(ports, BIND_ALLOWANCE);
     }
 
     fn close_for(&mut self, ports: &mut HealthPorts, pause: Duration) {
@@ -46,7 +46,7 @@ impl PortHandback {
         !self.closed.is_empty()
     }
 
-    /// Once kube-proxy has had time to bind the ports, serves those that are still free.
+    /// Once kube-proxy has had time to bind the ports, reopens the ports that are still free.
     pub(super) async fn reopen(&mut self, ports: &mut HealthPorts, known: Known<'_>) {
         if self.reopen_at.take_if(|at| *at <= Instant::now()).is_none() {
             return;

@@ -30,7 +30,7 @@ use crate::{
     track::{Cluster, Seen},
 };
 
-/// The timeout for the requests about one kind.
+/// The timeout for listing one kind of object and checking the permission to watch that kind.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the proxy would not work.
@@ -58,9 +58,9 @@ pub enum PreflightError {
     Address {
         /// The address.
         address: SocketAddr,
-        /// The flag that sets it.
+        /// The flag that sets the address.
         flag: &'static str,
-        /// Why it cannot be bound.
+        /// Why the address cannot be bound.
         source: io::Error,
     },
     /// The probe server would take the port of another server.
@@ -76,8 +76,10 @@ pub enum PreflightError {
     NoNode(String),
 }
 
-/// Checks the listen addresses, the API server, the RBAC permissions, the Node, the back end and the kernel. Returns warnings about
-/// features that would not work although the proxy as a whole does. Another proxy may serve the node during the check.
+/// Checks the listen addresses, the API server, the RBAC permissions, the Node, the back end and the kernel.
+///
+/// Returns warnings about individual features that would not work, even though the proxy itself would run. Another proxy may serve the node
+/// during the check.
 pub async fn preflight(
     client: &Client,
     settings: &Settings,
@@ -110,7 +112,7 @@ pub async fn preflight(
     let rules = options.rules(&settings.rules, &node.info);
     let known = Known { cluster: &cluster, node: &node, settings: &rules };
     dataplane.check_support(known).await?;
-    // These depend on the node that the check happens to run on, so they must not stop an upgrade.
+    // The remaining problems depend on the node that the check happens to run on. They must not stop an upgrade, so they are only warnings.
     warnings.extend(NodeProblem::of(known).map(|problem| problem.to_string()));
     warnings.extend(dataplane.warnings());
     warnings.extend(node_warnings(known, settings, options).await);
@@ -130,7 +132,7 @@ pub(super) fn node_view(
     Ok(NodeView { info, interfaces: addresses::of_interfaces().unwrap_or_default() })
 }
 
-/// Returns warnings about features that will not work on this node, although the proxy as a whole does.
+/// Returns warnings about individual features that will not work on this node, even though the proxy itself runs.
 pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options: &Options) -> Vec<String> {
     let mut warnings = Vec::from_iter(conntrack::load_module());
     if overlaps::drops_service_ranges(settings, options) {
@@ -142,7 +144,7 @@ pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options
     warnings
 }
 
-/// Describes how this proxy replaces kube-proxy. Returns `None` for a proxy with `--service-proxy-name`, which does not replace it.
+/// Describes how this proxy replaces kube-proxy. Returns `None` for a proxy with `--service-proxy-name`, which runs alongside kube-proxy.
 pub(super) fn replacement<'a>(
     known: Known<'a>,
     settings: &'a Settings,
@@ -158,7 +160,7 @@ pub(super) fn replacement<'a>(
     })
 }
 
-/// The addresses on which a takeover closes the node ports.
+/// Returns the addresses on which node ports stop working when this proxy takes over from kube-proxy.
 pub(super) async fn closed_addresses(
     known: Known<'_>,
     settings: &Settings,
@@ -170,13 +172,13 @@ pub(super) async fn closed_addresses(
     migrate::closed_addresses(&settings.families, known, options.sysctls.route_localnet).await
 }
 
-/// Whether two servers cannot both listen. An unspecified address stands for all addresses of both families.
+/// Whether two listen addresses conflict. An unspecified address stands for all addresses of both families.
 fn collide(one: SocketAddr, other: SocketAddr) -> bool {
     let share_an_address = one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
     share_an_address && one.port() == other.port() && one.port() != 0
 }
 
-/// Checks that the IP address can be bound. It binds a free port, because the running proxy has the configured one.
+/// Checks that the IP address can be bound. It binds a free port, because the running proxy holds the configured port.
 fn check_address(address: SocketAddr, flag: &'static str) -> Result<(), PreflightError> {
     if address.ip().is_unspecified() {
         return Ok(());
@@ -188,7 +190,7 @@ fn check_address(address: SocketAddr, flag: &'static str) -> Result<(), Prefligh
     })
 }
 
-/// Reads the Services, which decide the IP families that must work, the Node, and the ServiceCIDRs if the rules use them.
+/// Reads the Services, the Node and, if the rules use them, the ServiceCIDRs. The Services determine which IP families must work.
 async fn read_cluster(
     client: &Client,
     settings: &Settings,
@@ -204,7 +206,7 @@ async fn read_cluster(
         cluster.on_node(Seen::Object(node));
     }
     if overlaps::drops_service_ranges(settings, options) {
-        // The proxy also runs without ServiceCIDRs, and then drops nothing for them.
+        // The proxy also runs without ServiceCIDRs, in which case it does not drop traffic to unallocated cluster IPs.
         let cidrs = list_and_watch::<ServiceCidrWire>(client, ListParams::default()).await;
         for cidr in cidrs.unwrap_or_default() {
             cluster.on_cidr(Seen::Object(cidr));

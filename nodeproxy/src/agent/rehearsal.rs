@@ -19,11 +19,11 @@ const RESERVE: usize = 4 << 20;
 /// The timeout for all lists together.
 const LIST_TIMEOUT: Duration = Duration::from_mins(3);
 
-/// Loads the cluster and the node's rules, and builds the first sync. That takes as much memory as a start, so a process that already
-/// serves the node must not call it.
+/// Loads the cluster and the node's rules, and builds the first sync. This takes as much memory as starting the proxy, so a process that
+/// already serves the node must not call this function.
 pub async fn rehearse(client: &Client, settings: &Settings, options: &Options) -> Result<(), PreflightError> {
     tracing::info!("building the rules without writing them; if the log ends here, raise the memory limit");
-    // Pages of zeros would never become resident.
+    // The reserve is filled with ones, because pages of zeros would never become resident.
     let _reserve = black_box(vec![1_u8; RESERVE]);
     let cluster =
         tokio::time::timeout(LIST_TIMEOUT, load(client, settings, options)).await.map_err(|_| {

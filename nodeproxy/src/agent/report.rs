@@ -32,12 +32,12 @@ use crate::{
 
 /// The source of Events.
 const CONTROLLER: &str = "kube-proxy";
-/// This many repairs, with no quiet period between them, suggest a second proxy.
-const RIVAL: usize = 3;
-const QUIET: Duration = Duration::from_mins(5);
+/// This many repairs in a row, each within `QUIET_PERIOD` of the previous repair, suggest that a second proxy is running.
+const RIVAL_THRESHOLD: usize = 3;
+const QUIET_PERIOD: Duration = Duration::from_mins(5);
 /// The API's limit for the note of an Event, in bytes.
 const NOTE_LIMIT: usize = 1024;
-/// Seconds before each attempt to send an Event.
+/// The delay in seconds before each attempt to send an Event.
 const EVENT_DELAYS: [u64; 6] = [0, 1, 4, 15, 40, 60];
 
 pub(super) struct Reporter {
@@ -104,7 +104,7 @@ impl Reporter {
         }
     }
 
-    /// Reports a sync. `rejected` are all Services that the kernel currently rejects.
+    /// Reports a sync. `rejected` holds all Services whose rules the kernel currently rejects.
     pub(super) fn synced(
         &mut self,
         report: &Report,
@@ -157,7 +157,7 @@ impl Reporter {
         }
     }
 
-    /// Discards the pending count of repairs, because a starting kube-proxy caused them.
+    /// Discards the pending count of repairs, because a starting kube-proxy caused the repairs.
     pub(super) fn forget_repairs(&mut self) {
         self.repairs = 0;
     }
@@ -169,16 +169,16 @@ impl Reporter {
             return;
         }
         let previous = std::mem::replace(&mut self.last_edit, Instant::now());
-        self.edits = if previous.elapsed() < QUIET { self.edits + 1 } else { 1 };
+        self.edits = if previous.elapsed() < QUIET_PERIOD { self.edits + 1 } else { 1 };
         if self.edits == 1 {
             tracing::warn!(
                 count,
                 "repaired rules that another program changed, such as a firewall that reloaded; new connections can fail \
                  until such a repair, so make the firewall replace only its own tables and chains"
             );
-        } else if self.edits < RIVAL {
+        } else if self.edits < RIVAL_THRESHOLD {
             tracing::info!(count, "repaired more rules");
-        } else if self.edits == RIVAL {
+        } else if self.edits == RIVAL_THRESHOLD {
             tracing::warn!(count, "another program keeps changing the rules; is kube-proxy still running?");
         }
     }
@@ -206,7 +206,7 @@ impl Reporter {
             return;
         }
         tracing::warn!(service = %key, "{problem}");
-        // Every node finds the same problem. They choose the same name, so only the first creates the Event.
+        // Every node finds the same problem. All nodes choose the same name for the Event, so only the first node creates the Event.
         let hash = names::hash(&format!("{:?} {problem}", cluster.service_uid(key))).to_lowercase();
         let event = events::Event {
             metadata: ObjectMeta { name: Some(format!("{}.{hash}", key.name())), ..ObjectMeta::default() },

@@ -7,8 +7,8 @@ use crate::{
     track::Cluster,
 };
 
-/// How many characters of an invalid value are quoted.
-const QUOTED: usize = 64;
+/// How many characters of an invalid value are quoted in the warning.
+const MAX_QUOTED_CHARS: usize = 64;
 
 /// Why a Service does not get the scheduler that it selects.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,7 +28,7 @@ impl SchedulerProblem {
     pub(crate) fn of(cluster: &Cluster, key: &ServiceKey, backend: Backend) -> Option<Self> {
         let value = cluster.scheduler_annotation(key)?;
         match Scheduler::parse(value) {
-            None => Some(Self::Invalid(value.chars().take(QUOTED).collect())),
+            None => Some(Self::Invalid(value.chars().take(MAX_QUOTED_CHARS).collect())),
             Some(Scheduler::SourceHash) if backend == Backend::Iptables => Some(Self::Unsupported),
             Some(_) => None,
         }

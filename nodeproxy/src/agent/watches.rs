@@ -1,4 +1,4 @@
-//! The watches, merged into one stream. The event loop polls it, so a panic in a watch terminates the proxy.
+//! The watches, merged into one stream. The event loop polls that stream, so a panic in a watch terminates the proxy.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ use crate::{
     track::{HEADLESS_LABEL, PROXY_NAME_LABEL, Seen},
 };
 
-const TRIGGER: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+const TRIGGER_TIME_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// An input of the event loop.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) enum Input {
     Slice(Seen<SliceWire>),
     Node(Seen<NodeWire>),
     Cidr(Seen<ServiceCidrWire>),
-    /// ServiceCIDRs could not be listed. They are optional, so this must not delay the first sync for long.
+    /// ServiceCIDRs could not be listed. They are optional, so the failure must not delay the first sync for long.
     NoCidrs {
         /// Whether the cause is permanent: ServiceCIDRs are not served, not permitted or not needed.
         is_permanent: bool,
@@ -83,7 +83,7 @@ const fn is_list_end<K>(seen: &Seen<K>) -> bool {
 /// Returns the time of the pod or Service change that triggered a slice's update, from the slice's annotation.
 pub(super) fn trigger(seen: &Seen<SliceWire>) -> Option<Timestamp> {
     let Seen::Object(slice) = seen else { return None };
-    slice.metadata.annotations.as_ref()?.get(TRIGGER)?.parse().ok()
+    slice.metadata.annotations.as_ref()?.get(TRIGGER_TIME_ANNOTATION)?.parse().ok()
 }
 
 /// Starts all watches. `failing` tracks the number of failing watches. Failures never reach the event loop, so the rules stay in place.
@@ -92,11 +92,11 @@ pub(super) fn watches(
     settings: &Settings,
     failing: Gauge,
 ) -> impl Stream<Item = Input> + use<> {
-    let ours = match &settings.proxy_name {
+    let label_selector = match &settings.proxy_name {
         Some(name) => format!("{PROXY_NAME_LABEL}={name}"),
         None => format!("!{PROXY_NAME_LABEL}"),
     };
-    let services = Selectors { labels: Some(ours), fields: None };
+    let services = Selectors { labels: Some(label_selector), fields: None };
     let with_cluster_ip = Selectors { fields: Some("spec.clusterIP!=None".to_owned()), ..services.clone() };
     let slices = Selectors { labels: Some(format!("!{HEADLESS_LABEL}")), fields: None };
     let node = Selectors { labels: None, fields: Some(format!("metadata.name={}", settings.node_name)) };
@@ -125,7 +125,7 @@ pub(super) fn watches(
     ])
 }
 
-/// A cause that is normal for a short time, such as a closed connection, is logged once a watch has failed for this long.
+/// How long a watch must have been failing before a normally short-lived cause, such as a closed connection, is logged as a warning.
 const TRANSIENT_LIMIT: Duration = Duration::from_secs(2);
 
 /// Logs each cause of an outage once, and logs the recovery.
@@ -134,7 +134,7 @@ struct Monitor {
     failing: Gauge,
     logged: Mutex<HashSet<Cause>>,
     notices: mpsc::UnboundedSender<Input>,
-    /// Servers before 1.31 cannot select Services by cluster IP.
+    /// Cancelled when the API server rejects the field selector on the cluster IP of Services, as versions before 1.31 do.
     selector_rejected: CancellationToken,
 }
 

@@ -27,7 +27,7 @@ use crate::{
     track::{ServiceInfo, Slices},
 };
 
-/// Makes the kernel load connection tracking, which it does on the first request. Returns a warning if that fails.
+/// Makes the kernel load connection tracking, which the kernel does on the first conntrack request. Returns a warning if that fails.
 pub(crate) fn load_module() -> Option<String> {
     let error = netlink::Conntrack::open().and_then(|mut conntrack| conntrack.check()).err()?;
     Some(format!(
@@ -46,7 +46,7 @@ pub enum Front {
 }
 
 impl Front {
-    /// Converts a key of a family's table, if it is that of a UDP frontend.
+    /// Converts the key of an element in a family's nftables table to a frontend. Returns `None` unless the key describes a UDP frontend.
     pub(crate) const fn of(key: Key, family: Family) -> Option<Self> {
         match key {
             Key::AddressAndPort(ip, Protocol::Udp, port) => Some(Self::Address(ip, port)),
@@ -81,8 +81,8 @@ pub fn fronts(service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
 
 /// [`fronts`] for any mode.
 ///
-/// In mode `ipvs`, a `Local` policy uses other nodes while this node has no endpoint. Those flows must move once it has one again, as they
-/// do with IPVS, because the replies from another node do not reach an external client.
+/// In mode `ipvs`, a `Local` policy uses other nodes while this node has no endpoint. Once this node has an endpoint again, those flows
+/// must move to that endpoint, as they do with IPVS. The reason is that the replies from another node do not reach an external client.
 fn fronts_in(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
     let mut fronts = Fronts::new();
     for port in service.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
@@ -117,7 +117,7 @@ pub fn is_stale(flow: &Flow, fronts: &Fronts, local: &BTreeSet<IpAddr>) -> bool 
     is_stale_if(flow, fronts, |ip| local.contains(&ip))
 }
 
-/// Like [`is_stale`], but calls `is_local` only for flows that are stale if their destination is the node.
+/// Like [`is_stale`], but calls `is_local` only for flows whose staleness depends on whether their destination is an address of the node.
 fn is_stale_if(flow: &Flow, fronts: &Fronts, is_local: impl FnOnce(IpAddr) -> bool) -> bool {
     let to = flow.destination;
     let gone = |front| fronts.get(&front).map(|serving| !serving.contains(&flow.answers));

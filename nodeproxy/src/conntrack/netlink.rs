@@ -43,7 +43,7 @@ impl Conntrack {
         Socket::netfilter().map(Self)
     }
 
-    /// Sends a request whose cost does not depend on the number of entries.
+    /// Checks that conntrack responds, with a request whose cost does not depend on the number of entries.
     pub(super) fn check(&mut self) -> Result<(), SocketError> {
         let mut buffer = Vec::new();
         message(&mut buffer, GET_STATISTICS, ACK, 0, &of_family(0), |_| {});
@@ -96,8 +96,8 @@ fn read(body: &[u8]) -> Option<TrackedFlow> {
     if original.get_tuple_proto().ok()?.get_proto_num().ok()? != Protocol::Udp.number() {
         return None;
     }
-    let (destination, _) = ends(&original)?;
-    let (_, answers) = ends(&attrs.get_tuple_reply().ok()?)?;
+    let (destination, _) = destination_and_source(&original)?;
+    let (_, answers) = destination_and_source(&attrs.get_tuple_reply().ok()?)?;
     Some(TrackedFlow {
         flow: Flow { destination, answers },
         original: find_attr(attrs_at, TUPLE_ORIGINAL)?.to_vec(),
@@ -106,7 +106,7 @@ fn read(body: &[u8]) -> Option<TrackedFlow> {
 }
 
 /// Returns the destination and the source of a tuple.
-fn ends(tuple: &IterableTupleAttrs<'_>) -> Option<(Place, Place)> {
+fn destination_and_source(tuple: &IterableTupleAttrs<'_>) -> Option<(Place, Place)> {
     let (ip, ports) = (tuple.get_tuple_ip().ok()?, tuple.get_tuple_proto().ok()?);
     let v4 = |of: Result<std::net::Ipv4Addr, _>| of.ok().map(IpAddr::V4);
     let v6 = |of: Result<std::net::Ipv6Addr, _>| of.ok().map(IpAddr::V6);

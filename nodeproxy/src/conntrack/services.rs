@@ -9,8 +9,8 @@ use crate::{
     track::{ServiceInfo, Slices},
 };
 
-/// The serving endpoints of the Services that claim a frontend. As in the rules, the first one owns it: the Service whose cluster IP it is,
-/// or else the oldest.
+/// The serving endpoints of the Services that claim a frontend. As in the rules, the first Service in this order owns the frontend: the
+/// Service that has the address as its cluster IP, or else the oldest Service.
 type Claims = BTreeMap<((bool, i64), ServiceKey), BTreeSet<Place>>;
 
 /// The frontends and endpoints of all UDP Services.
@@ -29,8 +29,8 @@ impl UdpServices {
 
     /// Records the current state of a Service.
     ///
-    /// A frontend becomes suspect, meaning that it may have stale entries, if it loses an endpoint or disappears. It also does when it gets
-    /// its first endpoints, because earlier flows have entries without NAT.
+    /// A frontend becomes suspect, meaning that it may have stale entries, if it loses an endpoint or disappears. It also becomes suspect
+    /// when it gets its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
         let now = service.map(|service| fronts_in(self.mode, service, slices)).unwrap_or_default();
         self.claim(key, now, |front| {
@@ -91,7 +91,7 @@ impl UdpServices {
         let mut stale = Fronts::new();
         for front in std::mem::take(&mut self.suspects) {
             stale.insert(front, self.serving(front).cloned().unwrap_or_default());
-            // An external IP can be the node's address. Its flows must not be mistaken for those of the node port.
+            // An external IP can be the node's address. Flows to that external IP must not be mistaken for flows to the node port.
             if let Front::NodePort(_, port) = front {
                 let others = self.by_port.get(&port).into_iter().flat_map(BTreeMap::keys);
                 for &other in others.filter(|other| matches!(other, Front::Address(..))) {

@@ -1,4 +1,4 @@
-//! The thread that deletes stale entries. Jobs that arrive during a scan are batched into the next one.
+//! The thread that deletes stale entries. Jobs that arrive during a scan are batched into the next scan.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -28,7 +28,7 @@ struct Job {
     local: BTreeSet<IpAddr>,
 }
 
-/// The handle of the thread, which exits when this is dropped.
+/// The handle of the thread, which exits when the handle is dropped.
 #[derive(Debug)]
 pub struct Cleaner {
     jobs: mpsc::Sender<Job>,
@@ -55,8 +55,8 @@ impl Cleaner {
         Ok(Self { jobs, deleted })
     }
 
-    /// Schedules the deletion of the stale entries of these frontends. `local` has addresses of the node in addition to those with a local
-    /// route.
+    /// Schedules the deletion of the stale entries of these frontends. Addresses with a local route count as the node's addresses, and so
+    /// do the addresses in `local`.
     pub fn clean(&self, fronts: Fronts, local: BTreeSet<IpAddr>) {
         if !fronts.is_empty() && self.jobs.send(Job { fronts, local }).is_err() {
             tracing::warn!("the conntrack cleaner has stopped; stale UDP entries will remain");
@@ -101,7 +101,7 @@ fn work(
 fn clean(family: Family, job: &Job) -> Result<u64, SocketError> {
     let mut conntrack = Conntrack::open()?;
     let mut entries = conntrack.udp(family, |flow| is_stale_if(flow, &job.fronts, |_| true))?;
-    // The rules serve node ports on every address that has a local route, which need not be an interface's.
+    // The rules serve node ports on every address that has a local route, even if no interface has that address.
     let (mut routes, mut local) = (Socket::route()?, HashMap::new());
     entries.retain(|entry| {
         is_stale_if(&entry.flow, &job.fronts, |ip| {

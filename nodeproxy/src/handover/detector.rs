@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Detects signs of a starting kube-proxy. It detects nothing in nftables on a kernel that lacks it.
+/// Detects signs of a starting kube-proxy. On a kernel without nftables, only the check of legacy iptables can find a sign.
 #[derive(Debug)]
 pub(super) struct Detector {
     backend: Backend,
@@ -75,13 +75,15 @@ impl Detector {
         strongest
     }
 
-    /// Returns a family's traces as of the last call of [`Self::check`].
+    /// Returns the nftables handles of a family as of the last call of [`Self::check`].
     pub(super) fn traces(&self, family: Family) -> Traces {
         self.traces.iter().find(|(of, _)| *of == family).map(|(_, traces)| *traces).unwrap_or_default()
     }
 
-    /// Checks legacy iptables for the canary chain. Legacy iptables has no notifications, so the iptables back end must list it. That back
-    /// end deletes the canary in its second sync after the canary appeared.
+    /// Checks legacy iptables for kube-proxy's canary chain.
+    ///
+    /// Legacy iptables has no notifications, so a proxy with the iptables back end must list the table `nat`. That back end deletes the
+    /// canary in its second sync after the canary appeared.
     pub(super) fn check_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
         let family =
             self.traces.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);

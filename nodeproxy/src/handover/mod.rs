@@ -1,7 +1,8 @@
 //! Ensures that each node has one writer of rules: decides whether this proxy serves the node or waits for another.
 //!
-//! Our proxies exclude each other with a lock. kube-proxy takes no lock, so this proxy searches for it at startup and whenever the kernel
-//! shows a sign of it. `docs/decisions/0022-one-writer-a-node.md` has the reasons and limits.
+//! Instances of this proxy exclude each other with a lock. kube-proxy takes no lock, so this proxy searches for kube-proxy at startup and
+//! whenever the kernel shows a sign of it (a change that a starting kube-proxy makes). `docs/decisions/0022-one-writer-a-node.md` has the
+//! reasons and limits.
 
 mod detector;
 mod peers;
@@ -24,10 +25,10 @@ pub(crate) use search::{HEALTH_PORT, METRICS_PORT, Search};
 use traces::Sign;
 
 /// The pause between two searches.
-const POLL: Duration = Duration::from_millis(500);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long kube-proxy has to bind a port that this proxy has released. It retries every five seconds.
-const GRACE: Duration = Duration::from_secs(8);
-/// How long an exit waits for kube-proxy to appear and to finish its first sync.
+const BIND_GRACE_PERIOD: Duration = Duration::from_secs(8);
+/// How long this proxy, before it exits, waits for kube-proxy to appear and to finish its first sync.
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
 
 /// The proxy's role on the node.
@@ -38,7 +39,8 @@ pub(crate) enum Role {
     Serving,
     /// The proxy serves the node, and leaves the metrics port free in case kube-proxy has started.
     Listening,
-    /// The proxy leaves the health and metrics ports to kube-proxy, and serves the rest until kube-proxy has its own rules.
+    /// The proxy leaves the health and metrics ports to kube-proxy, but keeps writing rules and serving the health check node ports until
+    /// kube-proxy has its own rules.
     Yielding,
     /// Like `Yielding`, but kube-proxy has just written its rules and is about to bind the health check node ports.
     Releasing,
@@ -70,7 +72,7 @@ pub(crate) struct Handover {
     backend: Backend,
     /// The node's lock. An abstract socket belongs to the network namespace, and is released however the process exits.
     lock: Option<UnixListener>,
-    /// An unprivileged process has the lock, so the proxy runs without it.
+    /// Whether the proxy runs without the lock, for example because an unprivileged process holds the lock.
     ignores_lock: bool,
     detector: Detector,
     search: Search,
@@ -81,14 +83,14 @@ pub(crate) struct Handover {
     /// The strongest sign of kube-proxy that is not yet explained, or that made this proxy withdraw.
     sign: Option<Sign>,
     has_served: bool,
-    /// Whether it was logged that this kube-proxy has not synced.
+    /// Whether this proxy has logged the warning that the running kube-proxy has not synced.
     has_warned: bool,
     /// The families in which this proxy's rules may still exist alongside kube-proxy's.
     leftovers: Vec<Family>,
 }
 
 impl Handover {
-    /// Searches run on `runtime`, which syncs do not block.
+    /// The searches for kube-proxy run on `runtime`, so that a long sync does not delay them.
     pub(crate) fn new(
         proxy_name: Option<String>,
         families: &[Family],
@@ -123,13 +125,13 @@ impl Handover {
         self.role
     }
 
-    /// Whether the other proxy is known to have bound the ports that it wants, and we never competed for them.
+    /// Whether the other proxy is known to have bound the ports that it wants, and this proxy never competed for those ports.
     pub(crate) fn other_has_its_ports(&self) -> bool {
         let responds = self.kube_proxy.as_ref().is_some_and(|found| found.address.is_some());
-        !self.has_served && self.since.elapsed() > 4 * POLL && (responds || !self.has_lock())
+        !self.has_served && self.since.elapsed() > 4 * SEARCH_INTERVAL && (responds || !self.has_lock())
     }
 
-    /// Sets the families that have Services. Only these must be synced before kube-proxy gets the node.
+    /// Sets the families that have Services. kube-proxy has to sync only these families before this proxy hands the node over.
     pub(crate) fn set_used(&mut self, has_services: impl Fn(Family) -> bool) {
         let mut used: Vec<Family> =
             self.families.iter().copied().filter(|family| has_services(*family)).collect();
@@ -139,7 +141,8 @@ impl Handover {
         self.used = Some(used);
     }
 
-    /// Whether rules of kube-proxy's mode `iptables` or `ipvs` are on the node, and can serve what our table does not.
+    /// Whether rules of kube-proxy's mode `iptables` or `ipvs` are on the node, and can serve the traffic that this proxy's table does not
+    /// handle.
     pub(crate) fn has_previous_rules(&self) -> bool {
         let has_chains =
             self.families.iter().any(|family| self.detector.traces(*family).iptables_node_ports.is_some());
@@ -148,7 +151,8 @@ impl Handover {
             && (has_chains || migrate::has_ipvs_interface())
     }
 
-    /// Checks the kernel for signs of kube-proxy. Call it before and after each write, with the transactions committed.
+    /// Checks the kernel for signs of kube-proxy. Call it before and after each write, with the number of transactions that this proxy has
+    /// committed since the previous call.
     pub(crate) fn check(&mut self, own_transactions: usize) {
         if self.proxy_name.is_none() {
             let had_chains = self.has_iptables_chains();
@@ -164,7 +168,7 @@ impl Handover {
         }
     }
 
-    /// The check that is too expensive for [`Self::check`].
+    /// Checks legacy iptables for signs of kube-proxy, which is too expensive for [`Self::check`].
     pub(crate) async fn check_thoroughly(&mut self) {
         if self.proxy_name.is_none() && self.role == Role::Serving {
             let sign = self.detector.check_legacy_iptables().await;
@@ -186,7 +190,7 @@ impl Handover {
         self.search_after(Duration::ZERO);
     }
 
-    /// Completes when there is something to check, with the result of a search if one has finished. Cancel safe.
+    /// Completes when nftables may have changed or a search has finished. In the second case, it returns the search's result. Cancel safe.
     pub(crate) async fn wake(&mut self) -> Option<Finding> {
         let Some(searching) = &mut self.searching else {
             self.detector.notified().await;
@@ -198,7 +202,7 @@ impl Handover {
         };
         self.searching = None;
         if finding.is_none() {
-            self.search_after(POLL);
+            self.search_after(SEARCH_INTERVAL);
         }
         finding
     }
@@ -223,10 +227,10 @@ impl Handover {
             Role::Paused if present => self.wait(),
             _ if present && self.other_has_synced() => self.wait(),
             Role::Listening if present => self.role = Role::Yielding,
-            _ if present && (self.other_has_failed() || began > self.since + GRACE) => {
+            _ if present && (self.other_has_failed() || began > self.since + BIND_GRACE_PERIOD) => {
                 self.warn_of_missing_sync();
             }
-            _ if absent && began > self.since + GRACE => {
+            _ if absent && began > self.since + BIND_GRACE_PERIOD => {
                 if self.sign > Some(Sign::Disturbed) {
                     tracing::warn!(
                         "another program wrote kube-proxy's rules, but no kube-proxy was found; replacing them. If a firewall \
@@ -242,7 +246,7 @@ impl Handover {
             self.remove_leftovers(false).await;
         }
         if self.role != Role::Serving {
-            self.search_after(POLL);
+            self.search_after(SEARCH_INTERVAL);
         }
     }
 
@@ -311,9 +315,10 @@ impl Handover {
     }
 
     /// Starts serving a node on which no other proxy was found. If the other proxy may only be restarting, this waits until the Services
-    /// are known, so that this proxy can replace it.
+    /// are known, so that this proxy is able to replace the other proxy's rules.
     ///
-    /// A restarting kube-proxy finds its chains in place and so leaves no sign. It would never get its ports back.
+    /// A restarting kube-proxy finds its chains in place and so leaves no sign. If this proxy took the ports too early, kube-proxy would
+    /// never get them back.
     fn take_over(&mut self) {
         let mut traces = self.families.iter().map(|family| self.detector.traces(*family));
         let has_canary = traces.any(|traces| traces.canary.is_some() || traces.ipvs_canary.is_some());
@@ -363,7 +368,7 @@ impl Handover {
         };
         tracing::warn!(other, "waiting: another proxy serves this node; stop it, and this proxy takes over");
         (self.role, self.since) = (Role::Waiting, Instant::now());
-        // A predecessor that was killed may have left a table too.
+        // An earlier instance of this proxy that was killed may have left a table too.
         self.leftovers.clone_from(&self.families);
     }
 
@@ -373,7 +378,7 @@ impl Handover {
         }
         let (search, previous) = (self.search.clone(), self.kube_proxy.clone());
         let with_synced = self.role.writes_rules() || !self.leftovers.is_empty() || !self.other_has_synced();
-        // A named proxy runs alongside kube-proxy, and waits only for the lock.
+        // A proxy with `--service-proxy-name` runs alongside kube-proxy, and waits only for the lock.
         let named = self.proxy_name.is_some();
         self.searching = Some(self.runtime.spawn(async move {
             tokio::time::sleep(delay).await;
@@ -384,20 +389,21 @@ impl Handover {
         }));
     }
 
-    /// Removes our rules from each family in which kube-proxy has its own, and with `force` also from those without Services.
+    /// Removes this proxy's rules from each family in which kube-proxy has written its own rules. With `force`, it also removes them from
+    /// the families without Services.
     async fn remove_leftovers(&mut self, force: bool) {
         let Some(found) = &self.kube_proxy else { return };
-        let theirs = found.backend.or(match self.sign {
+        let kube_proxy_backend = found.backend.or(match self.sign {
             Some(Sign::Nftables) => Some(Backend::Nftables),
             Some(Sign::Iptables | Sign::Restored) => Some(Backend::Iptables),
             _ => None,
         });
         let shares_chains_with_ipvs = found.uses_ipvs && self.has_served && self.backend == Backend::Iptables;
         // kube-proxy may serve only one family.
-        let force = force || (self.has_served && self.since.elapsed() > GRACE);
+        let force = force || (self.has_served && self.since.elapsed() > BIND_GRACE_PERIOD);
         for family in std::mem::take(&mut self.leftovers) {
             let traces = self.detector.traces(family);
-            let complete = match theirs {
+            let complete = match kube_proxy_backend {
                 Some(Backend::Iptables) if traces.table.is_some() || shares_chains_with_ipvs => {
                     self.has_synced(family)
                 }
@@ -405,7 +411,7 @@ impl Handover {
                 None if self.has_served => false,
                 _ => continue,
             };
-            let result = match theirs {
+            let result = match kube_proxy_backend {
                 _ if !complete && !force => Ok(false),
                 Some(_) if !complete && self.used().contains(&family) => Ok(false),
                 Some(Backend::Iptables) if shares_chains_with_ipvs => {
@@ -413,7 +419,7 @@ impl Handover {
                 }
                 Some(Backend::Iptables) => migrate::remove_table(family, None).map(|()| true),
                 Some(Backend::Nftables) if self.backend == Backend::Iptables => {
-                    migrate::remove_rules(&[family], theirs, 0).await.map(|()| true)
+                    migrate::remove_rules(&[family], kube_proxy_backend, 0).await.map(|()| true)
                 }
                 Some(Backend::Nftables) => migrate::remove_shared_sets(family).map(|done| done || force),
                 // The table may be kube-proxy's by now.

@@ -16,7 +16,7 @@ pub(super) struct Listener {
     pub(super) user: u32,
 }
 
-/// Whether a socket of this user can belong to a proxy, which requires root or the user of this process.
+/// Whether a socket that `user` owns can belong to a proxy. That is the case only for root and for the user of this process.
 pub(super) fn is_privileged(user: u32) -> bool {
     user == 0 || fs::metadata("/proc/self").is_ok_and(|own| own.uid() == user)
 }
@@ -25,7 +25,8 @@ pub(super) fn is_privileged(user: u32) -> bool {
 pub(super) async fn is_impostor(socket: &str) -> bool {
     match UnixStream::connect(socket).await.and_then(|stream| stream.peer_cred()) {
         Ok(holder) => !is_privileged(holder.uid()),
-        // A proxy listens. It never accepts a connection, so its queue may be full.
+        // A proxy listens on the socket but never accepts a connection, so its queue may be full. Only a refused connection shows that the
+        // holder is not a proxy.
         Err(error) => error.kind() == io::ErrorKind::ConnectionRefused,
     }
 }
@@ -40,7 +41,7 @@ pub(super) fn can_write_rules(pid: u32) -> bool {
     shares("net") && shares("user") && capabilities.is_some_and(|bits| bits & (1 << CAP_NET_ADMIN) != 0)
 }
 
-/// The listening TCP sockets. The kernel lists them before the connections, which are not read.
+/// Returns the listening TCP sockets. The kernel lists them before the connected sockets, so reading stops at the first connected socket.
 pub(super) fn listeners() -> Vec<Listener> {
     [Family::V4, Family::V6]
         .into_iter()
@@ -59,7 +60,7 @@ mod tests {
     fn a_listener_of_this_process_is_found() {
         let socket = std::net::TcpListener::bind("127.0.0.7:0").unwrap();
         let address = socket.local_addr().unwrap();
-        // The list can miss a socket while other tests close theirs.
+        // The list can miss a socket while other tests close their sockets.
         let found = (0..10).flat_map(|_| listeners()).find(|listener| listener.address == address);
         assert!(is_privileged(found.unwrap().user));
     }

@@ -1,7 +1,8 @@
 //! Finds a running kube-proxy.
 //!
-//! An idle kube-proxy writes nothing, and a pod does not see its process. It is recognized by its responses on its usual
-//! ports and on those of our own configuration, which is normally kube-proxy's. No other port is contacted.
+//! An idle kube-proxy writes nothing, and its process is not visible from another pod. So kube-proxy is recognized by its HTTP responses on
+//! its default ports and on the ports in this proxy's configuration, which is normally also kube-proxy's configuration. No other port is
+//! contacted.
 
 use std::{
     fs, io,
@@ -28,7 +29,7 @@ const RESPONSE_LIMIT: u64 = 4 << 20;
 /// A running kube-proxy.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KubeProxy {
-    /// Where it responded.
+    /// The address at which kube-proxy responded.
     pub(super) address: Option<SocketAddr>,
     pub(super) pid: Option<u32>,
     /// The back end of its mode, if it reports the mode. Mode `ipvs` counts as iptables.
@@ -108,8 +109,8 @@ fn candidates(configured: Option<SocketAddr>, usual: u16) -> Vec<SocketAddr> {
     all
 }
 
-/// Adds the other addresses on which a privileged process has one of the ports, such as the node's own address. Removes the ports
-/// that only unprivileged processes have.
+/// Adds to `candidates` the other addresses on which a privileged process listens on a candidate's port, such as the node's own address.
+/// Removes the candidates on whose port only unprivileged processes listen.
 fn refine(candidates: &[SocketAddr], listeners: &[Listener]) -> Vec<SocketAddr> {
     let mut refined = Vec::new();
     for candidate in candidates {
@@ -150,7 +151,7 @@ async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
     timeout(REQUEST_TIMEOUT, exchange).await?
 }
 
-/// The families whose first sync is done, according to kube-proxy's metrics. Older versions have one series for both.
+/// The families whose first sync is done, according to kube-proxy's metrics. Older versions have one series for both families.
 fn synced(metrics: &str) -> Vec<Family> {
     let series = metrics
         .lines()
@@ -170,7 +171,7 @@ fn has_failed(metrics: &str) -> bool {
     series.any(|series| counters.iter().any(|counter| series.starts_with(counter)) && !series.ends_with(" 0"))
 }
 
-/// A kube-proxy among the visible processes, whatever its ports.
+/// Returns the ID of a visible kube-proxy process, regardless of the ports that it uses.
 fn process() -> Option<u32> {
     let entries = fs::read_dir("/proc").ok()?.flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).find(|pid| is_kube_proxy(*pid))

@@ -1,4 +1,4 @@
-//! Checks the state of kube-proxy's rules. kube-proxy gets the node only once it has synced every family that has Services.
+//! Checks the state of kube-proxy's rules. This proxy hands the node over only once kube-proxy has synced every family that has Services.
 
 use service_api::address::Family;
 
@@ -30,7 +30,7 @@ impl Handover {
         self.unsynced().next().is_none()
     }
 
-    /// `None` if no kube-proxy was found. One whose mode is unknown may use IPVS.
+    /// Whether kube-proxy may use IPVS, which is assumed if its mode is unknown. Returns `None` if no kube-proxy was found.
     pub(crate) fn kube_proxy_may_use_ipvs(&self) -> Option<bool> {
         self.kube_proxy.as_ref().map(|found| found.uses_ipvs || found.backend.is_none())
     }
@@ -44,7 +44,8 @@ impl Handover {
         self.used().iter().all(|family| self.detector.traces(*family).iptables_node_ports.is_some())
     }
 
-    /// Whether rules of our back end carry a family's traffic, and kube-proxy does not replace them.
+    /// Whether a family's traffic depends on rules that nothing updates: the rules belong to this proxy's back end, and kube-proxy does not
+    /// replace them.
     pub(super) fn rules_would_freeze(&self) -> bool {
         let Some(found) = self.kube_proxy.as_ref().filter(|found| found.synced.is_some()) else {
             return false;
@@ -57,7 +58,7 @@ impl Handover {
                 traces.iptables_node_ports.is_some()
             }
         };
-        // With the same back end, our writes would disturb a first sync that is only slow.
+        // If kube-proxy uses the same back end and has not failed, its first sync may only be slow, and our writes would disturb that sync.
         let may_write = found.has_failed || found.backend != Some(self.backend);
         self.used.is_some() && may_write && self.unsynced().any(has_rules)
     }

@@ -1,7 +1,7 @@
 //! Detects the changes that a starting kube-proxy makes in nftables.
 //!
-//! It cannot bind its ports while we hold them, so these changes are the first sign of it. The kernel gives each new object a new handle,
-//! which shows whether a table or chain was recreated.
+//! kube-proxy cannot bind its ports while this proxy holds them, so these changes are the first sign that kube-proxy has started. The
+//! kernel gives each new object a new handle, which shows whether a table or chain was recreated.
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushChainAttrs},
@@ -23,17 +23,18 @@ const NFTA_TABLE_HANDLE: u16 = 4;
 /// A change that kube-proxy makes when it starts, weakest first. A firewall that reloads can cause each of them too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sign {
-    /// Our table was deleted, as modes `iptables` and `ipvs` do, or written to while we created it.
+    /// Our table was deleted, which kube-proxy does in the modes `iptables` and `ipvs`, or another program wrote to the table while we were
+    /// creating it.
     Disturbed,
     /// The canary and the chains of a complete sync appeared together, as when a firewall loads saved rules.
     Restored,
-    /// The canary of mode `iptables` or `ipvs` appeared.
+    /// The canary appeared: the chain that shows that kube-proxy has started in mode `iptables` or `ipvs`.
     Iptables,
     /// The base chains of our table were recreated, as the first sync of mode `nftables` does.
     Nftables,
 }
 
-/// The handles of a few objects of one family.
+/// The nftables handles of the table and the chains that reveal kube-proxy in one IP family. A handle is `None` if its object is missing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Traces {
     pub(super) table: Option<u64>,
@@ -45,11 +46,12 @@ pub(super) struct Traces {
 }
 
 impl Traces {
-    /// Returns the sign that the change since `before` gives a proxy with this back end. `wrote` is whether it synced in between.
+    /// Returns the sign of kube-proxy, if any, that the changes since `before` amount to for a proxy with this back end. `wrote` is whether
+    /// this proxy has synced since `before` was read.
     pub(super) fn sign(self, before: Self, backend: Backend, wrote: bool) -> Option<Sign> {
-        let ours = backend == Backend::Nftables;
+        let uses_nftables = backend == Backend::Nftables;
         let deleted = before.table.is_some() && self.table != before.table;
-        let restored = ours && (deleted || (wrote && before.base_chain.is_none()));
+        let restored = uses_nftables && (deleted || (wrote && before.base_chain.is_none()));
         if self.base_chain.is_some() && self.base_chain != before.base_chain && !restored {
             Some(Sign::Nftables)
         } else if self.canary.is_some() && self.canary != before.canary {
@@ -57,15 +59,15 @@ impl Traces {
                 self.iptables_node_ports.is_some() && self.iptables_node_ports != before.iptables_node_ports;
             Some(if synced { Sign::Restored } else { Sign::Iptables })
         } else if self.ipvs_canary.is_some() && self.ipvs_canary != before.ipvs_canary {
-            // Only the iptables back end shares chains with that mode, and must stop writing.
-            Some(if ours { Sign::Restored } else { Sign::Iptables })
+            // Only the iptables back end shares chains with mode `ipvs`, so only that back end must stop writing.
+            Some(if uses_nftables { Sign::Restored } else { Sign::Iptables })
         } else {
-            (ours && deleted).then_some(Sign::Disturbed)
+            (uses_nftables && deleted).then_some(Sign::Disturbed)
         }
     }
 }
 
-/// Reads traces, each with one small request.
+/// Reads the nftables handles, each with one small request.
 #[derive(Debug)]
 pub(super) struct Reader(Socket);
 

@@ -7,12 +7,12 @@ use std::{
 
 use tokio::net::{TcpListener, TcpSocket};
 
-/// Listens on the family of the address only.
+/// Listens only in the IP family of `address`.
 pub(super) fn single_stack(address: SocketAddr) -> io::Result<TcpListener> {
     listen(address, true)
 }
 
-/// As in Go, an unspecified address means both families, or IPv4 on a host without IPv6.
+/// Listens on `address`. As in Go, an unspecified address means both families, or IPv4 on a host without IPv6.
 pub(super) fn dual_stack(address: SocketAddr) -> io::Result<TcpListener> {
     if !address.ip().is_unspecified() {
         return listen(address, false);

@@ -60,7 +60,7 @@ pub struct HealthPorts {
     health: Health,
     open: HashMap<ServiceKey, BTreeMap<SocketAddr, Listener>>,
     failed: BTreeMap<ServiceKey, Wanted>,
-    /// Where the servers run, if not on the caller's runtime.
+    /// The runtime on which the servers run. `None` means the caller's runtime.
     runtime: Option<Handle>,
 }
 
@@ -113,8 +113,10 @@ impl HealthPorts {
         self.open.is_empty()
     }
 
-    /// Opens, changes or closes the port of a Service. `addresses` returns the node's addresses of a family that accept node port traffic,
-    /// or `None` for all. The error has the address that cannot be bound, and [`Self::again`] lists the port for a retry.
+    /// Opens, changes or closes the port of a Service.
+    ///
+    /// `addresses` returns the node's addresses of a family that accept node port traffic, or `None` if all addresses accept it. An error
+    /// contains the address that cannot be bound, and [`Self::again`] then lists the port for a retry.
     pub async fn set(
         &mut self,
         service: &ServiceKey,
@@ -185,7 +187,7 @@ impl HealthPorts {
         let count = Arc::new(AtomicUsize::new(count));
         let state =
             PortState { service: service.clone(), count: Arc::clone(&count), health: self.health.clone() };
-        // Load balancers use different paths.
+        // Load balancers use different paths, so every path gets the same response.
         let router = Router::new().fallback(respond).with_state(state);
         let task = tokio::spawn(async move {
             if let Err(error) = axum::serve(socket, router).await {
@@ -216,7 +218,7 @@ async fn respond(State(state): State<PortState>) -> Response {
     let healthy = state.health.is_healthy(Instant::now());
     let status = if count > 0 && healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let headers = [
-        // A connection that is kept alive would outlive the port, and miss the proxy that takes it over.
+        // A connection that is kept alive would outlive the listener, so its requests would not reach the next proxy that binds the port.
         (header::CONNECTION.as_str(), "close".to_owned()),
         (header::CONTENT_TYPE.as_str(), "application/json".to_owned()),
         (header::X_CONTENT_TYPE_OPTIONS.as_str(), "nosniff".to_owned()),
@@ -307,7 +309,7 @@ mod tests {
         let wanted = Wanted { port, endpoints: [(Family::V4, 1)].into() };
         let (address, _) = ports.set(&key, Some(wanted), local).await.unwrap_err();
         assert_eq!(address.port(), port);
-        // Closing is not enough if another test has forked with the listener open.
+        // Closing the listener would not free the port if another test has forked a process that inherited the listener.
         rustix::net::shutdown(&taken, rustix::net::Shutdown::Read).unwrap();
         let (key, wanted) = ports.again().remove(0);
         ports.set(&key, Some(wanted), local).await.unwrap();

@@ -21,7 +21,7 @@ use service_client::metrics::{CONTENT_TYPE, exposition};
 use super::state::Health;
 use crate::config::Backend;
 
-/// The `Server` header, by which another of these proxies knows that the response is not kube-proxy's.
+/// The `Server` header, which shows another instance of this proxy that the response does not come from kube-proxy.
 pub(crate) const IDENTITY: &str = "service-controller-manager";
 
 #[derive(Debug)]

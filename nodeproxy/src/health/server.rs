@@ -39,7 +39,7 @@ impl Server {
         Self { address, flag, router, runtime, running: None }
     }
 
-    /// Binds the port, or fails. Does nothing if the server is already running.
+    /// Binds the port and starts serving, or returns the bind error. Does nothing if the server is already running.
     pub(crate) fn try_start(&mut self) -> Result<(), BindError> {
         let Some(address) = self.address.filter(|_| self.running.is_none()) else { return Ok(()) };
         let listener = {
@@ -50,7 +50,7 @@ impl Server {
         Ok(())
     }
 
-    /// Binds the port, or logs the cause once and keeps trying.
+    /// Binds the port and starts serving. If the bind fails, this logs the cause once and keeps trying in the background.
     pub(crate) fn start(&mut self) {
         let Err(error) = self.try_start() else { return };
         tracing::warn!(%error, "failed to bind a port; retrying");

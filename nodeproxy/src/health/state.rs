@@ -59,7 +59,8 @@ impl Health {
         })))
     }
 
-    /// Allows more time than a sync and its retries should ever take, even if the minimum sync period delays them.
+    /// Creates a state that lets changes be pending for longer than a sync and its retries should ever take, even if the minimum sync
+    /// period delays them.
     pub(crate) fn for_sync_periods(sync_period: Duration, min_sync_period: Duration) -> Self {
         Self::new(sync_period.max(min_sync_period) * 2 + Duration::from_secs(5))
     }
@@ -92,12 +93,12 @@ impl Health {
         self.0.lock().started = true;
     }
 
-    /// Sets the reason why the proxy cannot serve. It makes `/readyz` fail, and is the body of a failed `/readyz` or `/startupz`.
+    /// Sets the reason why the proxy cannot serve. The reason makes `/readyz` fail, and is the body of a failed `/readyz` or `/startupz`.
     pub(crate) fn set_obstacle(&self, obstacle: Option<String>) {
         self.0.lock().obstacle = obstacle;
     }
 
-    /// Like [`Self::set_obstacle`], for a cause that comes and goes with the Node instead of with a sync.
+    /// Like [`Self::set_obstacle`], for a cause that is set and cleared when the Node changes, rather than by a sync.
     pub(crate) fn set_node_obstacle(&self, obstacle: Option<String>) {
         self.0.lock().node_obstacle = obstacle;
     }

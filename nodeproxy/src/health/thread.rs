@@ -33,7 +33,7 @@ impl HealthThread {
         Ok(Self { runtime: started.await.map_err(io::Error::other)??, stop, stopped })
     }
 
-    /// Returns when all of its sockets are closed.
+    /// Stops the thread, and returns when all of the thread's sockets are closed.
     pub(crate) async fn stop(self) {
         drop(self.stop);
         let _ = self.stopped.await;

@@ -7,7 +7,7 @@ use super::{
     ruleset::{Chains, Ruleset, is_built_in, is_proxy_chain, target},
 };
 
-/// Returns a script that rewrites only the chains that differ. It is empty if none does.
+/// Returns a script that rewrites only the chains that differ. The script is empty if no chain differs.
 pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
     let (mut text, empty) = (String::new(), Chains::new());
     for (table, desired) in desired {
@@ -48,8 +48,9 @@ pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
     text
 }
 
-/// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the same effect as those that were written. This
-/// replaces the text of each intact chain with the written text, and returns the number of damaged chains.
+/// Replaces the text of each intact chain in `saved` with its text in `written`, and returns the number of damaged chains.
+///
+/// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the same effect as the rules that were written.
 pub(super) fn recognize(saved: &mut Ruleset, written: &Ruleset) -> usize {
     let mut damaged = 0;
     for (table, chains) in written {

@@ -1,4 +1,5 @@
-//! Compares a rule with the output of `iptables-save` for it, which reorders options, adds defaults and rewords values. No I/O.
+//! Compares a written rule with the same rule as `iptables-save` prints it. That program reorders options, adds defaults and rewords
+//! values. No I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,7 +8,7 @@ use service_api::address::Family;
 
 use crate::conntrack::Front;
 
-/// Whether two rules match the same packets and do the same to them. Only the options that the proxy writes are compared.
+/// Whether two rules match the same packets and take the same action on them. Only the options that the proxy writes are compared.
 pub(super) fn same_effect(a: &str, b: &str) -> bool {
     a == b || effect(a) == effect(b)
 }
@@ -50,7 +51,7 @@ fn canonical<'a>(name: &'a str, value: &str) -> Option<(&'a str, String)> {
             }
         }
         "--to-destination" => (name, value.parse().map_or(value.to_owned(), |to: SocketAddr| to.to_string())),
-        // The kernel rounds a probability. All of the proxy's have the form 1/n, so n is compared.
+        // The kernel rounds a probability. All probabilities that the proxy writes have the form 1/n, so n is compared.
         "--probability" => (name, format!("{:.0}", value.parse().map_or(f64::NAN, f64::recip))),
         "--or-mark" => ("--set-xmark", format!("{value}/{value}")),
         "--xor-mark" => ("--set-xmark", format!("{value}/0x0")),

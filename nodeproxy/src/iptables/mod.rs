@@ -1,4 +1,4 @@
-//! The iptables back end, for nodes without usable nftables, in the layout of kube-proxy's iptables mode.
+//! The iptables back end, for nodes without usable nftables. Its rules have the layout of kube-proxy's iptables mode.
 
 mod diff;
 mod effect;

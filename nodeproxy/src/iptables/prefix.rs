@@ -1,11 +1,12 @@
 //! The chain names of a proxy with `--service-proxy-name`.
 //!
-//! The back end works with kube-proxy's names, which are translated on the way to and from the tools.
+//! The back end works with kube-proxy's names, which are translated in the input of `iptables-restore` and in the output of
+//! `iptables-save`.
 
 use crate::names;
 
 const MAIN: &str = "KUBE-";
-/// The prefix that the main proxy's chains get when a named proxy reads them, so that it does not change them.
+/// The prefix that the main proxy's chains get when a named proxy reads them, so that the named proxy does not change them.
 const FOREIGN: &str = "OTHER-";
 
 /// The prefix that replaces `KUBE-`. It leaves room for the longest name within iptables' limit of 28 characters.

@@ -21,7 +21,7 @@ use crate::{
     track::{PortInfo, ServiceInfo},
 };
 
-const HASH: usize = 16;
+const HASH_LENGTH: usize = 16;
 
 /// Choices that depend on the node's sysctls.
 #[derive(Debug, Clone, Copy, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct Variant {
     pub(crate) localhost_node_ports: Option<bool>,
     /// Do not drop packets that conntrack considers invalid.
     pub(crate) forward_invalid: bool,
-    /// `route_localnet` is on, which needs a guard even without node ports on 127.0.0.1.
+    /// `route_localnet` is on, so a rule must protect loopback addresses from other hosts, even without node ports on 127.0.0.1.
     pub(crate) routes_loopback: bool,
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn render(
 
 fn hash(text: &str) -> String {
     let mut encoded = BASE32.encode(digest(&SHA256, text.as_bytes()).as_ref());
-    encoded.truncate(HASH);
+    encoded.truncate(HASH_LENGTH);
     encoded
 }
 
@@ -106,7 +106,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Returns the match for all other traffic, or `None` if there is none or it cannot be recognized.
+    /// Returns the match for all other traffic, or `None` if all traffic counts as pod traffic or pod traffic cannot be recognized.
     fn non_pod_match(&self) -> Option<String> {
         let nets = self.pod_nets();
         // iptables-nft rejects "not any address", which would match nothing anyway.
@@ -127,8 +127,8 @@ impl<'a> Text<'a> {
         self.chains.entry(chain.to_owned()).or_default().push(rule.into());
     }
 
-    /// Adds the rules that answer ping on the addresses that `load-balancer-controller` assigned, and that reject all traffic to them that
-    /// no earlier rule has matched.
+    /// Adds the rules for the addresses that `load-balancer-controller` assigned. These rules answer ping, and reject all other traffic to
+    /// the addresses that no earlier rule has matched.
     fn load_balancers(&mut self) {
         let ping = match self.family {
             Family::V4 => "-p icmp -m icmp --icmp-type 8",
@@ -137,7 +137,8 @@ impl<'a> Text<'a> {
         for ip in self.known.cluster.assigned_addresses(self.family) {
             let to = format!("-m comment --comment \"assigned load balancer IP\" -d {}", host(ip));
             self.services.push(format!("{to} {ping} -j REDIRECT"));
-            // The ICMP redirect for a client on the same link uses up the rate limit for an ICMP rejection.
+            // TCP is rejected with a reset. For a client on the same link, the kernel sends an ICMP redirect, which uses up the rate limit
+            // that an ICMP rejection would need.
             self.blocked_external.push(format!("{to} -p tcp -j REJECT --reject-with tcp-reset"));
             self.blocked_external.push(format!("{to} -j REJECT"));
             self.blocked_services.push(format!("{to} -m addrtype --src-type LOCAL -j REJECT"));
@@ -231,8 +232,10 @@ impl<'a> Text<'a> {
         out
     }
 
-    /// Returns the matches for the addresses on which a node port without endpoints is blocked. kube-proxy's mode `iptables` blocks it on
-    /// all local addresses, but IPVS only on those that serve node ports.
+    /// Returns the matches for the addresses on which a node port without endpoints is blocked.
+    ///
+    /// kube-proxy's mode `iptables` blocks the port on all local addresses. Mode `ipvs` blocks it only on the addresses that serve node
+    /// ports.
     fn unserved_node_port_destinations(&self) -> Vec<String> {
         if self.known.cluster.mode() == Mode::Ipvs {
             self.node_port_destinations(Some(false))

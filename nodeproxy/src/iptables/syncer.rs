@@ -1,4 +1,4 @@
-//! Keeps the kernel's iptables rules equal to the rendered ones.
+//! Keeps the kernel's iptables rules equal to the rendered rules.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,8 +76,10 @@ impl Tables {
         (saved, damaged)
     }
 
-    /// Hides a canary that has appeared since the last read, so that this sync does not delete it. With legacy iptables it is the only sign
-    /// of a returning kube-proxy, and it may have appeared after the hand-over last checked for it.
+    /// Hides a canary that has appeared since the last read, so that this sync does not delete it.
+    ///
+    /// The canary is a chain that kube-proxy creates when it starts. With legacy iptables it is the only sign of a returning kube-proxy,
+    /// and it may have appeared after the hand-over code last checked for it.
     fn spare_new_canary(&mut self, saved: &mut Ruleset) {
         let Some(nat) = saved.get_mut("nat") else { return };
         let has_canary = nat.contains_key(CANARY) || nat.contains_key(IPVS_CANARY);
@@ -88,7 +90,7 @@ impl Tables {
         }
     }
 
-    /// Omits the jumps from built-in chains in the tables that cannot be listed, because they may already exist there.
+    /// Omits the jumps from built-in chains in the tables that cannot be listed, because the jumps may already exist there.
     fn omit_unseen_jumps(&self, desired: &mut Ruleset) {
         for (_, chains) in
             desired.iter_mut().filter(|(table, _)| self.unreadable.contains_key(table.as_str()))
@@ -113,7 +115,7 @@ pub struct IptablesSyncer {
 }
 
 impl IptablesSyncer {
-    /// Checks the tools. A family that is unusable is logged and skipped; it is an error if all are.
+    /// Checks the tools. A family that is unusable is logged and skipped; it is an error if all families are unusable.
     pub async fn open(families: &[Family]) -> Result<Self, RunError> {
         let (mut usable, mut unusable) = (Vec::new(), Vec::new());
         for &family in families {
@@ -243,7 +245,7 @@ impl IptablesSyncer {
             let script = diff::script(saved.as_ref().unwrap_or(&tables.written), &desired);
             if !script.is_empty() {
                 if let Err(error) = tool.restore(&script).await {
-                    // Tables commit in turn, so `filter` may have been written.
+                    // The tables are committed one after the other, so `filter` may have been written.
                     tables.written.remove("filter");
                     // The first failure may only mean that another program removed a chain.
                     if std::mem::replace(&mut reread, true) {
@@ -275,7 +277,7 @@ fn failure(source: io::Error) -> RunError {
     RunError::Refused { step: "update iptables".to_owned(), source }
 }
 
-/// The Service in the comment of the line that an error of `iptables-restore` points to.
+/// Finds the line of `script` that an error of `iptables-restore` points to, and returns the Service that the line's comment names.
 fn culprit(script: &str, error: &str) -> Option<ServiceKey> {
     let (_, rest) = error.split_once(" line")?;
     let number: usize = rest.split([' ', ':']).find(|word| !word.is_empty())?.parse().ok()?;

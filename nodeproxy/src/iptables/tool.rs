@@ -12,7 +12,7 @@ use super::Prefix;
 pub(crate) struct Tool(&'static str, Option<Prefix>);
 
 impl Tool {
-    /// The variant that the distribution selected.
+    /// The variant of iptables (nft or legacy) that the distribution selected.
     pub(crate) const fn system(family: Family) -> Self {
         Self(
             match family {
@@ -60,7 +60,8 @@ impl Tool {
     /// Lists one table. iptables-nft cannot list a table that has rules in nft's own syntax.
     pub(crate) async fn save_table(self, table: &str) -> io::Result<String> {
         let text = self.run("save", &["-t", table], "").await?;
-        // For some of those rules it prints only this comment, and succeeds.
+        // For some rules in nft's own syntax, `iptables-save` prints only a comment that calls the table incompatible, and exits with
+        // status 0.
         match text.lines().find(|line| line.starts_with("# Table") && line.contains("incompatible")) {
             Some(comment) => Err(io::Error::other(format!("{}-save printed \"{comment}\"", self.0))),
             None => Ok(text),
@@ -92,7 +93,7 @@ impl Tool {
         let stdin = child.stdin.take();
         let write = async move {
             if let Some(mut stdin) = stdin {
-                // A program that stops reading reports the reason itself.
+                // A write error can be ignored, because a program that stops reading reports the reason itself.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
         };

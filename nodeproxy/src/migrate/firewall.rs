@@ -1,6 +1,6 @@
 //! Lets Service traffic through an iptables firewall, as kube-proxy does in the modes `iptables` and `ipvs`.
 //!
-//! A packet must be accepted by every table, so no rule in the proxy's own table can do that.
+//! A packet must be accepted by every table, so a rule in the proxy's own table cannot override the firewall.
 
 use std::io::{Error, Result};
 
@@ -14,11 +14,13 @@ use crate::{iptables::Tool, nft::wire::Socket};
 
 const KUBELET_CHAIN: &str = "KUBE-KUBELET-CANARY";
 
-/// Writes `KUBE-FORWARD` even if nothing drops packets yet, so that rules that other programs insert later come before it. With `append`,
-/// the existing rules come before it too, unless they drop every packet.
+/// Writes `KUBE-FORWARD` even if nothing drops packets yet, so that rules that other programs insert later come before the jump to it.
+///
+/// With `append`, the existing rules of `FORWARD` also come before the jump, unless they drop every packet.
 pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool, append: bool) -> Result<()> {
     let legacy = read_legacy(family, "filter").await.ok().flatten().unwrap_or_default();
-    // Like kube-proxy, this uses one variant of iptables: the kubelet's, preferably nft, or else the one on `PATH`.
+    // Like kube-proxy, this uses only one variant of iptables. It chooses the variant that has the kubelet's chain (nft if both have it),
+    // or else the variant on `PATH`.
     if !netlink::has_chain(family, "filter", KUBELET_CHAIN)
         && (legacy.chains.iter().any(|chain| chain == KUBELET_CHAIN)
             || matches!(Tool::system(family).uses_nftables().await, Ok(false)))
@@ -38,7 +40,7 @@ pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool, 
     Ok(())
 }
 
-/// A table of legacy iptables, if it exists. Listing a missing table would create it.
+/// Reads a table of legacy iptables, but only if the table exists. Listing a missing table would create it.
 pub(super) async fn read_legacy(family: Family, table: &str) -> Result<Option<Inventory<String>>> {
     if !has_legacy_table(family, table) {
         return Ok(None);

@@ -36,7 +36,7 @@ const RELATED_OR_ESTABLISHED: u16 = 0b110;
 const COMMENT: &str = "kubernetes forwarding rules";
 const CONNTRACK_COMMENT: &str = "kubernetes forwarding conntrack rule";
 
-/// Replaces the chain's rules, and jumps to it from `FORWARD` unless that has a jump already.
+/// Returns a script that replaces the rules of `KUBE-FORWARD`, and adds a jump to it from `FORWARD` unless the jump already exists.
 pub(super) fn script(mark: u32, filter: &Inventory<String>, append: bool) -> String {
     let command = if append && !filter.drops("FORWARD") { "-A" } else { "-I" };
     let jump = format!("{command} FORWARD -m comment --comment \"{COMMENT}\" -j {KUBE_FORWARD}\n");
@@ -49,7 +49,7 @@ pub(super) fn script(mark: u32, filter: &Inventory<String>, append: bool) -> Str
     )
 }
 
-/// The equivalent of [`script`].
+/// Returns the nftables transaction that has the same effect as [`script`].
 pub(super) fn transaction(family: Family, mark: u32, filter: &Inventory<u64>, append: bool) -> Vec<u8> {
     let mut names = AnonymousSetNames::avoiding(&std::iter::empty());
     let mut batch = Batch::begin(family_number(family), "filter", &mut names);
@@ -108,7 +108,7 @@ impl Match {
     }
 }
 
-/// A rule that jumps to `target`, or else accepts.
+/// Encodes a rule that jumps to `target`, or that accepts the packet if `target` is `None`.
 fn push_rule(body: &mut Vec<u8>, chain: &str, matches: &[Match], target: Option<&str>) {
     select_rules(body, "filter", chain, None);
     nest(body, NFTA_RULE_EXPRESSIONS, |list| {

@@ -1,8 +1,8 @@
 //! Removes the rules that kube-proxy or the other back end left on the node, and replaces or warns about the behaviour that depended on
 //! them.
 //!
-//! Rules that are no longer updated keep sending traffic to deleted pods. They are removed once the new rules are complete, so there is no
-//! gap.
+//! Rules that are no longer updated keep sending traffic to deleted pods. The old rules are removed only once the new rules are complete,
+//! so traffic is not interrupted.
 
 mod firewall;
 mod forward_chain;
@@ -35,7 +35,7 @@ pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
 use plan::Inventory;
 pub(crate) use warnings::Replacement;
 
-/// Removes all Service rules except those of the back end in use.
+/// Removes all Service rules except the rules of the back end in use.
 pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u32) -> io::Result<()> {
     let has_nftables = has_nftables();
     let takeover = in_use.is_some();
@@ -108,7 +108,7 @@ pub(crate) async fn flush_filter_chains(family: Family) -> io::Result<()> {
     Tool::system(family).restore(script).await
 }
 
-/// Deletes the shared layout's sets from a table that kube-proxy has taken over. Returns false while a rule uses one.
+/// Deletes the shared layout's sets from a table that kube-proxy has taken over. Returns false while a rule still uses one of the sets.
 pub(crate) fn remove_shared_sets(family: Family) -> io::Result<bool> {
     let mut kernel = Netlink::open().map_err(io::Error::other)?;
     for set in SharedSet::all() {
@@ -143,7 +143,7 @@ async fn remove_with(tool: Tool, takeover: bool) -> io::Result<usize> {
     Ok(deleted)
 }
 
-/// The script, and the number of chains that it deletes.
+/// Returns the script that removes kube-proxy's chains from the tables in `saved`, and the number of chains that the script deletes.
 fn removal_script(saved: &str, takeover: bool) -> (String, usize) {
     let (mut script, mut deleted) = (String::new(), 0);
     for (table, inventory) in Inventory::parse(saved).iter().rev() {

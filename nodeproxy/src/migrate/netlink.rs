@@ -1,4 +1,4 @@
-//! Reads the tables of iptables-nft, and removes kube-proxy's chains. They are nftables objects, so this needs no tools.
+//! Reads the tables of iptables-nft, and removes kube-proxy's chains. These are nftables objects, so no iptables program is needed.
 
 use std::io;
 
@@ -50,13 +50,13 @@ pub(super) const NF_ACCEPT: &[u8] = &[0, 0, 0, 1];
 // From `linux/netfilter/nf_conntrack_common.h`.
 const IPS_DST_NAT: u32 = 1 << 5;
 
-/// `nat` goes first: the load balancer firewall in `filter` must outlive it.
+/// The order of removal. `nat` comes first, because the load balancer firewall in `filter` must stay as long as the NAT rules exist.
 const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
-/// Messages per transaction; fits the default socket buffer.
+/// The number of messages per transaction. This many fit into the default socket buffer.
 const BATCH: usize = 1000;
 const READ_ATTEMPTS: usize = 5;
 
-/// Returns the number of deleted chains.
+/// Removes kube-proxy's chains, and returns the number of deleted chains.
 pub(super) fn remove(family: Family, takeover: bool) -> Result<usize, SocketError> {
     let mut socket = Socket::netfilter()?;
     let header = of_family(family_number(family));
@@ -94,7 +94,7 @@ pub(super) fn remove(family: Family, takeover: bool) -> Result<usize, SocketErro
     Ok(deleted)
 }
 
-/// Names one rule, or all rules of a chain.
+/// Adds the attributes that select the rule with `handle`, or all rules of the chain if `handle` is `None`.
 pub(super) fn select_rules(body: &mut Vec<u8>, table: &str, chain: &str, handle: Option<u64>) {
     let attrs =
         PushRuleAttrs::new(body).push_table_bytes(table.as_bytes()).push_chain_bytes(chain.as_bytes());
@@ -128,7 +128,7 @@ pub(super) fn read_nat(family: Family) -> Result<Inventory<u64>, SocketError> {
     Ok(nat)
 }
 
-/// Reads a built-in chain, and only those other chains that decide whether it drops packets. A node can have thousands.
+/// Reads a built-in chain, and only those other chains that decide whether it drops packets. A node can have thousands of chains.
 pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Inventory<u64>, SocketError> {
     let (mut socket, header) = (Socket::netfilter()?, of_family(family_number(family)));
     let mut inventory = Inventory::default();
@@ -153,7 +153,8 @@ pub(crate) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
     matches!(found, Ok(Some(_)))
 }
 
-/// The chains outside iptables that drop translated connections unless another rule accepts them, as `nft` names them.
+/// Returns the forward chains outside iptables that drop connections with DNAT unless another rule accepts those connections. The names are
+/// in the format of `nft`.
 pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
     let (mut socket, mut found) = (Socket::netfilter()?, Vec::new());
     for (family, number) in
@@ -181,7 +182,7 @@ pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
     Ok(found)
 }
 
-/// True for a rule that drops every packet, false for `ct status dnat accept`, and `None` for any other.
+/// True for a rule that drops every packet, false for `ct status dnat accept`, and `None` for any other rule.
 fn drops_translated(body: &[u8]) -> Option<bool> {
     let expressions = find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?;
     let names = items(expressions).filter_map(|expression| text(expression, NFTA_EXPR_NAME));

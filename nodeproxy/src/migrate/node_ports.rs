@@ -10,7 +10,8 @@ use crate::{addresses, sync::Known};
 pub(crate) const CLOSED_ADDRESSES: &str = "node ports will stop working on addresses where the previous rules served them; to keep \
     them, use kube-proxy's configuration file, or --proxy-mode=iptables and its --nodeport-addresses";
 
-/// The addresses as text, if there are any. `localhost` is whether this proxy serves node ports on 127.0.0.1.
+/// Returns the addresses that will lose their node ports, as text, or `None` if there is no such address. `localhost` is whether this proxy
+/// serves node ports on 127.0.0.1.
 pub(crate) async fn closed_addresses(
     families: &[Family],
     known: Known<'_>,
@@ -26,9 +27,9 @@ pub(crate) async fn closed_addresses(
             let jumps = nat.rules_of("KUBE-SERVICES").filter(|jump| jump.target == "KUBE-NODEPORTS");
             before.extend(jumps.filter_map(|jump| destination(&jump.id)));
         }
-        let ours = known.node.node_port_ips(known.settings, family);
+        let served_ips = known.node.node_port_ips(known.settings, family);
         let kept = |ip: &IpAddr| {
-            if ip.is_loopback() { localhost } else { ours.as_ref().is_none_or(|ips| ips.contains(ip)) }
+            if ip.is_loopback() { localhost } else { served_ips.as_ref().is_none_or(|ips| ips.contains(ip)) }
         };
         let local = interfaces.iter().filter(|ip| Family::of(**ip) == family);
         lost.extend(

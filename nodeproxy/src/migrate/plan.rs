@@ -1,4 +1,4 @@
-//! Decides what to remove from one iptables table, whether it is a firewall, and where its rules serve node ports. No I/O.
+//! Decides what to remove from one iptables table, whether the table acts as a firewall, and where its rules serve node ports. No I/O.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -28,7 +28,7 @@ pub(super) struct Inventory<Id> {
     pub(super) dropping: Vec<String>,
 }
 
-/// Steps, in the order in which they must run.
+/// The steps that remove kube-proxy's chains from a table. The fields are in the order in which the steps must run.
 #[derive(Debug)]
 pub(super) struct Removal<'a, Id> {
     pub(super) unhook: Vec<&'a Jump<Id>>,
@@ -103,27 +103,30 @@ impl<Id> Inventory<Id> {
             || self.rules_of(target).any(|jump| self.diverts(&jump.target))
     }
 
-    /// Keeps two chains that name no Service: `KUBE-MARK-MASQ` if another program jumps to it, and during a takeover
-    /// `KUBE-FORWARD`, whose position decides which of the firewall's rules apply to Services.
+    /// Plans the removal of kube-proxy's chains.
+    ///
+    /// Two chains that refer to no Service may stay. `KUBE-MARK-MASQ` stays if another program jumps to it. `KUBE-FORWARD` stays during a
+    /// takeover, because the position of the jump to it decides which of the firewall's rules apply to Services.
     pub(super) fn removal(&self, takeover: bool) -> Removal<'_, Id> {
         let (hooks, foreign): (Vec<_>, Vec<_>) =
             self.foreign_jumps().partition(|jump| is_built_in(&jump.chain) && jump.target != KUBE_MARK_MASQ);
         let in_use: HashSet<&str> = foreign.iter().map(|jump| jump.target.as_str()).collect();
-        let goes = |chain: &str| match chain {
+        let is_removed = |chain: &str| match chain {
             KUBE_MARK_MASQ => !in_use.contains(chain),
             KUBE_FORWARD => !takeover,
             _ => is_proxy_chain(chain),
         };
-        let flush: Vec<&str> = self.chains.iter().map(String::as_str).filter(|chain| goes(chain)).collect();
+        let flush: Vec<&str> =
+            self.chains.iter().map(String::as_str).filter(|chain| is_removed(chain)).collect();
         Removal {
-            unhook: hooks.into_iter().filter(|jump| goes(&jump.target)).collect(),
+            unhook: hooks.into_iter().filter(|jump| is_removed(&jump.target)).collect(),
             delete: flush.iter().copied().filter(|chain| !in_use.contains(chain)).collect(),
             flush,
         }
     }
 }
 
-/// What a jump to `KUBE-NODEPORTS` matches.
+/// The destination addresses that a jump to `KUBE-NODEPORTS` matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Destination {
     AnyLocal { loopback: bool },

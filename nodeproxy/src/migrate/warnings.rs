@@ -107,7 +107,8 @@ impl Replacement<'_> {
             .collect()
     }
 
-    /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both of them, and only our mode `ipvs` does too.
+    /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both the internal and the external policy. This
+    /// proxy ignores them only in its mode `ipvs`.
     fn about_traffic_policies(self) -> impl Iterator<Item = String> {
         let enforces_policies = self.known.cluster.mode() != Mode::Ipvs;
         let first = |applies: fn(&ServiceInfo) -> bool| {

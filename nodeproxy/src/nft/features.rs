@@ -43,7 +43,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// All features. The trials of the others need the first.
+    /// All features. `Tables` comes first, because the trials of all other features need it.
     pub(super) const ALL: [Self; 9] = [
         Self::Tables,
         Self::Conntrack,
@@ -93,7 +93,7 @@ impl Feature {
         format!("the kernel lacks {}, so {effect}", self.option(family))
     }
 
-    /// Steps that the kernel accepts only if it has this feature. They follow [`trial_start`].
+    /// The trial of this feature: steps that the kernel accepts only if it has this feature. They follow [`trial_start`].
     pub(super) fn trial(self, family: Family) -> Vec<Step> {
         let rule = |statement| Step::Op(Op::AddRule { chain: CHAIN.into(), rule: Rule::new([statement]) });
         let term = |term| Step::AddRule { chain: CHAIN.into(), terms: vec![term] };

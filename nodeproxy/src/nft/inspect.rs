@@ -33,7 +33,7 @@ pub struct Frontend {
     pub external: Option<BTreeSet<Place>>,
 }
 
-/// The frontends of `service` in the calling thread's network namespace. Empty if the kernel has no rules for it.
+/// The frontends of `service` in the calling thread's network namespace. Empty if the kernel has no rules for the Service.
 pub fn service_endpoints(service: &ServiceKey, families: &[Family]) -> Result<Vec<Frontend>, RunError> {
     service_endpoints_of(None, service, families)
 }
@@ -78,7 +78,7 @@ fn find(
         let endpoints = route.endpoints.into_iter().collect();
         found.insert(route.frontend, Frontend { endpoints, external, ..empty(route.frontend) });
     }
-    // A Service's own chains come before the shared maps.
+    // A Service's own chains take precedence over the shared maps.
     for ((container, key), element) in &snapshot.elements {
         if matches!(container, Container::ServiceIps | Container::ServiceNodePorts)
             && let Some(RawVerdict::Goto(chain)) = &element.jump

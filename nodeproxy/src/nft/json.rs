@@ -178,7 +178,7 @@ fn port() -> Value {
     json!({"payload": {"protocol": "th", "field": "dport"}})
 }
 
-/// The key and the data of a map that chooses one of the slots.
+/// The key and the data of a map that chooses an endpoint or a chain from `slots`.
 fn choice<T>(
     slots: &Slots<'_, T>,
     value: impl Fn(&T) -> Value,

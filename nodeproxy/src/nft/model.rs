@@ -1,7 +1,7 @@
 //! An nftables table as data: chains of rules, and sets and maps with their elements. Nothing here accesses the kernel.
 //!
 //! The model can express only what the proxy's table needs. A rule is a sequence of statements, each of which either continues to the next
-//! or decides the packet's fate.
+//! statement or decides the packet's fate.
 
 use std::net::IpAddr;
 
@@ -85,7 +85,7 @@ pub enum Statement {
     ByAddress(Name),
     /// Looks up the protocol and port in a verdict map. Continues if the map has no such element.
     ByPort(Name),
-    /// Rewrites the destination to one of these, chosen at random.
+    /// Rewrites the destination to one of these endpoints, chosen at random.
     SendToOneOf(Vec<Place>),
     /// Goes to one of these chains, chosen at random.
     GotoOneOf(Vec<Name>),
@@ -168,13 +168,13 @@ pub const PRIORITY_FILTER: i32 = 0;
 /// The priority of source NAT (`NF_IP_PRI_NAT_SRC`).
 pub const PRIORITY_SRCNAT: i32 = 100;
 
-/// When a table's NAT rules run, relative to those of other programs.
+/// When a table's NAT rules run, relative to the NAT rules of other programs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum NatOrder {
     /// At the priorities of iptables, like kube-proxy's mode `nftables`. The kernel runs the newer chain first.
     #[default]
     Standard,
-    /// Just before iptables, where network plugins append their rules to come after kube-proxy's.
+    /// Just before iptables. Network plugins append their iptables rules so that those rules run after kube-proxy's rules.
     BeforeIptables,
 }
 
@@ -347,7 +347,7 @@ pub struct AffinitySet {
     pub timeout: u32,
 }
 
-/// A part of a table: either that of one Service, or the base that all Services share.
+/// A part of a table: either the part for one Service, or the base that all Services share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fragment {
     /// Chains.

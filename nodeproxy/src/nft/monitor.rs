@@ -53,7 +53,7 @@ impl Monitor {
             .map(Notifications)
     }
 
-    /// Reads the queued notifications. Returns false if some were lost; call [`Self::resume`] then.
+    /// Reads the queued notifications. Returns false if some notifications were lost, in which case the caller must call [`Self::resume`].
     pub(super) fn drain(&mut self, table: &str) -> bool {
         let complete = self.socket.drain(|head, body| {
             if head.r#type == Kind::NewGeneration.number() {
@@ -69,7 +69,9 @@ impl Monitor {
         complete.unwrap_or(false)
     }
 
-    /// Continues at `generation` after a loss. The loss is harmless if the proxy's own last transaction is the only one missing.
+    /// Continues at `generation` after notifications were lost, and records that another process may have changed the tables.
+    ///
+    /// The loss is harmless, and is not recorded, if only the notifications of the proxy's own last transaction are missing.
     pub(super) fn resume(&mut self, generation: Option<u32>, after_own_commit: bool) {
         let next = self.generation.map(|generation| generation.wrapping_add(1));
         if !(after_own_commit && next.is_some() && next == generation) {

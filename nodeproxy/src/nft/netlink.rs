@@ -82,7 +82,7 @@ impl Netlink {
         Self { table: table.into(), ..self }
     }
 
-    /// Encodes each transaction, and discards it.
+    /// Makes the connection encode each transaction and then discard it instead of sending it.
     #[must_use]
     pub(crate) fn dry_run(self) -> Self {
         Self { is_dry_run: true, ..self }
@@ -95,7 +95,7 @@ impl Netlink {
         self
     }
 
-    /// The size of the set elements that were read by dumps, whose cost is quadratic in the size of a set.
+    /// The total size of the set elements that were read by dumps. The cost of a dump is quadratic in the size of a set.
     pub const fn dumped_bytes(&self) -> usize {
         self.dumped_bytes
     }

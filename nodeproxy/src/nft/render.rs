@@ -1,4 +1,4 @@
-//! Renders a table as input for `nft -f`. The text is for human readers, for `--dry-run -o nft`, and for tests against the tool.
+//! Renders a table as input for `nft -f`. The text is for human readers, for `--dry-run -o nft`, and for tests against the `nft` tool.
 
 use std::{
     collections::BTreeMap,
@@ -100,7 +100,7 @@ fn write_shared_sets(out: &mut String, table: &Table, family: Family) -> fmt::Re
     Ok(())
 }
 
-/// A concatenation. `modulus` completes its `numgen random mod`.
+/// Renders a concatenation of fields. A number field is rendered as `numgen random mod`, followed by `modulus`.
 fn fields_text(fields: &[Field], family: Family, modulus: &str) -> String {
     let ip = family_word(family);
     let texts = fields.iter().map(|field| match field {
@@ -237,7 +237,7 @@ pub const fn hook_word(hook: Hook) -> &'static str {
     }
 }
 
-/// Renders a priority, by name where `nft` accepts one. Releases before 1.0.9 accept `dstnat` only at the prerouting hook.
+/// Renders a priority, by name where `nft` accepts a name. Releases of `nft` before 1.0.9 accept `dstnat` only at the prerouting hook.
 fn priority(base: Base) -> String {
     match (base.priority, base.hook) {
         (0, _) => "filter".to_owned(),

@@ -33,12 +33,13 @@ pub trait Kernel: Send {
         self.apply(&ops.ok_or_else(lacks)?, family)
     }
 
-    /// Whether another process changed the table since the last call. `None` if only [`Self::generation`] can show that.
+    /// Whether another process changed the table since the last call. `None` if there are no notifications, so that only
+    /// [`Self::generation`] can reveal such a change.
     fn interference(&mut self, _family: Family) -> Option<Interference> {
         None
     }
 
-    /// The features that the kernel lacks for a family. Finding them changes no rule.
+    /// The features that the kernel lacks for a family. The check changes no rule.
     fn missing_features(&mut self, _family: Family) -> Result<Vec<Feature>, RunError> {
         Ok(Vec::new())
     }
@@ -103,7 +104,7 @@ pub enum RunError {
     Foreign {
         /// `ip` or `ip6`.
         family: &'static str,
-        /// The evidence for that.
+        /// The evidence that another program owns the table.
         why: String,
     },
     /// Communication with the kernel failed.
@@ -125,13 +126,13 @@ mod errno {
     pub(super) const EAFNOSUPPORT: i32 = 97;
 }
 
-/// Whether this is how the kernel rejects a family, chain type or expression that it was built without.
+/// Whether `error` is one of the errors with which the kernel rejects a family, chain type or expression that it was built without.
 pub(super) fn means_unsupported(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(errno::ENOENT | errno::EOPNOTSUPP | errno::EAFNOSUPPORT))
 }
 
 impl RunError {
-    /// Converts a socket error. `step` has the step that caused it, or is empty if there is none.
+    /// Converts a socket error. `step` holds the step that caused the error, or is empty if no step caused it.
     pub fn from_socket(error: SocketError, step: &[Op]) -> Self {
         Self::from_step(error, step.first().cloned().map(Step::Op).as_ref())
     }

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::{names::Name, scheduler::Scheduler};
 
-/// The chain that redirects echo requests to the node. No [`Statement`] expresses that, so the model has it as an empty chain.
+/// The chain that redirects echo requests to the node. No [`Statement`] expresses that redirect, so the chain is empty in the model, and
+/// its rule is added when the chain is written.
 pub(crate) const PING_CHAIN: &str = "load-balancer/ping";
 
 /// An [`Op`], or an operation that the public model cannot express.
@@ -65,7 +66,7 @@ impl Step {
         rules.into_iter().map(|terms| Self::AddRule { chain: chain.clone(), terms })
     }
 
-    /// The steps from one sorted list of a frontend's entries to another.
+    /// The steps that change a frontend's entries from `old` to `new`. Both lists must be sorted.
     pub(crate) fn entries(frontend: Key, old: &[Entry], new: &[Entry]) -> impl Iterator<Item = Self> {
         // A full sync finds most frontends unchanged.
         let (old, new) = if old == new { Default::default() } else { (old, new) };

@@ -1,7 +1,7 @@
 //! Simulates how the kernel passes the first packet of a connection through a table.
 //!
-//! It does no I/O, and is independent of how the rules were built. Tests use it to assert what happens to packets rather than how the rules
-//! are written.
+//! The simulation does no I/O, and is independent of how the rules were built. Tests use it to assert what happens to packets rather than
+//! how the rules are written.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -69,12 +69,13 @@ pub struct Tracer<'a> {
 enum Outcome {
     /// The packet continues with the next base chain.
     Continues,
-    /// The packet returns to the chain that jumped here. This is also how a chain ends that was entered by `goto`.
+    /// The packet returns to the chain that jumped here. This is also the outcome when a chain that was entered by `goto` reaches no
+    /// verdict.
     Returns,
     Final(Landing),
 }
 
-/// Whether a rule continues after one of its parts. If it does not, the outcome that it reached, if any.
+/// Whether a rule continues after one of its parts. If the rule stops, `Break` holds the outcome that it reached, if any.
 type Flow = std::ops::ControlFlow<Option<Outcome>>;
 
 const fn only_if(matches: bool) -> Flow {

@@ -30,14 +30,15 @@ pub(crate) const NAT_ENTRY_CHAINS: [&str; 4] =
     ["nat-prerouting", "nat-output", "early/nat-prerouting", "early/nat-output"];
 const PRE_DNAT: &str = "filter-prerouting-pre-dnat";
 /// The check of source ranges has a priority this much lower than DNAT, so that it runs first.
-const BEFORE: i32 = 10;
+const PRE_DNAT_PRIORITY_OFFSET: i32 = 10;
 
 /// Plans the chains that every table has. `cidrs` are the ranges from which cluster IPs are allocated.
 pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
     plan_base_in(RuleLayout::KubeProxy, Mode::Nftables, view, cidrs, false)
 }
 
-/// [`plan_base`] for any layout and mode. `routes_loopback` is the value of `route_localnet`, which outlives the proxy that set it.
+/// [`plan_base`] for any layout and mode. `routes_loopback` is the value of `route_localnet`, which stays on after the proxy that enabled
+/// it has exited.
 pub(crate) fn plan_base_in(
     layout: RuleLayout,
     mode: Mode,
@@ -96,8 +97,8 @@ pub(crate) fn plan_base_in(
 
 /// Moves the rules of each NAT base chain to a new chain that runs just before iptables.
 ///
-/// The empty chains stay, because every release treats their recreation as a sign that kube-proxy has started. The slash in the new names
-/// makes kube-proxy and older releases remove those chains, as they do for a deleted Service.
+/// The emptied chains stay, because every release of this proxy treats their recreation as a sign that kube-proxy has started. The slash in
+/// the new names makes kube-proxy and older releases remove the new chains, as they remove the chains of a deleted Service.
 pub(crate) fn precede_iptables(fragment: &mut Fragment, mark: u32) {
     let mut early = vec![mark_hairpin(mark)];
     for chain in &mut fragment.chains {
@@ -111,7 +112,8 @@ pub(crate) fn precede_iptables(fragment: &mut Fragment, mark: u32) {
     fragment.chains.extend(early);
 }
 
-/// `KUBE-FORWARD` accepts a pod's connection to itself only if it has the mark, as it does with kube-proxy.
+/// Plans the chain that marks a pod's connection to itself. As with kube-proxy, `KUBE-FORWARD` accepts such a connection only if it has the
+/// masquerade mark.
 fn mark_hairpin(mark: u32) -> Chain {
     let rule = Rule::new([
         Statement::ConnectionIsNew,
@@ -127,7 +129,7 @@ fn mark_hairpin(mark: u32) -> Chain {
 
 /// The chains of the shared layout that depend on the node and the settings.
 ///
-/// None may use the set `nodeport-ips`: when kube-proxy takes over, it can delete that set before it flushes these chains.
+/// None of these chains may use the set `nodeport-ips`: when kube-proxy takes over, it can delete that set before it flushes these chains.
 fn shared_chains(view: View<'_>, node_port_ips: Option<&[IpAddr]>) -> Vec<Chain> {
     let look_up = Statement::Goto(FrontendKind::NodePort.chain());
     let to_node = match node_port_ips {
@@ -195,8 +197,8 @@ fn base_chains(mode: Mode) -> Vec<Chain> {
     let jump = |to: &str| Rule::new([Statement::Jump(to.into())]);
     let if_new = |to: &str| Rule::new([Statement::ConnectionIsNew, Statement::Jump(to.into())]);
     let (input, output) = if mode == Mode::Iptables {
-        // kube-proxy checks the endpoints of a cluster IP only in the forward and output hooks, and those of an external address only in
-        // the input and forward hooks. Either address may also belong to a host, which stays reachable through the remaining hook.
+        // kube-proxy checks the endpoints of a cluster IP only in the forward and output hooks, and the endpoints of an external address
+        // only in the input and forward hooks. Either address may also belong to a host, which stays reachable through the remaining hook.
         let if_cluster_ip = |action| Rule::new([Statement::ConnectionIsNew, to_cluster_ips(), action]);
         let skip_cluster_ips = if_cluster_ip(Statement::Goto(ALLOW_INPUT.into()));
         (
@@ -210,7 +212,7 @@ fn base_chains(mode: Mode) -> Vec<Chain> {
         )
     };
     let forward = vec![if_new(ENDPOINTS_CHECK), if_new(CLUSTER_IPS_CHECK)];
-    let early = PRIORITY_DSTNAT - BEFORE;
+    let early = PRIORITY_DSTNAT - PRE_DNAT_PRIORITY_OFFSET;
     vec![
         chain(PRE_DNAT, Filter, Hook::Prerouting, early, vec![if_new("firewall-check")]),
         chain("filter-output-pre-dnat", Filter, Hook::Output, early, vec![if_new("firewall-check")]),
@@ -240,7 +242,8 @@ fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
         );
     }
     rules.push(by_address(Container::ServiceIps));
-    // Addresses precede node ports, and the shared layout has more of them to look up.
+    // Addresses take precedence over node ports. The shared layout has further addresses to look up after this chain, so it looks up node
+    // ports later.
     if layout == RuleLayout::KubeProxy {
         rules.push(node_ports(all_addresses, true, view, by_port(Container::ServiceNodePorts)));
     }
@@ -275,7 +278,7 @@ fn node_ports(all_addresses: bool, check_is_local: bool, view: View<'_>, action:
     Rule::new(statements)
 }
 
-/// Plans the chain that masquerades marked packets and hairpin connections, in which an endpoint is sent to itself.
+/// Plans the chain that masquerades marked packets and hairpin connections, in which a pod reaches itself through a Service.
 fn masquerading(view: View<'_>) -> Chain {
     let mark = view.settings.mark;
     Chain::new(
@@ -291,10 +294,10 @@ fn masquerading(view: View<'_>) -> Chain {
     )
 }
 
-/// Plans the chain for packets that are addressed to the Service range after DNAT. No Service has their port or their address.
+/// Plans the chain for packets that are still addressed to the Service range after DNAT, because no Service has their address and port.
 ///
-/// They may be meant for a pod or a host in that range, so each mode blocks only as much as kube-proxy's does. The chain exists even if it
-/// is empty, so that a full sync removes the rules of another mode or an earlier release from it.
+/// Such packets may be meant for a pod or a host in that range, so each mode blocks only as much as the same mode of kube-proxy blocks. The
+/// chain exists even if it is empty, so that a full sync removes the rules of another mode or an earlier release from it.
 fn cluster_ips_check(mode: Mode, cidrs: &[IpNet]) -> Chain {
     let mut rules = Vec::new();
     if mode != Mode::Iptables {

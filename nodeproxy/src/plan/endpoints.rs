@@ -12,8 +12,8 @@ use crate::{
 
 /// Returns the endpoints of a port, keyed and sorted by address and port.
 ///
-/// An address can appear twice, while an endpoint moves between slices or a new pod reuses it. A ready endpoint wins, then one that is not
-/// terminating.
+/// An address can appear twice, while an endpoint moves between slices or a new pod reuses it. A ready endpoint is then preferred, followed
+/// by an endpoint that is not terminating.
 pub fn of_port<'a>(
     slices: Option<&'a Slices>,
     port: &PortInfo,
@@ -51,7 +51,8 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Adapts the choice to a mode. If the node has no endpoint for a `Local` policy, kube-proxy's mode `ipvs` uses those for `Cluster`.
+    /// Adapts the choice to a mode. If the node has no endpoint for a `Local` policy, kube-proxy's mode `ipvs` uses the endpoints for the
+    /// policy `Cluster`.
     pub(crate) fn in_mode(mut self, mode: Mode, service: &ServiceInfo) -> Self {
         let has_local_policy = service.internal_local || service.external_local;
         if mode == Mode::Ipvs && has_local_policy && self.local.is_empty() {
@@ -68,8 +69,9 @@ pub fn from_outside(service: &ServiceInfo, port: &PortInfo) -> bool {
 
 /// Chooses among the endpoints of a port.
 ///
-/// Terminating endpoints are chosen only if there are no ready ones, which is decided separately for each policy. Hints apply only if every
-/// ready endpoint has one and one of them names this node or its zone. Otherwise they would send all traffic to a few endpoints.
+/// Terminating endpoints are chosen only if no endpoint is ready, which is decided separately for each traffic policy. Topology hints apply
+/// only if every ready endpoint has a hint and at least one hint names this node or its zone. Otherwise the hints would send all traffic to
+/// a few endpoints.
 pub fn choose(
     endpoints: &BTreeMap<Place, &EndpointInfo>,
     service: &ServiceInfo,
@@ -101,7 +103,8 @@ const fn serves_while_terminating(endpoint: &EndpointInfo) -> bool {
     endpoint.serving && endpoint.terminating
 }
 
-/// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating ones that match `terminating_wanted`.
+/// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating endpoints that match
+/// `terminating_wanted`.
 fn best(
     endpoints: &BTreeMap<Place, &EndpointInfo>,
     wanted: impl Fn(&EndpointInfo) -> bool,

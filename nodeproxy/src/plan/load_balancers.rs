@@ -14,10 +14,11 @@ use crate::nft::{
 };
 
 const UNSERVED: &str = "load-balancer/unserved";
-/// A NAT chain of a later priority sees only the new connections that no proxy has translated.
+/// A NAT chain that runs after the usual DNAT priority sees only the new connections that no proxy has translated.
 const PRIORITY: i32 = PRIORITY_DSTNAT + 10;
 
-/// Answers ping if the kernel `can_redirect`, and rejects the rest.
+/// Plans the chains for traffic to `addresses` that no Service matches. They answer ping if `can_redirect` is true, which means that the
+/// kernel supports redirects, and they reject all other traffic.
 ///
 /// Rejecting in the forward hook would be too late: the ICMP redirect that routing sends to a client on the same link uses up the
 /// rate limit for the rejection.

@@ -1,7 +1,7 @@
 //! Plans the rules of a node's table from Services, slices and the Node. It uses no I/O, no clock and no randomness.
 //!
-//! Each Service produces one [`Fragment`], and the rules that all Services share are another. No fragment depends on another, so the cost
-//! of a change depends only on the Services that it affects.
+//! Each Service produces one [`Fragment`], and the rules that all Services share form one more fragment. No fragment depends on another, so
+//! the cost of a change depends only on the Services that it affects.
 
 mod base;
 mod endpoints;
@@ -37,9 +37,9 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
-    /// The rules for traffic to an external address or node port, given the chains for all endpoints and for local ones.
+    /// The rules for traffic to an external address or node port, given the chains for all endpoints and for local endpoints.
     ///
-    /// Pods and the node itself bypass `externalTrafficPolicy: Local`: a load balancer could have sent them to any node.
+    /// Pods and the node itself bypass `externalTrafficPolicy: Local`: a load balancer could have sent their traffic to any node.
     fn external_rules(&self, policy_local: bool, cluster: Option<&Name>, local: Option<&Name>) -> Vec<Rule> {
         let mark = Statement::Mark(self.settings.mark);
         let mut rules = Vec::new();

@@ -1,4 +1,5 @@
-//! Decides which Service gets an address and port that several claim, for back ends that render the whole cluster.
+//! Decides which Service gets an address and port that several Services claim. It is used by back ends that render the whole cluster in
+//! each sync.
 
 use std::collections::HashMap;
 
@@ -6,7 +7,7 @@ use service_api::address::Family;
 
 use crate::{endpoint::ServiceKey, nft::model::Key, track::Cluster};
 
-/// The owner of each frontend: the Service whose cluster IP it is, or else the oldest.
+/// The owner of each frontend: the Service that has the address as its cluster IP, or else the oldest Service.
 ///
 /// The nftables [`Table`](crate::nft::diff::Table) applies the same order incrementally.
 #[derive(Debug)]

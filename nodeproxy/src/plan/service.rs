@@ -47,7 +47,7 @@ pub(crate) fn plan_service_in(
         let endpoints = of_port(slices, port, view.family);
         let choice = choose(&endpoints, service, port, &view.node.info).in_mode(mode, service);
         members.insert((Container::ClusterIps, Key::Address(cluster_ip)));
-        // An endpoint that is sent to itself must be masqueraded, or its replies would bypass the node.
+        // A connection from an endpoint to itself must be masqueraded, or the replies would bypass the node.
         let maybe_here = choice.cluster.iter().filter(|place| unplaced.contains(&place.ip));
         let hairpins: BTreeSet<Place> = maybe_here.chain(&choice.here).copied().collect();
         for place in &hairpins {
@@ -113,7 +113,7 @@ struct PortPlan<'a> {
     cluster_ip: IpAddr,
     view: View<'a>,
     choice: Choice,
-    /// The endpoints that may be on this node, and so may be sent to themselves.
+    /// The endpoints that may be on this node, and so may reach themselves through the Service.
     hairpins: BTreeSet<Place>,
     /// Computed on demand: most ports have no chain in the shared layout.
     names: OnceCell<PortNames>,
@@ -171,7 +171,7 @@ impl PortPlan<'_> {
         Key::AddressAndPort(ip, self.port.protocol, self.port.port)
     }
 
-    /// Those of `ips` that this table treats as external addresses.
+    /// Returns the addresses in `ips` that this table treats as external addresses.
     fn external<'a>(&self, ips: impl IntoIterator<Item = &'a IpAddr>) -> BTreeSet<IpAddr> {
         ips.into_iter()
             .copied()
@@ -196,8 +196,9 @@ impl PortPlan<'_> {
         }
     }
 
-    /// Returns the verdict for traffic without a usable endpoint. It is rejected if no node has an endpoint. It is dropped if another node
-    /// has one, because an external client should be sent to that node instead.
+    /// Returns the verdict for traffic without a usable endpoint. The traffic is rejected if no node has an endpoint.
+    ///
+    /// The traffic is dropped if another node has an endpoint, because an external client should be sent to that node instead.
     fn no_endpoint_verdict(&self) -> Verdict {
         if self.choice.any { Verdict::Drop } else { Verdict::Goto(REJECT.into()) }
     }
@@ -210,7 +211,8 @@ impl PortPlan<'_> {
         places.dedup();
         for place in places {
             let (chain, set) = self.endpoint_names(place);
-            // kube-proxy 1.34 keeps this chain when it takes over, but does not use `hairpin-connections`.
+            // kube-proxy 1.34 keeps this chain when it takes over, but does not use `hairpin-connections`. So the chain itself must mark
+            // hairpin traffic.
             let hairpin = self.hairpins.contains(&place).then(|| {
                 let nets = vec![place.ip.into()];
                 let from_itself = Statement::AddressIn { side: Side::Source, negated: false, nets };
@@ -239,7 +241,7 @@ impl PortPlan<'_> {
             }
             if let (RuleLayout::Shared, Some(timeout)) = (self.layout, self.service.affinity) {
                 fragment.chains.push(Chain::new(name.clone(), []));
-                // The table assigns the IDs.
+                // The affinity IDs are placeholders. The table assigns the real IDs when it stores the Service's part.
                 let endpoints = places.iter().map(|place| (*place, 0)).collect();
                 let port = (self.port.protocol, self.port.name.clone());
                 shared.affinity.push(AffinityChain { name: name.clone(), port, timeout, endpoints });
@@ -295,7 +297,7 @@ impl PortPlan<'_> {
         let source_in = |negated, nets| Statement::AddressIn { side: Side::Source, negated, nets };
         let rules = match self.layout {
             RuleLayout::KubeProxy => vec![Rule::new([source_in(true, nets), Statement::Drop])],
-            // One rule per range, because a list of ranges would be another set.
+            // One rule per range, because a list of ranges would need an anonymous set, which this layout avoids.
             RuleLayout::Shared => (nets.into_iter())
                 .map(|net| Rule::new([source_in(false, vec![net]), Statement::Goto(ALLOW.into())]))
                 .chain([Rule::new([Statement::Drop])])

@@ -1,4 +1,4 @@
-//! Tests of the planner. Each traces packets through the planned table and checks what happens to them.
+//! Tests of the planner. Each test traces packets through the planned table and checks what happens to them.
 
 use rstest::rstest;
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! The nftables table that makes local Service addresses safe during a drain, and records when the drain began.
+//! The guard: an nftables table that closes the node's own ports on Service addresses while IPVS is drained, because those addresses are
+//! still local. The table also records when the drain began.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,14 +29,15 @@ const INPUT: &str = "input";
 const ALLOW: &str = "allow";
 /// The prefix of an empty chain whose name ends with a Unix time.
 const SINCE: &str = "since-";
-/// IPVS intercepts its packets at priority 99. Before that, a UDP flow without replies would be rejected as new.
+/// IPVS intercepts its packets at priority 99. At an earlier priority, a UDP flow without replies would be rejected as new.
 const AFTER_IPVS: i32 = 200;
 
 /// The contents of the table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Guard {
     service_ips: BTreeSet<IpAddr>,
-    /// Node ports are closed. Health check node ports are open, because some load balancers check their own address.
+    /// Node ports are closed. Health check node ports are open, because some load balancers send health checks to the load balancer's own
+    /// address.
     node_ports: BTreeMap<(Protocol, u16), Verdict>,
     /// The ports of Services that have the same number as a node port, and must stay open.
     exceptions: BTreeSet<(IpAddr, Protocol, u16)>,
@@ -120,7 +122,7 @@ fn chains() -> [Chain; 4] {
     [
         Chain::new(ALLOW, []),
         Chain {
-            // The proxy's own rules would mistake a Service address for one of the node's, and serve node ports on it.
+            // The proxy's own rules would mistake a Service address for an address of the node, and serve node ports on it.
             base: Some(Base {
                 kind: BaseKind::Filter,
                 hook: Hook::Prerouting,

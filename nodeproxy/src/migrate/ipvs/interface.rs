@@ -46,8 +46,8 @@ impl Interface {
         &self.node_ips | &self.service_ips
     }
 
-    /// Removes the addresses that neither IPVS nor a socket of the node uses. Returns the number of sockets that kept one.
-    /// No socket keeps an address in `withdrawn`.
+    /// Removes the addresses that neither IPVS nor a socket of the node uses, and returns the number of sockets that still need an address.
+    /// An address in `withdrawn` is removed even if a socket uses it.
     pub(super) fn release(
         &self,
         used_by_ipvs: &BTreeSet<IpAddr>,
@@ -87,7 +87,7 @@ fn clients_of(ips: &BTreeSet<IpAddr>) -> Vec<OpenSocket> {
         .collect()
 }
 
-/// A socket whose source address is gone receives nothing, not even a reset.
+/// Aborts the node's connections from the `removed` addresses. A socket whose source address is gone receives nothing, not even a reset.
 fn abort_clients_of(removed: &BTreeSet<IpAddr>) {
     for client in clients_of(removed) {
         if let Err(error) = client.abort() {

@@ -1,4 +1,4 @@
-//! kube-proxy's ipsets. They list the frontends that it served last, and so identify its virtual servers.
+//! kube-proxy's ipsets. They list the frontends that kube-proxy served last, and so identify kube-proxy's virtual servers.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -34,7 +34,7 @@ const ATTR_IP: u16 = 1;
 const ATTR_PORT: u16 = 4;
 const ATTR_PROTO: u16 = 7;
 
-/// A set of frontends. A set with a protocol holds only port numbers.
+/// The name of an ipset of frontends, with a protocol if the ipset holds only port numbers.
 type FrontendSet = (&'static str, Option<Protocol>);
 
 const EXTERNAL: [FrontendSet; 3] =
@@ -88,7 +88,7 @@ fn read(sets: &[FrontendSet]) -> Result<HashSet<Frontend>, SocketError> {
     Ok(found)
 }
 
-/// Deletes the sets. One that a rule still uses is only emptied.
+/// Deletes the sets. A set that a rule still uses is only emptied.
 pub(super) fn remove() -> Result<(), SocketError> {
     let mut socket = Socket::netfilter()?;
     for family in [Family::V4, Family::V6] {

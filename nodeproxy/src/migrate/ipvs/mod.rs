@@ -1,7 +1,7 @@
 //! Drains what kube-proxy's mode `ipvs` left: its virtual servers, their addresses and its ipsets.
 //!
-//! The proxy's rules translate new connections before IPVS sees them. Only IPVS can translate those that it already has, so each
-//! virtual server stays until it is idle. `docs/decisions/0048-draining-ipvs.md` has the reasons.
+//! The proxy's rules translate new connections before IPVS sees them. Only IPVS can translate the connections that it already tracks, so
+//! each virtual server stays until it is idle. `docs/decisions/0048-draining-ipvs.md` has the reasons.
 //!
 //! The drain has two side effects:
 //!
@@ -43,7 +43,7 @@ const LOG_PERIOD: Duration = Duration::from_mins(5);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct DrainSettings {
-    /// How long their connections may continue.
+    /// How long the connections of the virtual servers may continue.
     pub timeout: Duration,
     /// Virtual servers in these ranges are never changed.
     pub excluded: Vec<IpNet>,
@@ -83,7 +83,7 @@ pub(crate) struct Drain {
 }
 
 impl Drain {
-    /// Returns `None` if the node has nothing to drain. `interrupted` is the drain that this process had before.
+    /// Returns `None` if the node has nothing to drain. `interrupted` is an earlier drain of this process that did not finish.
     pub(crate) fn find(
         settings: &DrainSettings,
         interrupted: Option<&Self>,
@@ -135,7 +135,8 @@ impl Drain {
         let elapsed = now.duration_since(*self.since.get_or_insert(now)).try_into().unwrap_or_default();
         let left = self.settings.timeout.saturating_sub(elapsed);
         let interface = Interface::read()?;
-        // While such an address is local, neither the node nor its pods can reach the host that has it now.
+        // An external address that no Service has any more may now belong to another host. While the address is local, neither the node nor
+        // its pods can reach that host.
         let withdrawn = services.unclaimed(&self.external_ips - &interface.node_ips);
         let (connections, used) = self.drain_servers(&services, &interface, &withdrawn)?;
         let connections = connections + interface.release(&used, &withdrawn)?;
@@ -186,14 +187,14 @@ impl Drain {
             if connections > 0 {
                 total += connections as usize;
                 used.insert(server.address.ip);
-                // The server of a node port must still be recognized after its address has left the node.
+                // The virtual server of a node port must still be recognized after its address has left the node.
                 self.frontends.insert(server.as_address());
             }
         }
         Ok((total, used))
     }
 
-    /// Removes everything, whether or not it has connections.
+    /// Removes kube-proxy's virtual servers, interface and ipsets, and the guard table, even if connections remain.
     pub(crate) fn end(&self) -> Result<(), DrainError> {
         let interface = Interface::read()?;
         if servers::is_loaded() {
@@ -239,7 +240,8 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// The lowest address at which a drain would leave one of kube-proxy's virtual servers.
+    /// The lowest address of a virtual server that belongs to kube-proxy, but that a drain would leave in place because `settings` excludes
+    /// it.
     pub(super) fn first_excluded(&self, settings: &DrainSettings) -> Option<IpAddr> {
         let excluded = self.own_servers.iter().filter(|server| settings.excludes(**server));
         excluded.map(|server| server.address.ip).min()

@@ -83,7 +83,7 @@ impl<'a> Services<'a> {
         self.ports.keys().copied()
     }
 
-    /// Those of `ips` that no Service has.
+    /// Returns the addresses in `ips` that no Service has.
     pub(super) fn unclaimed(&self, mut ips: BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         for (_, front) in self.frontends() {
             if let Front::Address(ip, _) = front {
@@ -108,7 +108,7 @@ impl<'a> Services<'a> {
     }
 }
 
-/// The changes to one virtual server, and the connections that it has afterwards.
+/// Returns the changes to make to one virtual server, and the number of connections that the server has afterwards.
 ///
 /// A current endpoint keeps its weight, because kube-proxy restores weights only in its first sync.
 pub(super) fn drain(

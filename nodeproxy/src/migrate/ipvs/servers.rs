@@ -44,7 +44,7 @@ const DEST_ATTR_L_THRESH: u16 = 6;
 const DEST_ATTR_ACTIVE_CONNS: u16 = 7;
 const DEST_ATTR_INACT_CONNS: u16 = 8;
 
-/// Whether the kernel has IPVS. A netlink request would load the module.
+/// Whether the kernel has IPVS. This checks `/proc`, because a netlink request would load the module.
 pub(super) fn is_loaded() -> bool {
     Path::new("/proc/thread-self/net/ip_vs").exists()
 }

@@ -1,7 +1,8 @@
 //! The desired table, by Service, and the steps from one state to the next. No I/O.
 //!
-//! Two Services may claim the same address and port. One of them owns it in every set and map: the one whose cluster IP it is, or else the
-//! older. A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the kernel rejects it.
+//! Two Services may claim the same address and port. One Service owns that address and port in every set and map: the Service that has the
+//! address as its cluster IP, or else the older Service. A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the
+//! kernel rejects it.
 
 mod part;
 
@@ -29,14 +30,14 @@ pub struct Table {
     base: Fragment,
     services: HashMap<ServiceKey, Box<Part>>,
     claims: HashMap<Key, SmallVec<[ServiceKey; 1]>>,
-    /// Present in the shared layout.
+    /// The capacity of the shared chains. It is `None` unless the table has the shared layout.
     pub(crate) capacity: Option<Capacity>,
     /// The affinity ID that was assigned last.
     pub(crate) last_id: u32,
-    /// Whether `route_localnet` is on, which needs a guard whatever the settings are.
+    /// Whether `route_localnet` is on, in which case a rule must protect loopback addresses from other hosts, regardless of the settings.
     pub(crate) routes_loopback: bool,
     pub(crate) nat_order: NatOrder,
-    /// The features that the kernel lacks. The planner omits the rules that need optional ones.
+    /// The features that the kernel lacks. The planner omits the rules that need a missing optional feature.
     pub(crate) missing: Vec<Feature>,
 }
 
@@ -88,8 +89,10 @@ impl Change {
         self.len() == 0
     }
 
-    /// The chains that nothing refers to any more. The change empties them, and they can be deleted a little later: kernels before 6.2 keep
-    /// a reference to a chain for a moment after the last element that referred to it is deleted.
+    /// The chains that nothing refers to any more. The change empties them, and they can be deleted a little later.
+    ///
+    /// The delay is needed because kernels before 6.2 keep a reference to a chain for a moment after the last element that referred to the
+    /// chain is deleted.
     pub fn stale(&self) -> &[Name] {
         &self.stale
     }
@@ -146,7 +149,7 @@ impl Change {
         }
     }
 
-    /// Rewrites the affinity chains that changed. The fragment creates and removes them.
+    /// Rewrites the affinity chains that changed. These chains are also in the Service's fragment, so `add_part` creates and removes them.
     fn add_affinity(&mut self, old: &SharedPart, new: &SharedPart) {
         for chain in &new.affinity {
             let before = old.affinity_chain(&chain.name);
@@ -219,7 +222,7 @@ impl Table {
         self.claims.keys().filter_map(|key| self.route(*key))
     }
 
-    /// The chains whose rules use the shared sets, including those of Services with affinity.
+    /// The chains whose rules use the shared sets, including the chains of Services with affinity.
     pub(crate) fn shared_chains(&self) -> impl Iterator<Item = SharedChain> {
         let affinity = self.services.values().flat_map(|part| &part.shared.affinity);
         (self.capacity.into_iter().flat_map(Capacity::chains))
@@ -300,7 +303,7 @@ impl Table {
         change.before.push((service.clone(), before));
     }
 
-    /// Replaces the part of a Service without computing steps, and returns the previous one.
+    /// Replaces the part of a Service without computing steps, and returns the previous part.
     pub(crate) fn put(&mut self, service: &ServiceKey, part: Option<Part>) -> Option<Part> {
         let before = self.services.remove(service).map(|part| *part);
         for key in before.iter().flat_map(Part::keys) {
@@ -329,7 +332,8 @@ impl Table {
         before
     }
 
-    /// The steps of a change in kube-proxy's layout. Nothing is used before it exists or removed while it is in use.
+    /// The steps of a change in kube-proxy's layout. They are ordered so that no object is used before it exists, or removed while it is in
+    /// use.
     pub fn ops(&self, change: &Change) -> Vec<Op> {
         self.steps(change).iter().filter_map(Step::op).cloned().collect()
     }

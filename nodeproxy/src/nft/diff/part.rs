@@ -11,9 +11,9 @@ use crate::{
 /// The rules of a Service, and its age.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceRules {
-    /// When the Service was created. Of two Services with the same external address and port, the older gets the traffic.
+    /// When the Service was created. Of two Services with the same external address and port, the older Service gets the traffic.
     pub created: i64,
-    /// Its chains, sets and elements.
+    /// The Service's chains, sets and elements.
     pub fragment: Fragment,
 }
 
@@ -39,7 +39,7 @@ impl Part {
         Self { rules, shared, scheduler }
     }
 
-    /// The keys that it claims, possibly repeated.
+    /// The keys that the Service claims. A key may occur more than once.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
         let routes = self.shared.routes.iter().map(|route| route.frontend);
         self.rules.fragment.elements.iter().map(|element| element.key).chain(routes)
@@ -49,14 +49,15 @@ impl Part {
         !self.elements(key).is_empty() || self.shared.route(key).is_some()
     }
 
-    /// Its elements with this key, in all containers.
+    /// The Service's elements with this key, in all containers.
     pub(super) fn elements(&self, key: Key) -> &[Element] {
         let all = &self.rules.fragment.elements;
         &all[all.partition_point(|element| element.key < key)
             ..all.partition_point(|element| element.key <= key)]
     }
 
-    /// Orders claims to `key`, strongest first: a cluster IP, then the older Service.
+    /// Returns the rank of the Service's claim to `key`; the lowest rank wins. A claim to a cluster IP comes first, and then the claim of
+    /// the older Service.
     pub(super) fn rank(&self, key: Key) -> (bool, i64) {
         let cluster_ip = matches!(key, Key::AddressAndPort(ip, ..)
             if self.elements(Key::Address(ip)).iter().any(|element| element.container == Container::ClusterIps));

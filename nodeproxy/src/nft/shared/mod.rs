@@ -1,8 +1,8 @@
-//! The model of the shared layout, in which all Services use the same maps and chains. Pure.
+//! The model of the shared layout, in which all Services use the same maps and chains. No I/O.
 //!
-//! A *frontend* is an address and port, or a node port. Its endpoints fill slots `0..n` of a map. A second set holds `n` rounded up
-//! to a power of two, which selects the chain that draws a slot. None of these elements holds a verdict, so the kernel does not
-//! revalidate the table when they change.
+//! A *frontend* is an address and port, or a node port. Its `n` endpoints fill the slots `0..n` of a map. A separate set holds the
+//! frontend's *size class*, which is `n` rounded up to a power of two. The size class selects the chain that *draws* a slot, that is, picks
+//! a slot at random. None of these elements holds a verdict, so the kernel does not revalidate the table when they change.
 
 mod rules;
 mod sets;
@@ -62,7 +62,7 @@ impl Entry {
 }
 
 impl Route {
-    /// The route that sorted entries describe, if they include the frontend's own entry.
+    /// Rebuilds a route from the sorted entries of its frontend. Returns `None` if they do not include an `Entry::Frontend`.
     pub(crate) fn from_entries(frontend: Key, entries: &[Entry]) -> Option<Self> {
         let Entry::Frontend { policy, service } = entries.last()?.clone() else { return None };
         let mut route = Self { frontend, service, policy, endpoints: Vec::new(), local: Vec::new() };
@@ -108,7 +108,7 @@ impl Route {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AffinityChain {
     pub name: Name,
-    /// The protocol and name of the Service port. Its `service-` and `local-` chains share their clients.
+    /// The protocol and name of the Service port. The port's `service-` and `local-` chains share their recorded clients.
     pub port: (Protocol, Name),
     /// In seconds.
     pub timeout: u32,
@@ -117,8 +117,8 @@ pub(crate) struct AffinityChain {
 }
 
 impl AffinityChain {
-    /// Returns the rules: first those for known clients, then a uniform choice. If the affinity set is full, no rule matches a new client
-    /// and the shared maps serve it.
+    /// Returns the rules for known clients, followed by the rules that choose an endpoint for a new client with equal probability. If the
+    /// affinity set is full, no rule matches a new client, and the shared maps serve that client.
     pub(crate) fn rules(&self) -> Vec<Vec<Term>> {
         let rule = |condition, &(endpoint, id): &(Place, u32)| {
             vec![
@@ -155,7 +155,8 @@ impl SharedPart {
 
     /// Gives endpoints the slots and affinity IDs that they have in `previous`.
     ///
-    /// Other endpoints get new IDs after `last_id`, so that one that returns does not reclaim clients that have moved.
+    /// Other endpoints get new IDs after `last_id`, so that an endpoint that was removed and returns does not get back the clients that
+    /// have moved to other endpoints.
     pub(crate) fn inherit(&mut self, previous: &Self, last_id: &mut u32) {
         for route in &mut self.routes {
             if let Some(previous) = previous.route(route.frontend) {

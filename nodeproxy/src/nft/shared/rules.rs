@@ -5,13 +5,13 @@ use crate::{names::Name, nft::model::Statement};
 
 /// The chain through which packets enter the shared layout.
 pub(crate) const ENTRY_CHAIN: &str = "shared/services";
-/// The chain for packets that match no address and port. It passes on those that are addressed to the node.
+/// The chain for packets that match no address and port. If a packet is addressed to the node, it goes on to the node port lookup.
 pub(crate) const NODE_IPS_CHAIN: &str = "shared/node-ips";
 /// Looks up the node ports of Services that have chains of their own.
 pub(crate) const OWN_NODE_PORTS_CHAIN: &str = "shared/own-nodeports";
-/// The maximum number of draws per connection. More than half of the slots are filled, so fewer than one connection in 65,536 misses every
-/// time.
-const DRAWS: usize = 16;
+/// How many times a connection draws a random slot before it falls back to the lower half of the slots. More than half of the slots are
+/// filled, so fewer than one connection in 65,536 draws an empty slot every time.
+const MAX_DRAWS: usize = 16;
 
 /// A part of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) enum Term {
     Plain(Statement),
     /// The packet's frontend is in this set.
     FrontendIn(SharedSet),
-    /// The frontend's list has this size class.
+    /// The frontend's endpoint list has this size class.
     SizeIs(List, u32),
     /// Draws a slot below this number, and rewrites the destination if the slot is filled.
     Draw(List, u32),
@@ -43,7 +43,7 @@ pub(crate) struct SharedChain {
     pub rules: Vec<Vec<Term>>,
 }
 
-/// The largest size class that has a chain, for each list. It only grows.
+/// The largest size class that has a chain, for each endpoint list. The capacity never shrinks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Capacity([u32; 4]);
 
@@ -67,7 +67,7 @@ impl Capacity {
         }
     }
 
-    /// All chains, each after those of them that it refers to.
+    /// Returns all chains. If one of these chains refers to another, the chain that is referred to comes first.
     pub(crate) fn chains(self) -> Vec<SharedChain> {
         let mut chains = Vec::new();
         for list in List::all() {
@@ -76,9 +76,9 @@ impl Capacity {
                 let name = draw_chain_name(list, slots);
                 rules.push(vec![Term::SizeIs(list, slots), Term::Plain(Statement::Jump(name.clone()))]);
                 let mut draws = vec![vec![Term::Draw(list, slots)]];
-                // The classes 1 and 2 are always full, and so is the lower half of any other.
+                // In the size classes 1 and 2, every slot is filled. In any larger class, at least the lower half of the slots is filled.
                 if slots > 2 {
-                    draws.resize(DRAWS, vec![Term::Draw(list, slots)]);
+                    draws.resize(MAX_DRAWS, vec![Term::Draw(list, slots)]);
                     draws.push(vec![Term::Draw(list, slots / 2)]);
                 }
                 chains.push(SharedChain { name, rules: draws });

@@ -42,7 +42,7 @@ pub(crate) enum Policy {
     Internal,
     /// `externalTrafficPolicy: Cluster`: the connection is masqueraded.
     External,
-    /// `externalTrafficPolicy: Local`: an external client gets the local list.
+    /// `externalTrafficPolicy: Local`: an external client gets only the endpoints on this node.
     ExternalLocal,
 }
 
@@ -84,11 +84,11 @@ pub(crate) enum Field {
 pub(crate) enum SharedSet {
     /// The frontends that have a policy.
     Frontends(FrontendKind, Policy),
-    /// Frontend and size class.
+    /// The pairs of a frontend and its size class.
     Sizes(List),
-    /// From frontend and slot to endpoint.
+    /// The map from a frontend and a slot to an endpoint.
     Endpoints(List),
-    /// Client address and endpoint ID. Packets add the elements.
+    /// The pairs of a client address and an endpoint ID. The rules add the elements as packets arrive.
     Affinity,
 }
 
@@ -122,7 +122,7 @@ impl SharedSet {
         }
     }
 
-    /// The chain that serves this set. The slash makes kube-proxy remove the chain when it takes the table over.
+    /// The chain that serves this set. The slash in the name makes kube-proxy remove the chain when it takes the table over.
     pub(crate) fn chain(self) -> Name {
         format!("shared/{}", self.name()).into()
     }

@@ -76,9 +76,9 @@ const DIGITS: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
 
 /// Generates names for the anonymous sets of rules, which `nft` does not display.
 ///
-/// The kernel compares the name of each new set with that of every set in the table, and does so again for the rule that uses it. In a
-/// large table this is most of the cost of adding a rule, so the names are short and differ in their first characters. If the kernel chose
-/// the names, it would search all sets for a free number, which costs more.
+/// The kernel compares the name of each new set with the name of every set in the table, and does so again for the rule that uses the new
+/// set. In a large table this is most of the cost of adding a rule, so the names are short and differ in their first characters. If the
+/// kernel chose the names, it would search all sets for a free number, which costs more.
 #[derive(Debug)]
 pub(crate) struct AnonymousSetNames {
     suffix: String,
@@ -104,7 +104,7 @@ impl AnonymousSetNames {
 
     fn next(&mut self) -> String {
         let mut number = self.next;
-        // The counter eventually wraps around. If a set still has the same name then, the kernel rejects the new one, and the full sync
+        // The counter eventually wraps around. If a set still has the same name then, the kernel rejects the new set, and the full sync
         // that follows chooses another suffix.
         self.next = self.next.wrapping_add(1);
         let mut name = String::with_capacity(8);

@@ -159,7 +159,8 @@ impl Snapshot {
         });
     }
 
-    /// The sets whose elements must be read: the fixed ones, and those of rules without a digest. Affinity clients are not compared.
+    /// The sets whose elements must be read: the sets with fixed names, and the anonymous sets of rules without a digest. The sets of
+    /// affinity clients are left out, because their elements are not compared with the plan.
     ///
     /// Each endpoint map comes after the sets that describe it.
     pub(crate) fn to_read(&self) -> Vec<Name> {
@@ -264,7 +265,8 @@ impl Snapshot {
         })
     }
 
-    /// Decodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
+    /// Decodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes have wrong numbers in
+    /// the specifications.
     fn decode_manually(&self, kind: &[u8], elem: &[u8], rule: &mut KernelRule) -> Option<Expr> {
         let attrs = find_attr(elem, 2)?;
         let number =

@@ -1,7 +1,8 @@
 //! A digest of the contents of a rule's anonymous sets, which is stored in the rule's user data.
 //!
 //! An anonymous set cannot change while its rule exists, so a rule that is read back with the expected digest still has the elements that
-//! were written. Its sets then need not be read, which is slow because the kernel searches all sets by name for each.
+//! were written. The rule's sets then need not be read. Reading them is slow, because the kernel searches all sets by name for each set
+//! that is requested.
 
 use ring::digest::{Context, SHA256};
 
@@ -13,7 +14,7 @@ use super::{
 /// The length of a digest in bytes. It is long enough that two rules of a table never collide by chance.
 pub(crate) const LENGTH: usize = 16;
 
-/// Returns the digest of a rule's anonymous sets, or `None` if it has none.
+/// Returns the digest of a rule's anonymous sets, or `None` if the rule has no anonymous set.
 pub(super) fn digest(rule: &LoweredRule) -> Option<[u8; LENGTH]> {
     if rule.sets.is_empty() {
         return None;

@@ -140,8 +140,9 @@ pub(crate) fn raw_element(element: &Element) -> Raw {
     Raw { key: raw_key(element.key), ends: false, data: None, jump, comment: element.comment.clone() }
 }
 
-/// Encodes networks as ranges, with one element at the start of each range and one just after its end. Ranges that overlap or touch are
-/// merged. As in the `nft` tool, the list begins with an end marker at zero unless a range starts there.
+/// Encodes networks as ranges, with one element at the start of each range and one just after its end.
+///
+/// Ranges that overlap or touch are merged. As in the `nft` tool, the list begins with an end marker at zero unless a range starts there.
 pub(crate) fn intervals(nets: &[IpNet]) -> Vec<Raw> {
     let mut ranges: Vec<(u128, Option<u128>, bool)> = nets
         .iter()

@@ -24,7 +24,8 @@ use crate::{names::TABLE_COMMENT, scheduler::Scheduler};
 /// An element list ends once it has this many bytes. An attribute's length has 16 bits, and an element takes less than 1 KiB.
 const LIST_BYTES: usize = 60 << 10;
 
-/// The numbers that the `nft` tool uses for data types (its `enum datatypes`), and the bits that each takes in a concatenated type.
+/// The numbers that the `nft` tool uses for data types (its `enum datatypes`), and the number of bits that each type takes in a
+/// concatenated type.
 pub(super) mod datatype {
     pub(super) const INTEGER: u32 = 4;
     pub(super) const IPV4: u32 = 7;
@@ -35,7 +36,8 @@ pub(super) mod datatype {
     pub(crate) const VERDICT: u32 = 0xffff_ff00;
     pub(super) const BITS: u32 = 6;
 
-    /// A key type as the proxy declares it. A set that `nft` restored ends in an integer instead of a mark.
+    /// Converts a key type to the form in which the proxy declares it. In a set that `nft` restored, the last field of the key has the type
+    /// integer instead of mark.
     pub(crate) const fn canonical(kind: u32) -> u32 {
         if kind % (1 << BITS) == INTEGER { kind - INTEGER + MARK } else { kind }
     }
@@ -54,7 +56,7 @@ mod set_flag {
 /// The kinds of user data that the `nft` tool stores with objects, so that it can list them as they were written.
 pub(super) mod note {
     pub(super) const COMMENT: u8 = 0;
-    /// The proxy's own kind, for the digest of a rule. The tool skips kinds that it does not know.
+    /// The proxy's own kind, for the digest of a rule. The `nft` tool skips kinds that it does not know.
     pub(crate) const DIGEST: u8 = 0x6b;
     pub(super) const KEY_BYTE_ORDER: u8 = 0;
     pub(super) const DATA_BYTE_ORDER: u8 = 1;
@@ -78,7 +80,8 @@ pub(crate) fn encode(
     batch_of(steps, family, table, names).end()
 }
 
-/// The messages of the steps without the one that commits them. The kernel checks such a transaction and then discards it.
+/// Returns the messages of the steps, without the final message that commits them. The kernel checks such a transaction and then discards
+/// it.
 pub(crate) fn encode_trial(steps: &[Step], family: Family, table: &str) -> Vec<u8> {
     batch_of(steps, family, table, &mut AnonymousSetNames::avoiding(&std::iter::empty())).buffer
 }
@@ -168,7 +171,7 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
     }
 }
 
-/// Encodes a user data entry with a NUL-terminated text, as the tool expects it.
+/// Encodes a user data entry with a NUL-terminated text, as the `nft` tool expects it.
 fn text_note(kind: u8, text: &str) -> Vec<u8> {
     let text = &text.as_bytes()[..text.len().min(usize::from(u8::MAX) - 1)];
     let length = u8::try_from(text.len() + 1).unwrap_or(u8::MAX);
@@ -208,7 +211,7 @@ pub(crate) fn fields_type(fields: &[Field], family: Family) -> (u32, u32) {
             (Field::Source | Field::Destination, Family::V6) => (datatype::IPV6, 16),
             (Field::Protocol, _) => (datatype::PROTOCOL, 4),
             (Field::Port, _) => (datatype::SERVICE, 4),
-            // nft 0.9.8 aborts on an integer in a concatenation. Newer versions use the `typeof` note instead.
+            // nft 0.9.8 aborts on an integer in a concatenation. Newer versions take the type from the `typeof` user data instead.
             (Field::Number, _) => (datatype::MARK, 4),
         };
         (kinds << datatype::BITS | kind, total + length)
@@ -353,7 +356,8 @@ fn add_own_set(batch: &mut Batch<'_>, set: &OwnSet, family: Family) -> OwnRef {
 #[derive(Clone, Copy)]
 enum In<'a> {
     Named(&'a str),
-    /// The ID of a set that was created in this transaction. Its name is omitted, because the kernel would first search all sets for it.
+    /// The ID of a set that was created in this transaction. The set's name is omitted, because the kernel would first search all sets for
+    /// that name.
     Made(u32),
 }
 

@@ -1,5 +1,5 @@
-//! Translates a rule to the kernel's instructions. They have the same order and registers as those that the `nft` tool generates, so the
-//! tool lists the rules in their familiar form.
+//! Translates a rule to the kernel's instructions. The instructions have the same order and registers as the instructions that the `nft`
+//! tool generates, so the tool lists the rules in their familiar form.
 
 use ipnet::IpNet;
 use service_api::address::Family;
@@ -352,7 +352,7 @@ impl Lowering {
         self.push(Expr::Nat { family: family_number(self.family).into(), address: REG1, port });
     }
 
-    /// Loads the number of one of the slots, and returns the elements of the map from that number to `value`.
+    /// Adds the instructions that choose a slot number with the scheduler, and returns the elements of the map from that number to `value`.
     fn draw<T>(&mut self, slots: &Slots<'_, T>, value: impl Fn(&T) -> Raw) -> Vec<Raw> {
         let below = slots.modulus();
         match self.scheduler {

@@ -119,7 +119,8 @@ pub(super) fn push_expr<P: Pusher>(
     .end_nested()
 }
 
-/// Encodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
+/// Encodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes have wrong numbers in the
+/// specifications.
 fn encode_manually<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprAttrs<P> {
     match expr {
         Expr::Lookup { from, set, to, absent } => raw(elem, b"lookup", |buffer| {

@@ -1,7 +1,7 @@
 //! The netlink encoding in which the kernel's nf_tables receives and reports a table.
 //!
 //! This module translates between the model and the kernel's instructions, and owns the socket. The message format comes from
-//! `netlink-bindings`, which is generated from the kernel's specifications. It makes no decisions about the content of rules.
+//! `netlink-bindings`, which is generated from the kernel's specifications. This module makes no decisions about the content of rules.
 
 pub(crate) mod attributes;
 mod batch;

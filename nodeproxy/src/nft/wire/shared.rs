@@ -50,7 +50,7 @@ pub(super) fn entry_of(set: SharedSet, raw: &Raw, family: Family) -> Option<(Key
     Some((key_of(keyed_like, key, family)?, entry))
 }
 
-/// The user data in which `nft` stores a `typeof` declaration. Without it, `nft` cannot list a key that contains a number.
+/// The user data in which `nft` stores a `typeof` declaration. Without this data, `nft` cannot list a key that contains a number.
 ///
 /// The numbers are those that nft 1.0.6 writes. A kernel test compares the listings.
 pub(super) fn typeof_note(kind: u8, fields: &[Field], family: Family) -> Vec<u8> {
@@ -61,14 +61,14 @@ pub(super) fn typeof_note(kind: u8, fields: &[Field], family: Family) -> Vec<u8>
     let expression = |kind: u32, body: &[u8]| [note(0, &kind.to_ne_bytes()), note(1, body)].concat();
     let parts = (0..).zip(fields).flat_map(|(index, field)| {
         let (kind, arguments): (u32, &[u32]) = match (field, family) {
-            // Header and field.
+            // The arguments are the numbers that `nft` uses for the header and for the field.
             (Field::Source, Family::V4) => (PAYLOAD, &[12, 11]),
             (Field::Destination, Family::V4) => (PAYLOAD, &[12, 12]),
             (Field::Source, Family::V6) => (PAYLOAD, &[13, 8]),
             (Field::Destination, Family::V6) => (PAYLOAD, &[13, 9]),
             (Field::Port, _) => (PAYLOAD, &[11, 2]),
             (Field::Protocol, _) => (META, &[16]),
-            // Random, modulus and offset.
+            // The arguments are the mode (random), the modulus and the offset.
             (Field::Number, _) => (NUMGEN, &[1, 1, 0]),
         };
         let body: Vec<u8> =

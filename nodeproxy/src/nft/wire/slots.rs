@@ -1,9 +1,10 @@
 //! Reads a large endpoint map of the shared layout by key.
 //!
-//! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes show
-//! which keys a rule can draw, and looking those up is linear.
+//! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes show which
+//! keys a rule can draw, and the cost of looking up those keys is linear.
 //!
-//! On older kernels, this can miss another program's element that no rule draws.
+//! Older kernels do not report the number of elements in a set. There, the lookups can miss an element that another program added and that
+//! no rule draws.
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushSetelemListAttrs},
@@ -26,14 +27,14 @@ use crate::{
     },
 };
 
-/// A dump of a map with fewer slots than this is cheaper than the lookups.
+/// A dump of a map with fewer slots than this is cheaper than looking up each slot.
 const LARGE_MAP: usize = 1 << 15;
-/// A larger size class was not written by the proxy.
+/// A size class above this limit cannot have been written by the proxy.
 const LARGEST_CLASS: u32 = 1 << 20;
-/// Each reply needs its own buffer. This many fit into the smallest usual receive buffer.
+/// Each reply needs its own buffer. This many replies fit into the smallest usual receive buffer.
 const LOOKUPS_PER_CALL: usize = 64;
 /// The path to an element's value: `NFTA_SET_ELEM_LIST_ELEMENTS`, `NFTA_LIST_ELEM`, `NFTA_SET_ELEM_DATA`, `NFTA_DATA_VALUE`.
-const VALUE: [u16; 4] = [3, 1, 2, 1];
+const VALUE_PATH: [u16; 4] = [3, 1, 2, 1];
 
 /// A frontend, its size class, and the slots that were found filled, in order.
 #[derive(Debug)]
@@ -53,9 +54,10 @@ impl Slots {
 }
 
 impl Snapshot {
-    /// Adds the elements of a list's map, given that all other sets have been read.
+    /// Adds the elements of the endpoint map `list` to the snapshot. All other sets must have been read first.
     ///
-    /// Returns false, and adds nothing, if the map must be dumped: it is small, or it may hold elements that no size class covers.
+    /// Returns false, and adds nothing, if the map must be dumped instead, because it is small or because it may hold elements that no size
+    /// class covers.
     pub(crate) fn look_up_endpoints(
         &mut self,
         socket: &mut Socket,
@@ -84,7 +86,7 @@ impl Snapshot {
         Ok(true)
     }
 
-    /// The frontends that use a list. `None` if another process has changed their size classes.
+    /// The frontends that use the endpoint map `list`, with their size classes. `None` if another process has changed their size classes.
     fn size_classes(&self, list: List) -> Option<Vec<Slots>> {
         let mut all = Vec::new();
         for (&frontend, entries) in
@@ -158,7 +160,7 @@ fn request_start(table: &str, map: &str, family: Family, frontend: Key) -> Vec<u
 }
 
 fn endpoint_in(reply: &[u8]) -> Option<Place> {
-    place_of(VALUE.into_iter().try_fold(reply.get(Nfgenmsg::len()..)?, find_attr)?)
+    place_of(VALUE_PATH.into_iter().try_fold(reply.get(Nfgenmsg::len()..)?, find_attr)?)
 }
 
 #[cfg(test)]

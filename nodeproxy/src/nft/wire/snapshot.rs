@@ -125,9 +125,9 @@ pub(crate) struct KernelSet {
     pub data_type: u32,
     /// The timeout of its elements, in seconds.
     pub timeout: u32,
-    /// How many elements it has. Older kernels do not report this.
+    /// How many elements the set has. Older kernels do not report this.
     pub count: Option<u32>,
-    /// Its elements, if it belongs to a rule.
+    /// The set's elements, if it is the anonymous set of a rule.
     pub elements: Vec<Raw>,
 }
 
@@ -136,7 +136,7 @@ impl KernelSet {
         self.flags & MAP != 0
     }
 
-    /// Whether it belongs to a rule.
+    /// Whether the set is the anonymous set of a rule.
     pub(crate) const fn is_own(&self) -> bool {
         self.flags & ANONYMOUS != 0
     }
@@ -160,7 +160,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Whether packets reach the shared maps. kube-proxy leaves them behind when it takes the table over.
+    /// Whether packets reach the shared maps. The maps can exist unused, because kube-proxy leaves them behind when it takes the table
+    /// over.
     pub(crate) fn uses_shared_maps(&self) -> bool {
         let jump = Expr::Verdict(RawVerdict::Jump(ENTRY_CHAIN.into()));
         let hooked = self.chains.values().filter(|chain| chain.base.is_some());

@@ -12,7 +12,7 @@ use super::system;
 
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-/// The flag of a dump that a change interrupted, so that it may lack or repeat objects.
+/// The flag of a dump that a change interrupted, so that the dump may lack or repeat objects.
 const NLM_F_DUMP_INTR: u16 = 0x10;
 const HEADER: usize = 16;
 /// The position of the sequence number in a header.
@@ -20,7 +20,7 @@ const SEQUENCE: std::ops::Range<usize> = 8..12;
 /// The send buffer must fit the largest transaction, because a transaction is sent in one system call.
 const SEND_BUFFER: usize = 16 << 20;
 const RECEIVE_BUFFER: usize = 4 << 20;
-const RECEIVE: usize = 256 * 1024;
+const READ_BUFFER_SIZE: usize = 256 * 1024;
 
 /// The reason why a netlink request failed.
 #[derive(Debug, thiserror::Error)]
@@ -85,12 +85,12 @@ impl Socket {
     }
 
     fn new(fd: OwnedFd) -> Self {
-        let socket = Self { fd, received: vec![0; RECEIVE], sequence: 0, unread: false };
+        let socket = Self { fd, received: vec![0; READ_BUFFER_SIZE], sequence: 0, unread: false };
         socket.resize(SEND_BUFFER, RECEIVE_BUFFER);
         socket
     }
 
-    /// Requests buffer sizes. A user namespace cannot force them, and gets at most `net.core.wmem_max` and `rmem_max`.
+    /// Requests buffer sizes. A process in a user namespace cannot force the sizes, and gets at most `net.core.wmem_max` and `rmem_max`.
     pub(crate) fn resize(&self, send: usize, receive: usize) {
         system::resize(&self.fd, send, receive);
     }
@@ -122,7 +122,7 @@ impl Socket {
 
     /// Sends requests for single objects, and passes each object to `each` in order, or `None` if it does not exist.
     ///
-    /// `each` is not called for a request that failed otherwise, or whose reply did not fit into the receive buffer.
+    /// `each` is not called for a request that failed for another reason, or whose reply did not fit into the receive buffer.
     pub(crate) fn look_up(
         &mut self,
         buffer: &[u8],
