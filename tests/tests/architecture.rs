@@ -40,7 +40,7 @@ const CRATES: &[&str] = &[
 ];
 /// The crates that must be entirely pure. In the other crates, only the modules named `plan` must be.
 const PURE: &[&str] = &["allocators", "api", "lab/machinery"];
-/// The crates and modules that pure code must not use, as path prefixes. `IMPURE_CALLS` lists such functions, as path suffixes.
+/// The crates and modules that pure code must not use, as path prefixes. `IMPURE_CALLS` lists the forbidden functions, as path suffixes.
 const IMPURE_ROOTS: &[&str] = &[
     "tokio",
     "kube",
@@ -58,7 +58,7 @@ const IMPURE_ROOTS: &[&str] = &[
 const IMPURE_CALLS: &[&str] =
     &["Timestamp::now", "Zoned::now", "Instant::now", "SystemTime::now", "rand::rng", "rand::random"];
 
-/// The paths in each crate. Parsing takes seconds, so the tests share the result.
+/// The Rust paths that each crate refers to. Parsing takes seconds, so the tests share the result.
 static REFERENCES: LazyLock<BTreeMap<&str, Vec<Reference>>> =
     LazyLock::new(|| CRATES.iter().map(|name| (*name, Reader::read(&root(name)))).collect());
 
@@ -159,7 +159,7 @@ impl<'ast> Visit<'ast> for Reader {
         visit::visit_path(self, path);
     }
 
-    // Skips macro calls, because their syntax is unknown. Most paths in them also appear elsewhere in the module.
+    // Skips macro calls, because their syntax is unknown. Most paths in macro calls also appear elsewhere in the module.
     fn visit_macro(&mut self, _: &'ast syn::Macro) {}
 }
 
@@ -208,7 +208,7 @@ fn cycles<'a>(dependencies: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&
             break;
         }
     }
-    // Then repeatedly remove the modules that no remaining module uses. Those only use a cycle, and are not part of one.
+    // Then repeatedly remove the modules that no remaining module uses. Such modules only depend on a cycle, and are not part of it.
     loop {
         let used: BTreeSet<&str> = left.values().flatten().copied().collect();
         let before = left.len();
@@ -224,7 +224,7 @@ fn the_modules_of_a_crate_have_no_dependency_cycles() {
     let mut found = Vec::new();
     for name in CRATES {
         let mut references = REFERENCES[name].clone();
-        // Modules re-export their deprecated items from `compat`, which is built on them.
+        // Ignore references to `compat`. Modules re-export their deprecated items from `compat`, which in turn depends on those modules.
         references.retain(|reference| reference.to.first().is_none_or(|module| module != "compat"));
         for (parent, dependencies) in dependencies(&references) {
             for (module, used) in cycles(&dependencies) {
@@ -313,7 +313,7 @@ fn a_dependency_cycle_is_detected() {
     assert_eq!(cycles(&dependencies[&["leaf".to_owned()][..]]), below);
 }
 
-/// Whether a path names one of kube's ways to start a watch. Its event and error types are not among them.
+/// Whether a path names one of kube's ways to start a watch. The watcher's event and error types do not count.
 fn starts_a_watch(path: &[String]) -> bool {
     let names = ["watcher", "metadata_watcher", "watch_object", "WatchParams"];
     path.last().is_some_and(|last| names.contains(&last.trim_start_matches(':')))
@@ -339,11 +339,11 @@ fn every_watch_is_supervised() {
             }
         }
     }
-    // The proxy's event loop polls its watches itself, so they have no tasks.
+    // The proxy is the exception: its event loop polls its watches itself, so they have no tasks to supervise.
     assert_eq!(found, BTreeSet::from(["nodeproxy"]), "start a watch in a `WatchSet`");
 }
 
-/// The modules in a folder and below it that their parent does not declare.
+/// Collects the modules in a folder and its subfolders that their parent module does not declare.
 fn undeclared_modules(folder: &Path, found: &mut Vec<PathBuf>) {
     const PARENTS: [&str; 3] = ["lib.rs", "main.rs", "mod.rs"];
     let parents: String =
@@ -400,7 +400,7 @@ fn every_published_crate_is_self_contained() {
             "{name} needs a link to LICENSE"
         );
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
-        // Only the documented libraries have a readme. The repository's own has links that a package lacks.
+        // Only the documented libraries have a readme. They cannot use the repository's README, which links to files that a package lacks.
         let readme = ["api", "allocators"].contains(name).then_some("readme");
         for key in ["description", "license"].into_iter().chain(readme) {
             assert!(manifest.lines().any(|line| line.starts_with(key)), "{name} has no {key}");

@@ -49,7 +49,7 @@ use tower::ServiceExt as _;
 
 use stored::{Stored, settled};
 
-/// A server that allocates nothing.
+/// Opens an in-process lab API server that does not allocate cluster IPs or node ports itself.
 fn lab(cidrs: &[&str], ports: &str) -> Portless {
     let config = LabConfig {
         service_cidrs: cidrs.iter().map(|cidr| cidr.parse().unwrap()).collect(),
@@ -130,7 +130,7 @@ async fn every_type_of_service_gets_and_releases_its_values() {
     assert_eq!(dns[0].node_port, dns[1].node_port, "one number serves both protocols");
     assert!(spec("none").await.ports.unwrap()[0].node_port.is_none());
 
-    // Updates make some Services need new values, and others release theirs.
+    // After these updates, some Services need new addresses or node ports, and other Services release the ones that they have.
     let patch = async |name: &str, spec: Value| {
         let patch = Patch::Merge(json!({"spec": spec}));
         services.patch(name, &PatchParams::default(), &patch).await.unwrap();
@@ -234,7 +234,7 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
     leader.abort();
 }
 
-/// Stops a leader at one of its writes: either before the API server receives it, or before the leader receives the response.
+/// Stops a leader at one of its writes: either before the API server receives the write, or before the leader receives the response.
 struct Fuse {
     left: AtomicUsize,
     sent: bool,
@@ -297,8 +297,8 @@ async fn change(services: &Api<Service>, rng: &mut StdRng) {
     }
 }
 
-/// Asserts that every Event names the range that was full or the Service that holds a requested value, and that no other error was
-/// reported.
+/// Asserts that every Event names the range that was full, or the Service that holds a requested address or port. An Event about any other
+/// error fails the test.
 async fn events_are_clear(client: &Client) {
     for event in Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap() {
         let (reason, message) = (event.reason.unwrap_or_default(), event.message.unwrap_or_default());
@@ -371,7 +371,7 @@ async fn after_a_hundred_takeovers_no_service_waits_two_seconds_for_its_values()
     assert!(took <= Duration::from_secs(2), "{took:?}");
 }
 
-/// Takes Services through a lifecycle with every kind of write: values are allocated, changed and released.
+/// Takes Services through a lifecycle that needs every kind of write: their addresses and node ports are allocated, changed and released.
 async fn run_lifecycle(services: &Api<Service>) {
     let node = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
     let dual = json!({"ports": [{"port": 80}], "ipFamilyPolicy": "RequireDualStack"});
@@ -443,7 +443,7 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
     assert!(writes > 20, "{writes}");
 }
 
-/// Two replicas lead concurrently, unaware of each other. No value may be allocated twice or leak.
+/// Two replicas lead concurrently, unaware of each other. No address or node port may be allocated twice or leak.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_concurrent_leaders_allocate_no_value_twice() {
     let lab = lab(&["10.96.0.0/28"], "30000-30019");

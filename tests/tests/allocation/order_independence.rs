@@ -1,5 +1,5 @@
 //! Checks that the allocation, audit, range, pool and ServiceCIDR controllers converge to the same state as a fresh process, whatever the
-//! order in which objects arrive. `ORDER_SEEDS` runs more orders.
+//! order in which objects arrive. Set `ORDER_SEEDS` to run more orders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,8 @@ use crate::settings;
 use crate::simulation::server::{Connection, Server};
 use crate::stored::Stored;
 
-/// Longer than every grace period and retry delay; the clock is paused.
+/// How long to wait for the controllers to settle: longer than every grace period and retry delay. The clock is paused, so the wait takes
+/// no real time.
 const SETTLE: Duration = Duration::from_mins(3);
 
 /// Starts the controllers under test.
@@ -90,7 +91,8 @@ fn cidr_backup() -> Vec<(String, Value)> {
     cidrs.into_iter().chain(addresses).collect()
 }
 
-/// A backup, by collection: Services with and without allocations, their records without owners, ranges and pools.
+/// The objects of a backup, each with the path of its collection: Services with and without allocations, IPAddress and NodePort objects
+/// without owner references, ranges and pools.
 fn backup() -> Vec<(String, Value)> {
     let custom = |kind: &str, name: &str, spec: Value| {
         let object = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
@@ -132,7 +134,7 @@ fn backup() -> Vec<(String, Value)> {
     objects
 }
 
-/// As in a restore, an object that already exists, or is already gone, is not an error.
+/// Sends a request. As in a restore, it is not an error if the object already exists or is already gone.
 async fn send(client: &Client, method: Method, path: &str, body: &Value) {
     let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
     match client.request_text(request.body(body.to_string().into_bytes()).unwrap()).await {
@@ -141,7 +143,8 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
     }
 }
 
-/// Creates an object. Like kube-apiserver, the lab rejects a Service whose value has a restored record, so that is deleted first.
+/// Creates an object. Like kube-apiserver, the lab rejects a Service whose address or port already has a restored IPAddress or NodePort
+/// object, so such an object is deleted first.
 async fn create(client: &Client, path: &str, object: &Value) {
     let spec = &object["spec"];
     if let Some(address) = spec["clusterIP"].as_str() {
@@ -161,8 +164,10 @@ pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
     service_tests::faults::seeds::seeds_in("ORDER_SEEDS", default)
 }
 
-/// Delivers each object twice in a random order, with pauses, relists and restarts. A delivery deletes the object, and recreates
-/// it under a new UID with the probability `recreate`. Returns the lab once a fresh controller has had nothing to write.
+/// Delivers each object twice in a random order, with pauses, relists and restarts in between.
+///
+/// A delivery deletes the object, and recreates it under a new UID with the probability `recreate`. At the end, this asserts that freshly
+/// started controllers write nothing, and returns the lab.
 async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate: f64) -> Server {
     let mut rng = StdRng::seed_from_u64(seed);
     let service_cidrs = vec!["10.96.0.0/24".parse().unwrap()];

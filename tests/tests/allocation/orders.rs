@@ -1,5 +1,5 @@
-//! A user changes a Service while the controller allocates its values. In every order of events, the values that the Service does not have
-//! are released immediately.
+//! A user changes a Service while the controller allocates its address and node port. In every order of events, the controller must
+//! immediately release each address or port that the Service does not end up with.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ enum PausePoint {
     BeforeRecord,
     /// After the NodePort object is created, but before the response arrives.
     RecordResponse,
-    /// Before the patch that writes the values to the Service.
+    /// Before the patch that writes the address and the node port to the Service.
     BeforePatch,
     /// After that patch is stored, but before the response arrives.
     PatchResponse,
@@ -111,7 +111,7 @@ impl Gate {
     }
 }
 
-/// The body of a watch response, which delivers nothing after `reached` is cancelled and until `resume_watches` is.
+/// The body of a watch response. It delivers nothing from the moment that `reached` is cancelled until `resume_watches` is cancelled.
 struct DelayedBody {
     body: UnsyncBoxBody<Bytes, BoxError>,
     reached: CancellationToken,

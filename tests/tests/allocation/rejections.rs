@@ -1,4 +1,5 @@
-//! The API server rejects the values that the allocation controller chooses, or would have warned the client about them.
+//! Tests cases in which the API server rejects an address or port that the allocation controller chose. Also tests a choice about which an
+//! allocating API server would have warned the client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -36,7 +37,7 @@ async fn create(client: &Client, name: &str, ports: Value) {
     services(client).create(&PostParams::default(), &service).await.unwrap();
 }
 
-/// The first node port of the Service `web`, once every Service has its values and no record is left over.
+/// Returns the first node port of the Service `web`, once every Service is fully allocated and no IPAddress or NodePort object has leaked.
 async fn settled_node_port(client: &Client) -> i32 {
     settled(client).await;
     services(client).get("web").await.unwrap().spec.unwrap().ports.unwrap()[0].node_port.unwrap()
@@ -53,7 +54,7 @@ async fn assert_warning(client: &Client, reason: &str, text: &str) {
     assert!(events.iter().any(is_expected), "{events:#?}");
 }
 
-/// A client whose patches of Services are denied if `denies` is true for their body.
+/// Returns a client whose patches of Services are denied if `denies` returns true for the body of the patch.
 fn with_admission(lab: &Portless, denies: impl Fn(&Value) -> bool + Clone + Send + 'static) -> Client {
     let router = lab.trusting();
     let server = tower::service_fn(move |request: Request<Body>| {
@@ -91,7 +92,7 @@ async fn a_cool_down_that_the_controller_missed_leads_to_another_choice(
     let leader = lead(client.clone());
     create(&client, "web", json!([{"port": 80}])).await;
     assert!(expected.contains(&settled_node_port(&client).await));
-    // If the pool has a usable port, the first choice may already be that one.
+    // The warning is certain only if the pool has no usable port. Otherwise the controller may choose the usable port at the first attempt.
     if last_port == 30004 {
         assert_warning(&client, "AllocationRejected", "is cooling down").await;
     }

@@ -1,4 +1,5 @@
-//! A Service requests a value whose record still belongs to another Service, which does not have that value.
+//! A Service requests an address and a node port whose IPAddress and NodePort objects still name another Service, although that other
+//! Service does not use them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +19,10 @@ use tower::ServiceExt as _;
 use crate::stored::{Stored, settled};
 use crate::{client, lab, lead, service};
 
-/// Time is paused, so it passes only while every task waits. This is shorter than any of the controller's retry timers.
+/// A duration that is shorter than any of the controller's retry timers. The clock is paused, so time passes only while every task waits.
 const WITHOUT_A_RETRY: Duration = Duration::from_millis(500);
 
-/// A client whose requests with this method wait until the semaphore is closed.
+/// Returns a client and a semaphore. The client's requests with this HTTP method wait until the semaphore is closed.
 fn holding(lab: &Portless, method: Method) -> (Client, Arc<Semaphore>) {
     let gate = Arc::new(Semaphore::new(0));
     let (router, held) = (lab.trusting(), Arc::clone(&gate));
@@ -46,14 +47,15 @@ fn automatic() -> Value {
     json!({"type": "NodePort", "ports": [{"port": 80}]})
 }
 
-/// The cluster IP and the node port whose records name this Service.
+/// The cluster IP and the node port whose IPAddress and NodePort objects name this Service.
 fn recorded_for(stored: &Stored, name: &str) -> (String, u16) {
     let address = stored.addresses.iter().find(|address| address.spec.parent_ref.name == name).unwrap();
     let port = stored.ports.iter().find(|port| port.spec.parent_ref.name == name).unwrap();
     (address.name_any(), port.name_any().parse().unwrap())
 }
 
-/// Creates a Service that requests the values of `holder`, lets the held writes through, and checks that it gets them quietly.
+/// Creates a Service that requests the address and node port recorded for `holder`, and lets the controller's blocked writes through.
+/// Checks that the new Service gets both, and that no Event is emitted.
 async fn request_values_of(holder: &str, client: &Client, gate: &Semaphore) {
     sleep(WITHOUT_A_RETRY).await;
     let (address, port) = recorded_for(&Stored::read(client).await, holder);

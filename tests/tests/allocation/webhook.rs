@@ -1,4 +1,4 @@
-//! Tests the `webhook` command against a lab: it follows the lab's objects, serves HTTPS and shuts down gracefully.
+//! Tests the `webhook` command against a lab: the webhook watches the lab's objects, serves HTTPS and shuts down gracefully.
 
 use std::time::Duration;
 
@@ -76,7 +76,8 @@ async fn the_webhook_applies_a_pool_that_is_created_while_it_runs() {
     lab.stop().await.unwrap();
 }
 
-/// An API server that does not trust the certificate reports that only in its own log, so the webhook also logs it, once.
+/// An API server that does not trust the webhook's certificate reports the failure only in its own log. The webhook therefore logs the
+/// failure too, but only once.
 #[tokio::test]
 async fn a_client_that_distrusts_the_certificate_is_logged_once() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();

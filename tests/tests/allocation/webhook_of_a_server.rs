@@ -1,5 +1,7 @@
-//! Tests the webhook with an API server that calls it. The tests cover the configurations and the role in `manifests/webhook`, the records
-//! of the values that it chooses, and that Services can be created without it.
+//! Tests the webhook with an API server that calls it.
+//!
+//! The tests cover the webhook configurations and the role in `manifests/webhook`. They also check that the addresses and ports that the
+//! webhook chooses are recorded, and that Services can be created while the webhook is unavailable.
 //!
 //! Only a local kube-apiserver (`KUBEBUILDER_ASSETS`) can call a webhook on this machine.
 
@@ -24,7 +26,7 @@ use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CONFIGURATION: &str = include_str!("../../../manifests/webhook/configuration.yaml");
-/// The pool has all 16 addresses of this part of the range.
+/// The addresses of the ServicePool. The pool can allocate all 16 of them.
 const POOL: &str = "10.96.16.0/28";
 
 /// Starts an API server that can call webhooks on this machine.
@@ -66,7 +68,7 @@ impl Webhook {
     }
 }
 
-/// Applies the shipped webhook configurations with this webhook's port, and waits until it has written its CA bundle into them.
+/// Applies the shipped webhook configurations with this webhook's port, and waits until the webhook has written its CA bundle into them.
 async fn configure(server: &ApiServer, webhook: &Webhook) {
     let mut paths = Vec::new();
     for mut object in account::documents(CONFIGURATION).unwrap() {
@@ -100,8 +102,8 @@ async fn create(server: &ApiServer, name: &str, spec: &Value, query: &str) -> (u
     server.client.call("POST", &path, &service(name, spec)).await.unwrap()
 }
 
-/// Waits until the API server calls the webhook and the webhook has seen the pool, which shows when a trial Service gets an address from
-/// the pool. Each trial Service is deleted again.
+/// Waits until a trial Service gets an address from the pool, which proves that the API server calls the webhook and that the webhook has
+/// seen the pool. Each trial Service is deleted again.
 async fn until_pool_applies(server: &ApiServer, namespace: &str) {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     let try_it = service("tries", &json!({"ports": [{"port": 80}]}));
@@ -148,8 +150,8 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
     assert_eq!(code, 403, "{rejected}");
     let message = rejected["message"].as_str().unwrap();
     assert!(message.contains("denied the request") && message.contains("shop/till"), "{message}");
-    // The pool has 16 addresses: `web` has one, and one is reserved. Those from a dry run or a deleted Service stay held for a few seconds,
-    // so each create is retried.
+    // The pool has 16 addresses: `web` has one, and one is reserved. An address from a dry run or a deleted Service stays held for a few
+    // seconds, so each create is retried.
     for number in 0..14 {
         eventually("an address", async || {
             let (code, created) = create(&server, &format!("s{number}"), &plain, "").await;
@@ -166,7 +168,8 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
     let used: BTreeSet<String> =
         requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
     let unused: Vec<String> = rules.all().into_iter().filter(|rule| !used.contains(rule)).collect();
-    // The Lease is created by a patch, namespaces are read only for a namespaceSelector, and IPAddresses only without a Service.
+    // Some permissions stay unused in this test. The webhook creates its Lease with a patch, reads namespaces only for a namespaceSelector,
+    // and gets an IPAddress only if no Service has that address.
     let expected = ["tokenreviews", "subjectaccessreviews", "leases", "namespaces"];
     assert!(
         unused.iter().all(|rule| {

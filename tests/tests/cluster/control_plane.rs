@@ -1,4 +1,4 @@
-//! The static pod, installed as the guide describes.
+//! Tests the controllers as a static pod, installed as the guide describes.
 
 use crate::harness::{Cluster, commands};
 
@@ -15,7 +15,7 @@ const READY_PODS: &str = "kubectl -n kube-system get endpointslices -l kubernete
 const USER_AND_READINESS: &str = "kubectl -n kube-system get pods -l component=service-controller-manager \
     -o jsonpath='{.items[*].spec.securityContext.runAsUser} {.items[*].status.containerStatuses[0].ready}'";
 
-/// Follows a section of the guide on the node. A node of kind cannot see the checkout, so the manifest is uploaded first.
+/// Runs the commands of a section of the guide on the node. A kind node cannot see the checkout, so the manifest is uploaded first.
 fn install(cluster: &Cluster, heading: &str, file: &str, manifest: &str) {
     let upload = format!(
         "cd /run; mkdir -p manifests/control-plane\ncat > manifests/control-plane/{file} <<'END'\n{manifest}END\n"

@@ -22,10 +22,11 @@ spec:
   addresses: [10.96.200.0/24]
   nodePorts: [{firstPort: 32000, lastPort: 32099}]
 END";
-/// Holds the number of the current cluster. Each has its own name, so that the remains of one cannot fail the next test.
+/// Lets one cluster run at a time, and holds the number of the current cluster. The number gives each cluster its own name, so that the
+/// remains of one cluster cannot fail the next test.
 static ONE_AT_A_TIME: Mutex<u32> = Mutex::new(0);
 
-/// Nodes `n1` (control plane) and `n2`, without kube-proxy. Dropping it removes the cluster.
+/// A cluster with the nodes `n1` (control plane) and `n2`, without kube-proxy. Dropping this value removes the cluster.
 pub(crate) struct Cluster {
     /// The working directory of scripts, with editable copies of `manifests`, `charts` and `hack`.
     checkout: TempDir,
@@ -73,7 +74,7 @@ impl Cluster {
     }
 
     fn shell(&self, script: &str) -> Command {
-        // A background job would keep the output open.
+        // Kill background jobs on exit, because they would keep the script's output pipes open.
         let script = format!("PATH=$PWD:$PATH; trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{script}");
         let limit = TIMEOUT.as_secs().to_string();
         self.command(&["run", "timeout", &limit, "bash", "-euo", "pipefail", "-c", &script])
@@ -155,7 +156,7 @@ impl Cluster {
     /// Creates the ServicePool `lifecycle` for the namespace `default`, and waits until the webhook applies it.
     pub(crate) fn await_pool(&self) {
         self.sh(CREATE_POOL);
-        // The webhook fails open.
+        // The webhook fails open, so only an address from the pool proves that the API server has called it.
         self.until(
             "kubectl create service clusterip probe --tcp=80 --dry-run=server -o yaml",
             "clusterIP: 10.96.200.",
@@ -233,7 +234,7 @@ impl Traffic<'_> {
     }
 }
 
-/// The commands between a heading of any level and the next.
+/// Returns the shell commands of a documentation page between `heading`, which may be of any level, and the next heading.
 pub(crate) fn commands(page: &str, heading: &str) -> String {
     let page = guide::page(page);
     let section = page.split_once(&format!("## {heading}\n")).expect(heading).1.split("\n##").next().unwrap();

@@ -155,7 +155,7 @@ fn move_leader_to_a_worker(cluster: &Cluster) -> String {
     cluster.until(script, "").trim().to_owned()
 }
 
-/// The components on the worker receive no FIN or RST, so they must notice their dead connections themselves.
+/// After a power cut, the components on the worker receive no FIN or RST, so they must notice their dead connections themselves.
 fn survives_a_control_plane_power_cut(cluster: &Cluster) {
     move_leader_to_a_worker(cluster);
     cluster.driver(&["stop", "n1"]);
@@ -171,7 +171,7 @@ fn survives_a_control_plane_power_cut(cluster: &Cluster) {
 fn survives_the_loss_of_the_leaders_node(cluster: &Cluster) {
     let node = move_leader_to_a_worker(cluster);
     cluster.driver(&["stop", &node]);
-    // The node lifecycle controller does the same, but only after its grace period.
+    // Mark the node's pods as unready. The node lifecycle controller would do this too, but only after its grace period.
     cluster.sh(&format!(
         r#"kubectl get pods -l app=web --field-selector spec.nodeName={node} -o name |
             xargs kubectl patch --subresource=status -p '{{"status":{{"conditions":[{{"type":"Ready","status":"False"}}]}}}}'"#

@@ -1,4 +1,4 @@
-//! Steps for the load balancer. Requests come from the nodes' network, but from outside the nodes.
+//! Test steps for the load balancer. Requests come from the nodes' network, but from outside the nodes.
 
 use crate::harness::Cluster;
 
@@ -29,13 +29,15 @@ pub(crate) fn await_response(cluster: &Cluster) {
     cluster.until(&format!(r#"ip=$({ADDRESS}); curl -fsS --max-time 2 "http://${{ip:?}}/hostname""#), "web-");
 }
 
-/// The node that the condition of `public` names.
+/// Returns the node that announces the address of the Service `public`, according to the Service's `Announced` condition.
 pub(crate) fn holder(cluster: &Cluster) -> String {
     let names = "kubectl get nodes --no-headers -o custom-columns=:.metadata.name";
     cluster.until(&format!("{ANNOUNCED} | grep -owFf <({names})"), "").trim().to_owned()
 }
 
-/// Needs the Deployment `web` and no pods without a controller. Leaves the kustomize folder installed.
+/// Tests the load balancer without the other components. Leaves `manifests/load-balancer` installed.
+///
+/// Needs the Deployment `web`. Every pod must have a controller, because a node is drained.
 pub(crate) fn works_alone(cluster: &Cluster) {
     let values = include_str!("../../../charts/service-controller-manager/load-balancer-only.yaml");
     cluster.sh("kubectl label nodes --all node.kubernetes.io/exclude-from-external-load-balancers-");
@@ -45,7 +47,8 @@ pub(crate) fn works_alone(cluster: &Cluster) {
     let holder = holder(cluster);
     let lost =
         failures(cluster, &format!("kubectl drain {holder} --ignore-daemonsets; kubectl uncordon {holder}"));
-    // A move resets established connections, and the client has one at a time.
+    // Moving the address to another node resets established connections. The client has one connection at a time, so at most one request
+    // may fail.
     assert!(lost.len() <= 1 && !lost.concat().starts_with(NEVER_CONNECTED), "{lost:#?}");
     let restart = "kubectl -n kube-system rollout restart daemonset/service-announcer";
     assert_eq!(failures(cluster, &format!("{ANNOUNCERS}; {restart}; {ANNOUNCERS}")), [""; 0]);
@@ -58,7 +61,8 @@ pub(crate) fn works_alone(cluster: &Cluster) {
     assert_eq!(cluster.sh(data), before);
 }
 
-/// The requests that fail while `script` runs. Each starts with an ARP request, so the client's cache cannot hide a silent node.
+/// Returns the requests that fail while `script` runs. Each request starts with an ARP request, so the client's ARP cache cannot hide that
+/// no node responds to ARP.
 fn failures(cluster: &Cluster, script: &str) -> Vec<String> {
     let log = cluster.sh(&format!(
         r#"ip=$({ADDRESS}); rm -f finished

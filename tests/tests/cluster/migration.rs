@@ -1,4 +1,5 @@
-//! A stock kubeadm cluster under traffic: the guide's migration and its rollback, and what users try before they migrate.
+//! Tests a stock kubeadm cluster under traffic: the guide's migration, its rollback, and the components that users try out before they
+//! migrate.
 
 use crate::{
     harness::{Cluster, commands},
@@ -78,7 +79,7 @@ fn await_every_address(cluster: &Cluster, service: &str) {
     );
 }
 
-/// Stale rules work until the endpoints change, so this replaces them.
+/// Asserts that kube-proxy serves the nodes. Stale rules keep working until the endpoints change, so this also replaces the pods.
 fn assert_kube_proxy_serves(cluster: &Cluster) {
     let tables = everywhere(cluster, "nft list tables");
     assert!(tables.contains("ip nat") && !tables.contains("proxy"), "{tables}");
@@ -143,7 +144,7 @@ fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
 }
 
 fn moves(cluster: &Cluster) {
-    // As on a node where kube-proxy never ran.
+    // Give this timeout a value other than kube-proxy's, as on a node where kube-proxy never ran.
     cluster.on_node("n2", "echo 60 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait");
     cluster.follow("1. Install the chart");
     await_waiting_proxies(cluster, "kube-system");
@@ -168,7 +169,7 @@ fn moves(cluster: &Cluster) {
     assert_eq!(slices, "service-controller-manager");
 }
 
-/// The worker loses everything that kube-proxy left in its kernel.
+/// Reboots the worker, which thereby loses everything that kube-proxy left in its kernel.
 fn survives_a_reboot(cluster: &Cluster) {
     cluster.sh("pod=$(kubectl get pods -l app=web --field-selector spec.nodeName=n1 -o jsonpath='{.items[0].metadata.name}')
         kubectl label pod $pod node=n1; kubectl expose pod $pod --name=remote --type=NodePort --port=8080");
@@ -179,7 +180,7 @@ fn survives_a_reboot(cluster: &Cluster) {
     await_every_address(cluster, "remote");
     cluster.assert_conntrack_timeouts("n2");
 
-    // The status of the worker's pods may still be that from before the reboot.
+    // Replace the pods, because the worker's pods may still have their status from before the reboot.
     cluster.roll_web();
     await_every_address(cluster, "web");
     cluster.sh("kubectl -n kube-system rollout status daemonset/service-node-proxy");
@@ -191,14 +192,14 @@ fn moves_back(cluster: &Cluster) {
     await_controller_manager(cluster, "");
     assert_eq!(traffic.failures(), [""; 0]);
 
-    // kube-proxy deletes our table when it starts. That costs one request, which fails only after the table is back: either its SYN
-    // is tracked untranslated, or it is in flight on a node without another NAT chain. The SYN's conntrack entry stays for two
-    // minutes, and fails a second request if the client happens to reuse that source port.
+    // kube-proxy deletes our nftables table when it starts. That costs one request, which fails only after the table is back. Either
+    // conntrack tracks the request's SYN without NAT, or the request is in flight on a node that has no other NAT chain. The SYN's
+    // conntrack entry stays for two minutes, and fails a second request if the client happens to reuse that source port.
     cluster.follow("2. Start kube-proxy");
     let lost = traffic.stop();
     assert!(lost.len() <= 2, "{lost:#?}");
 
-    // The new client has another address, so that entry cannot match.
+    // The new client has another address, so the stale conntrack entry cannot match its requests.
     let traffic = cluster.start_traffic();
     cluster.follow("3. Uninstall the chart");
     cluster.sh("kubectl -n kube-system rollout status daemonset/kube-proxy");

@@ -1,6 +1,6 @@
-//! `probe` on a cluster with upstream's controllers and kube-proxy, and the faults of `hack/cluster/probe/plant.sh`.
+//! Tests `probe` on a cluster with upstream's controllers and kube-proxy, and with the faults that `hack/cluster/probe/plant.sh` sets up.
 //!
-//! The command runs in the cluster's own network namespace, so its connections cannot leave it.
+//! The command runs in the cluster's own network namespace, so its connections cannot leave that namespace.
 
 use std::thread;
 
@@ -10,10 +10,10 @@ use serde_json::Value;
 use crate::harness::Cluster;
 
 const PROBE: &str = "service-controller-manager probe --image busybox:local";
-/// More probes at a time would only wait for the CPU.
+/// How many probes run concurrently. Additional probes would only wait for the CPU.
 const CONCURRENCY: usize = 4;
 
-/// The arguments, the code of the only problem, and a part of its message.
+/// For each case: the arguments of `probe`, the code of the only problem that it must report, and a part of that problem's message.
 const CAUSES: [(&str, &str, &str); 17] = [
     ("shop/closed", "NotListening", "or the process listens only on loopback; --inspect-backend"),
     ("shop/closed --inspect-backend", "NotListening", "127.0.0.1:8082"),
@@ -38,7 +38,7 @@ const CAUSES: [(&str, &str, &str); 17] = [
     ("shop/sound --port 80 --node n1,n2 --inspect-backend", "", ""),
 ];
 
-/// The arguments, and a part of the error.
+/// For each case: the arguments of `probe`, and a part of the error with which it must fail.
 const ERRORS: [(&str, &str); 7] = [
     ("shop/sound --kubeconfig viewer.conf", "cannot create resource \"pods\""),
     (
@@ -80,7 +80,7 @@ fn each_planted_cause_comes_first_and_nothing_is_left_behind() {
             scope.spawn(|| std::iter::from_fn(next).for_each(|case| case()));
         }
     });
-    // The other probes' deadlines are still far away, so they removed their objects themselves.
+    // Only the killed probe has reached its deadline, so the other probes must have removed their objects themselves.
     let left = cluster.sh("kubectl get pods,jobs -A -o name");
     assert!(!left.contains("service-probe"), "{left}");
 }
@@ -101,7 +101,8 @@ fn finds(cluster: &Cluster, (arguments, code, part): (&str, &str, &str)) {
     let report: Value = serde_json::from_str(&out).unwrap();
     let findings = report["findings"].as_array().unwrap();
     if code.is_empty() {
-        // Each pod tests 2 endpoints, 2 node ports and 3 other targets, the backend 1 target, and this machine 3.
+        // Each of the 2 probe pods tests 2 endpoints, 2 node ports and 3 other targets. The backend tests 1 target, and this machine tests
+        // 3 targets.
         let outcomes: Vec<_> =
             report["connections"].as_array().unwrap().iter().map(|own| &own["outcome"]).collect();
         assert_eq!(outcomes, ["Reached"; 18], "{out}");

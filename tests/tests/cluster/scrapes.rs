@@ -1,4 +1,4 @@
-//! The series that the alerts are tested with exist in real scrapes.
+//! Checks that the series that the alert tests use as input exist in real scrapes.
 
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ fn has(scrape: &str, series: &str) -> bool {
     })
 }
 
-/// Needs the ServiceAccount `monitoring/prometheus-k8s` with permission to read metrics, and `load_balancer::expose`.
+/// Needs the ServiceAccount `monitoring/prometheus-k8s` with permission to read metrics. `load_balancer::expose` must have run.
 pub(crate) fn have_the_series_of_the_alert_tests(cluster: &Cluster) {
     let (address, holder) = (cluster.sh(load_balancer::ADDRESS), load_balancer::holder(cluster));
     let fixture: Value = serde_saphyr::from_str(&FIXTURE.replace("198.51.100.240", &address)).unwrap();
@@ -45,7 +45,7 @@ pub(crate) fn have_the_series_of_the_alert_tests(cluster: &Cluster) {
     }
 }
 
-/// Leaves the webhook unreachable.
+/// Checks that the API server's metrics count failed webhook calls. Leaves the webhook unreachable.
 pub(crate) fn show_failed_webhook_calls(cluster: &Cluster) {
     for (policy, metric) in [("Ignore", "fail_open_count"), ("Fail", "rejection_count")] {
         let start = format!(r#"apiserver_admission_webhook_{metric}{{name="mutate."#);

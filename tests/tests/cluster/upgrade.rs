@@ -21,7 +21,7 @@ kind: ValidatingAdmissionPolicyBinding
 metadata: {name: team}
 spec: {policyName: team, validationActions: [Deny]}
 END"#;
-/// Few objects whose rules need much more than 16 MiB: one Service with 50 ports and 1,000 endpoints.
+/// Creates one Service with 50 ports and 1,000 endpoints. These are only two objects, but their proxy rules need much more than 16 MiB.
 const CREATE_LARGE_SERVICE: &str = r#"jq -n '[range(1; 51) | {name: "p\(.)", port: .}] as $ports |
     {apiVersion: "v1", kind: "Service", metadata: {name: "large"}, spec: {ports: $ports}},
     {apiVersion: "discovery.k8s.io/v1", kind: "EndpointSlice", addressType: "IPv4", ports: $ports,
@@ -51,7 +51,7 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
     while_the_worker_is_not_ready(&cluster, || {
         rejects_bad_values_and_rolls_back(&cluster);
         upgrades_the_working_node(&cluster);
-        // Stale rules work until the endpoints change.
+        // Replace the pods, because stale rules would keep working until the endpoints change.
         cluster.roll_web();
     });
     await_proxies_with_the_flag(&cluster, "n1 n2");
@@ -65,7 +65,7 @@ fn upgrade(flags: &str) -> String {
     format!("{UPGRADE} --namespace kube-system --reuse-values {flags}")
 }
 
-/// Runs an upgrade that the proxy's check must stop before anything changes.
+/// Runs an upgrade that the chart's check of the proxy must stop before anything changes.
 pub(crate) fn assert_rejected(cluster: &Cluster, flags: &str, expected: &str) {
     let generations =
         "kubectl -n kube-system get daemonsets,deployments -o jsonpath='{..metadata.generation}'";
@@ -76,7 +76,7 @@ pub(crate) fn assert_rejected(cluster: &Cluster, flags: &str, expected: &str) {
 }
 
 pub(crate) fn changes_a_flag(cluster: &Cluster) {
-    // The autoscaler's taint fails /healthz, which must not hold up the other nodes.
+    // The autoscaler's taint makes the proxy's /healthz fail on that node, which must not hold up the rollout on the other nodes.
     cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler=1:NoSchedule");
     cluster.sh(&upgrade(&format!("--wait --set proxy.extraArgs={{{FLAG}}}")));
     await_proxies_with_the_flag(cluster, "n1 n2");
@@ -98,7 +98,9 @@ fn rejects_too_little_memory(cluster: &Cluster) {
     cluster.sh("kubectl delete service/large endpointslice/large");
 }
 
-/// The kubelet keeps running, so the node is not unreachable. It is also the emptiest, which the scheduler prefers.
+/// Runs `steps` while the worker's container runtime is down.
+///
+/// The kubelet keeps running, so the node is not ready but still reachable. It is also the emptiest node, which the scheduler prefers.
 fn while_the_worker_is_not_ready(cluster: &Cluster, steps: impl FnOnce()) {
     cluster.on_node("n2", "echo broken >>/etc/containerd/config.toml; kill $(pidof containerd)");
     cluster.until(

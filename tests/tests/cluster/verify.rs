@@ -1,4 +1,5 @@
-//! Runs of `verify`. It mostly waits, and must be safe on a cluster that is in use, so each run overlaps other steps of its test.
+//! Runs of the `verify` command. The command mostly waits, and must be safe on a cluster that is in use, so each run is concurrent with
+//! other steps of its test.
 
 use std::thread;
 
@@ -18,12 +19,13 @@ spec:
   lowerBand: {addresses: 16, nodePorts: 16}
 END
 kubectl wait --for=condition=Ready --timeout=2m servicepool/scratch";
-/// The cluster has one IP family, and the other two steps would take too long.
+/// The steps that every run skips. `dual-stack` needs a second IP family, and the other two steps would take too long.
 const ALWAYS_SKIPPED: [&str; 3] = ["dual-stack", "service-cidr", "slice-split"];
 
 /// Needs a cluster with none of our components.
 pub(crate) fn passes_without_flags(cluster: &Cluster, meanwhile: impl FnOnce()) {
-    // The nodes cannot pull, so their own BusyBox stands in for the default image. containerd looks it up without the tag.
+    // The nodes cannot pull images, so their local BusyBox image is tagged as the default image of `verify`. containerd looks that image up
+    // without its tag.
     let image = cluster
         .sh(r"service-controller-manager verify --help | grep -oE '\S+@sha256:\w+' | sed 's/:[^:]*@/@/'");
     for node in ["n1", "n2"] {

@@ -33,7 +33,7 @@ spec:
       containers: [{name: c, image: x, ports: [{containerPort: 80}]}]
 ";
 
-/// Runs a command next to `web.yaml`, and returns its exit status and all its output.
+/// Runs a command in a directory that has `manifests` in the file `web.yaml`. Returns the exit status and all output.
 pub(super) async fn run(command: &str, manifests: &str, kubeconfig: &str) -> (i32, String) {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("web.yaml"), manifests).unwrap();

@@ -140,7 +140,7 @@ fn an_ignored_definition_of_another_kind_is_named_too() {
     }
 }
 
-/// Runs a command among the files, and returns its exit code and all that it prints.
+/// Runs a command in a directory with these files, and returns its exit status and all its output.
 fn run_among(files: &[(&str, &str)], arguments: &str) -> (Option<i32>, String) {
     let repository = Repository::with(files);
     let output = Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
@@ -267,7 +267,7 @@ fn every_file_is_checked_or_listed_as_not_read() {
 #[ignore = "needs kubectl"]
 fn kustomizations_and_their_charts_are_checked_together() {
     require::programs(&["kubectl"]);
-    // A stand-in, because the kustomize in kubectl 1.32 cannot run Helm 4.
+    // A fake `helm`, because the kustomize in kubectl 1.32 cannot run Helm 4.
     let helm =
         "#!/bin/sh\nif [ \"$1\" = version ]; then echo v3.17.0; else cat \"$CHART/templates/web.yaml\"; fi\n";
     let ingress = "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: edge}\n\

@@ -20,8 +20,9 @@ async fn read_head(stream: &mut TcpStream) -> String {
     head
 }
 
-/// Returns the head of the first request, after that of its `CONNECT` if there is one, and the log.
-/// `LISTENER` stands for the listener's URL.
+/// Returns the HTTP head of the first request, and the log. If the client sends `CONNECT` first, the result starts with that head.
+///
+/// In the arguments, `LISTENER` stands for the listener's URL.
 async fn first_request(cluster: Value, user: Value, variables: &[(&str, &str)]) -> (String, String) {
     let (listener, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
     let url = format!("http://{}", listener.local_addr().unwrap());

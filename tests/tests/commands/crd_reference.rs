@@ -1,4 +1,4 @@
-//! `docs/crds.md` lists the fields of the schemas, with their types, defaults and allowed values.
+//! Checks that `docs/crds.md` lists the fields of the CRD schemas, with their types, defaults and allowed values.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ struct Field<'a> {
     required: bool,
 }
 
-/// Collects the leaves of `spec` and the top level of `status`.
+/// Collects the leaf fields of `spec` and the top-level fields of `status`.
 fn collect<'a>(parent: &'a Value, prefix: &str, fields: &mut BTreeMap<String, Field<'a>>) {
     for (name, property) in parent["properties"].as_object().into_iter().flatten() {
         let (schema, suffix) = property.get("items").map_or((property, ""), |items| (items, "[]"));

@@ -1,4 +1,4 @@
-//! A first session: the demo, then `explain` and `check` with a newcomer's mistakes.
+//! Tests a newcomer's first session: the demo, and then `explain` and `check` with typical mistakes.
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 

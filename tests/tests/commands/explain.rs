@@ -38,7 +38,7 @@ fn pod(name: &str, labels: &Value) -> Value {
         {"name": "c", "image": "i", "ports": [{"name": "web", "containerPort": 8080}]}]}})
 }
 
-/// Enables the default controllers, and the one that creates a NodePort object for each node port.
+/// Enables the default controllers, and the controller that creates a NodePort object for each node port.
 const CONTROLLERS: &str = "--controllers=*,node-port-audit-controller";
 
 /// Starts a server with a Service and three pods: one is ready, one has an unmet readiness gate, and one has a wrong label.

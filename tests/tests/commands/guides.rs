@@ -1,4 +1,4 @@
-//! Runs the guides that need no cluster, as written. Each has its own network namespace, because they use default ports.
+//! Runs the guides that need no cluster, exactly as written. Each test has its own network namespace, because the guides use default ports.
 
 use std::{
     fs::{self, File},
@@ -8,7 +8,7 @@ use std::{
 use service_tests::{cli::guide, require};
 use tempfile::TempDir;
 
-/// A user's terminals. Variables last from one command to the next, and starting a lab stops the previous one.
+/// Simulates a user's terminals. Variables persist from one command to the next, and starting a lab stops the previous lab.
 struct Terminal {
     home: TempDir,
     servers: Vec<Child>,
@@ -85,7 +85,7 @@ impl Drop for Terminal {
 fn the_readme_in_its_printed_order() {
     let readme = guide::page("../README.md").replace("cargo run -q --", "service-controller-manager");
     let mut terminal = Terminal::open();
-    // The reader has installed nothing.
+    // Make kubectl fail, because a reader of the README has not installed anything yet.
     std::os::unix::fs::symlink("/bin/false", terminal.home.path().join("kubectl")).unwrap();
     let demo = readme.lines().find_map(|line| line.strip_prefix("cargo run -- ")).unwrap();
     terminal.run(&format!("service-controller-manager {demo}"));
@@ -98,7 +98,7 @@ fn the_lab_guide_and_the_pages_that_continue_it() {
     let mut terminal = Terminal::open();
     terminal.follow(&guide::page("lab.md"));
 
-    // The cluster tests run that section.
+    // Skip the section "On a cluster", which the cluster tests run.
     let log = guide::page("log.md");
     terminal.follow(&log.replace(guide::section(&log, "On a cluster"), ""));
 

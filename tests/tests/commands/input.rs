@@ -1,4 +1,4 @@
-//! The commands on incomplete, unusual and hostile files.
+//! Tests the commands on incomplete, unusual and hostile files.
 
 use std::process::Command;
 
@@ -14,7 +14,8 @@ metadata: {name: web, namespace: shop}
 spec: {type: NodePort, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ports: [{port: 80, nodePort: 31150, protocol: TCP}]}
 ";
 
-/// Runs a command line that ends with a file, within 1 GB of data. Returns success, standard output and standard error.
+/// Runs a command line with a file of this content as its last argument, under a memory limit of 1 GB. Returns whether it succeeded, its
+/// standard output and its standard error.
 fn run(line: &str, content: impl AsRef<[u8]>) -> (bool, String, String) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, content).unwrap();
@@ -130,7 +131,7 @@ fn logs_reads_utf16_takes_short_names_and_escapes_control_characters() {
     has(&run("logs --controller other", &log).2, &["no lines matched", "endpointslice-controller"]);
 }
 
-/// A ready pool with one cooling address, and with a reservation of each kind.
+/// A ready pool with one address that is cooling down, one reserved address and one reserved node port.
 const POOL: &str = "---
 apiVersion: service-control-plane.io/v1alpha1
 kind: ServicePool
@@ -180,7 +181,7 @@ fn a_preview_of_ranges_names_the_pools_and_reservations_outside_them() {
     );
     let wider =
         ok("ranges --if-cidr 10.96.0.0/16,fd00::/112 --if-node-port-range 20000-32767 -f", with_pool());
-    // Its only addresses are reserved or cooling down, whatever the ranges are.
+    // The pool is reported as full with any ranges, because each of its addresses is reserved or cooling down.
     let about_pool: Vec<_> = wider.lines().filter(|line| line.contains("ServicePool gold")).collect();
     assert!(matches!(about_pool[..], [line] if line.starts_with("ServicePool gold is full")), "{wider}");
 }

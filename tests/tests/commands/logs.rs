@@ -1,4 +1,4 @@
-//! `logs` on several files, on a stream and on other programs' logs, and the last line of a leader.
+//! Tests `logs` on several files, on a stream and on other programs' logs. Also tests that it can parse the fatal error of a leader.
 
 use std::{fs, process::Stdio};
 
@@ -43,7 +43,7 @@ async fn logs_with_status(status: i32, flags: &[&str], files: &[&str]) -> (Strin
     (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
 }
 
-/// The only pod of `shop/cart` fails while no controller leads.
+/// The log of an incident in which the only pod of `shop/cart` fails while no controller is the leader.
 const INCIDENT: &str = r#"2026-01-01T14:00:00Z  INFO leading lease="scm" identity="a"
 2026-01-01T14:00:01Z  INFO allocated clusterIP 10.96.0.5 namespace="shop" service="cart" objects="ipaddresses/10.96.0.5"
 2026-01-01T14:00:02Z  INFO wrote slices controller="endpointslice-controller" namespace="shop" service="cart" endpoints="1 of 1 ready" joined="cart-1 at 10.1.0.1 on a" transitions="cart-1 (absent -> ready) at 10.1.0.1" versions="new->2" id=1
@@ -85,7 +85,7 @@ async fn a_timeline_shows_the_outage_and_the_time_that_the_log_does_not_cover() 
             "{object:?}"
         );
     }
-    // No line falls into this window, so its state comes from earlier ones.
+    // No log line falls into this time window, so the state in the window comes from earlier lines.
     let window =
         ["--timeline", "--object=shop/cart", "--since=2026-01-01T14:00:10Z", "--until=2026-01-01 14:00:50"];
     let (output, _) = logs(&window, &[INCIDENT]).await;
@@ -146,7 +146,7 @@ async fn an_object_can_be_named_as_kubectl_prints_it() {
 
 #[tokio::test]
 async fn resolving_a_selector_warns_about_credentials_without_tls() {
-    // The port is reserved, and refuses connections.
+    // A socket that is bound but does not listen reserves its port, and refuses connections.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let kubeconfig = json!({
@@ -193,16 +193,16 @@ async fn input_that_is_not_our_log_is_named_with_the_expected_formats() {
 async fn the_fatal_error_of_a_leader_is_a_log_line() {
     let server = ApiServer::lab(BINARY, &["--controllers=none"]).await.unwrap();
     let flags = ["--leader-elect-resource-name=test"];
-    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &flags).await.unwrap();
-    beside.until_logged(&["leading"]).await.unwrap();
+    let replica = ExternalControllers::on(server, BINARY, Account::Admin, &flags).await.unwrap();
+    replica.until_logged(&["leading"]).await.unwrap();
     let takeover = json!({"spec": {"holderIdentity": "successor", "leaseDurationSeconds": 3600}});
-    beside
+    replica
         .send("PATCH", "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/test", &takeover)
         .await
         .unwrap();
-    beside.until_logged(&["ERROR"]).await.unwrap();
-    let log = beside.output();
+    replica.until_logged(&["ERROR"]).await.unwrap();
+    let log = replica.output();
     let fatal = log.lines().filter_map(parse).find(|line| line.level.as_str() == "ERROR").unwrap();
     has(&fatal.message.to_lowercase(), &["lease"]);
-    beside.server.stop().await.unwrap();
+    replica.server.stop().await.unwrap();
 }

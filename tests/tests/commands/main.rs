@@ -1,4 +1,4 @@
-//! The commands that read a cluster or files.
+//! Tests the commands that read a cluster or files.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

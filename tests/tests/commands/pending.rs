@@ -31,7 +31,7 @@ async fn the_cause_of_a_missing_node_port_is_the_allocator_until_the_range_is_fu
     assert_prints(&lab, "explain default/web", 0, &["pending (NoNodePort)", "no allocator", flag]).await;
     assert_prints(&lab, "explain nodeportrange/kubernetes", 0, &["has 2 of 2 node ports free"]).await;
 
-    // The ports of another namespace count too.
+    // Node ports that a Service in another namespace holds also count toward a full range.
     let ports =
         json!([{"name": "a", "port": 80, "nodePort": 30000}, {"name": "b", "port": 81, "nodePort": 30001}]);
     let holder = service("holder", &json!({"type": "NodePort", "clusterIP": "10.96.0.8", "ports": ports}));

@@ -9,7 +9,7 @@ use service_tests::servers::{
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const IF: &str = "--if-cidr=10.100.0.0/16";
+const IF_CIDR_FLAG: &str = "--if-cidr=10.100.0.0/16";
 
 async fn report(arguments: &[&str]) -> Value {
     let output =
@@ -40,7 +40,7 @@ async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     let spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.9", "ports": [{"port": 80, "nodePort": 30080}]});
     server.send("POST", SERVICES, &service("web", &spec)).await.unwrap();
-    let live = report(&[IF, at[0], at[1]]).await;
+    let live = report(&[IF_CIDR_FLAG, at[0], at[1]]).await;
     let mut dump = String::new();
     for (kind, path) in [
         ("ServiceList", "/api/v1/services"),
@@ -55,7 +55,7 @@ async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     }
     let file = dir.path().join("dump.json");
     std::fs::write(&file, dump).unwrap();
-    let dumped = report(&[IF, "--dump", file.to_str().unwrap()]).await;
+    let dumped = report(&[IF_CIDR_FLAG, "--dump", file.to_str().unwrap()]).await;
     assert_eq!(live, dumped);
     assert_eq!(taken(&live), taken(&before).map(|count| count + 1));
     let more = live["nodePortRanges"].as_array().unwrap().iter().find(|range| range["name"] == "more");

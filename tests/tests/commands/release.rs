@@ -1,4 +1,4 @@
-//! The release archive works where it is unpacked.
+//! Tests that the release archive works in the directory where it is unpacked.
 
 use std::{path::Path, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Tests `simulate` on manifests, and on a cluster whose controllers have converged. There it predicts no writes until something changes.
+//! Tests `simulate` on manifests, and on a cluster whose controllers have converged. On such a cluster, it must predict no writes until
+//! something changes.
 
 use std::process::Stdio;
 

@@ -1,4 +1,4 @@
-//! `simulate` predicts a seeded sequence of edits, and then kubectl makes the same changes in a lab.
+//! `simulate` predicts the effects of a seeded sequence of edits. Then kubectl makes the same edits in a lab, and the results are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -16,7 +16,7 @@ use tokio::process::Command;
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const EDITS: usize = 15;
 const LABEL: &str = "app.kubernetes.io/name";
-/// Each has a Service of the same name.
+/// The kind and name of each workload. Each workload has a Service of the same name.
 const WORKLOADS: [(&str, &str); 4] =
     [("Deployment", "web"), ("StatefulSet", "db"), ("DaemonSet", "agent"), ("Pod", "bare")];
 
@@ -27,7 +27,7 @@ type Endpoint = (String, String, String);
 struct Edit {
     set: String,
     kubectl: Vec<String>,
-    /// The number of steps that `simulate` prints for it.
+    /// The number of steps that `simulate` prints for this edit.
     steps: usize,
     retired_node: Option<String>,
 }
@@ -36,7 +36,7 @@ fn node_edit(random: &mut StdRng, node: String) -> Edit {
     let (value, steps, kubectl) = if random.random() {
         ("drained", 2, vec![format!("drain {node} --ignore-daemonsets --force")])
     } else {
-        // The second command saves the wait for the pod garbage collector.
+        // The second command deletes the node's pods, so that the test need not wait for the pod garbage collector.
         let pods = format!(
             "delete pods --force --wait=false --ignore-not-found --field-selector spec.nodeName={node}"
         );
@@ -67,7 +67,7 @@ fn service_edit(random: &mut StdRng) -> Edit {
     }
 }
 
-/// Every fifth edit retires a node, which leaves one of the four.
+/// Generates the edits of a seed. Every fifth edit retires (drains or deletes) a node, so one of the four nodes remains at the end.
 fn edits(seed: u64) -> Vec<Edit> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut nodes: Vec<String> = (1..=4).map(|number| format!("k8s-node-{number}")).collect();
@@ -164,7 +164,8 @@ fn apply(endpoints: &mut Vec<Endpoint>, write: &Value) {
     }
 }
 
-/// Counts endpoints by Service, IP family and retired node. A scheduler may choose any of the other nodes.
+/// Counts endpoints by Service, IP family and retired node. The nodes that are not retired count as one, because a scheduler may choose any
+/// of them.
 fn census(
     endpoints: &[Endpoint],
     retired: &BTreeSet<String>,
@@ -176,7 +177,7 @@ fn census(
     counts
 }
 
-/// The problems and warnings about the final state, without those about an edit.
+/// The problems and warnings about the final state. Findings about a single edit are left out.
 fn lasting_findings(report: &Value) -> BTreeSet<(String, String)> {
     each(&report["findings"])
         .filter(|own| {
@@ -186,7 +187,7 @@ fn lasting_findings(report: &Value) -> BTreeSet<(String, String)> {
         .collect()
 }
 
-/// Waits for the lab to reach a state. It prints each other state, so that a failure shows the difference.
+/// Waits until the lab reaches the predicted state. Prints each state that it sees on the way, so that a failure shows the difference.
 async fn until_equal<T: PartialEq + Debug>(predicted: T, actual: impl AsyncFn() -> T) {
     let mut last = None;
     let is_equal = async || {

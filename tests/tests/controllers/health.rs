@@ -1,4 +1,4 @@
-//! endpoint-health-controller with its shipped role on kube-apiserver, probing servers in a private network namespace.
+//! Tests endpoint-health-controller with its shipped role on kube-apiserver. It probes servers in a private network namespace.
 
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
@@ -93,7 +93,7 @@ async fn apply(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> Str
     server.apply(&slice(server, name, check, hosts)).await.unwrap()
 }
 
-/// A slice of the Service of the same name.
+/// A slice with the health check `check` and an endpoint 192.0.2.N for each N in `hosts`. It belongs to the Service of the same name.
 fn slice(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> Value {
     let endpoints: Vec<_> =
         hosts.iter().map(|host| json!({"addresses": [format!("192.0.2.{host}")]})).collect();
@@ -103,14 +103,14 @@ fn slice(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> Value {
         "addressType": "IPv4", "ports": [{"name": "api", "port": 8080}], "endpoints": endpoints})
 }
 
-/// Waits until the endpoints are ready (`+`) or not (`-`), and returns the slice.
+/// Waits until the endpoints match `expected`, which has a `+` for each ready endpoint and a `-` for each unready one. Returns the slice.
 async fn until(server: &ApiServer, name: &str, expected: &str) -> Value {
     let sign = |endpoint: &Value| if endpoint["conditions"]["ready"] == false { '-' } else { '+' };
     let holds = |slice: &Value| each(&slice["endpoints"]).map(sign).eq(expected.chars());
     server.until(expected, &format!("{SLICES}/{name}"), holds).await.unwrap()
 }
 
-/// Waits for an Event, and returns the messages of all with that reason.
+/// Waits for an Event with this reason about the object `name`, and returns the messages of all such Events.
 async fn until_event(server: &ApiServer, name: &str, reason: &str) -> Vec<String> {
     let messages = |list: &Value| -> Vec<String> {
         let events = each(&list["items"])
@@ -217,7 +217,7 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
         assert_eq!(until(&run.server, name, readiness).await["metadata"]["generation"], 1);
     }
 
-    // With a period of one second, a namespace has room for 1,000 endpoints. These never begin to be probed.
+    // With a period of one second, the limit of a namespace is 1,000 endpoints. The initial delay keeps these endpoints from being probed.
     let hosts: Vec<u8> = (28..128).collect();
     let delayed = format!("{HTTP}initialDelaySeconds: 3600");
     for number in 0..10 {
@@ -247,7 +247,7 @@ async fn a_health_check_is_never_worse_than_none() {
     assert!(results.iter().all(Result::is_ok), "{}", run.output());
 }
 
-/// Starts a healthy and a failing backend on `host` and the next address, and waits until the second is marked.
+/// Starts a healthy backend on `host` and a failing backend on the next address. Waits until the failing backend is marked as not ready.
 async fn one_of_two_fails(server: &ApiServer, name: &str, host: u8) -> [Backend; 2] {
     let backends = [Backend::start(host).await, Backend::start(host + 1).await];
     backends[1].respond(503);
@@ -356,7 +356,7 @@ const HTTPS: &str = "httpGet: {port: api, scheme: HTTPS, httpHeaders: [{name: Ho
 async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
     require::programs(&["openssl"]);
     let directory = tempfile::tempdir().unwrap();
-    // How each certificate is made, and the options of its server.
+    // For each backend: the openssl arguments that create its certificate, and the options of its TLS server.
     let backends = [
         (
             "req -newkey rsa:2048 $REQUEST -out $HOST.csr; openssl x509 -req -in $HOST.csr -signkey $HOST.key",

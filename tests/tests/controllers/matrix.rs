@@ -1,4 +1,5 @@
-//! A few cells of the fault matrix, for their counts. `hack/bench/faults.sh` runs all of them and also compares the times.
+//! Runs a few cells of the fault matrix (a resource, a verb and a fault each), and checks their counts of requests and exits.
+//! `hack/bench/faults.sh` runs all cells and also compares the timings.
 
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use service_tests::require;
 use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// Short cells, whose counts do not depend on how busy the machine is.
+/// Cells that finish quickly, and whose counts do not depend on how busy the machine is.
 const CELLS: [&str; 4] = [
     "endpointslices:update:429",
     "endpoints:create:lost",

@@ -1,4 +1,4 @@
-//! The metrics that upstream also has match upstream's in name, type, labels and buckets.
+//! Checks that each metric that upstream also exports has the same name, type, labels and buckets as upstream's metric.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ async fn start_with_samples() -> ExternalControllers {
             cluster.server.client.call("POST", &services, &service("refused", &spec)).await.unwrap();
         assert_eq!(rejected.0, 422, "{}", rejected.1);
     }
-    // The slice of `kubernetes` is the server's own.
+    // Do not count the slice of the Service `kubernetes`, which the API server writes itself.
     let managed =
         |slice: &&Value| slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"].is_string();
     let two =

@@ -1,4 +1,4 @@
-//! Event orders that must not leave stale state, with the real watches of any server.
+//! Tests that certain orders of events leave no stale state. The tests use real watches, and run on either the lab or kube-apiserver.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ fn selecting(name: &str) -> Value {
     service(name, &json!({"type": "NodePort", "selector": {"app": name}, "ports": [{"port": 80}]}))
 }
 
-/// Creates an object; a pod also becomes ready.
+/// Creates an object. If the object is a pod, also marks it as ready.
 async fn create(cluster: &ExternalControllers, path: &str, object: &Value) {
     cluster.send("POST", path, object).await.unwrap();
     if path == PODS {
@@ -76,7 +76,7 @@ async fn no_dead_address_survives_a_restore_a_deleted_node_or_an_external_name()
     create(&cluster, NODES, &named("web")).await;
     create(&cluster, PODS, &pod("web")).await;
     create(&cluster, SLICES, &restored_slice("web")).await;
-    // The pause is part of the input: the slice is reconciled while there is no Service.
+    // The pause is part of the test case: it lets the controller reconcile the slice while there is no Service.
     tokio::time::sleep(Duration::from_secs(1)).await;
     create(&cluster, SERVICES, &selecting("web")).await;
     until_both_list(&cluster, "web", &[POD_IP]).await;
@@ -93,7 +93,7 @@ async fn no_dead_address_survives_a_restore_a_deleted_node_or_an_external_name()
     cluster.stop().await.unwrap();
 }
 
-/// Every controller that runs next to an allocating API server.
+/// Enables every controller that runs alongside an API server that allocates addresses and node ports itself.
 const ALL: &str = "--controllers=*,ip-address-audit-controller,node-port-audit-controller,\
     node-port-range-controller,service-pool-controller";
 

@@ -26,29 +26,29 @@ fn status(ip: &str, ready: bool) -> Value {
         "conditions": [{"type": "Ready", "status": ready}]}})
 }
 
-/// Controllers that have written the slice of a Service with one ready pod.
+/// Starts controllers, and waits until they have written the slice of a Service with one ready pod.
 async fn start(more: &[&str]) -> ExternalControllers {
     let hello = service("hello", &json!({"selector": {"app": "hello"}, "ports": [{"port": 80}]}));
     let objects =
         [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (PODS, pod("web-1", "n")), (SERVICES, hello)];
     let arguments = [&["--leader-elect=false"], more].concat();
-    let beside =
+    let cluster =
         ExternalControllers::start(BINARY, Account::Controllers, &objects, &arguments).await.unwrap();
-    set_ready(&beside, true).await;
-    beside
+    set_ready(&cluster, true).await;
+    cluster
 }
 
 /// Sets the pod's readiness, waits until the slice shows it, and returns the slice.
-async fn set_ready(beside: &ExternalControllers, ready: bool) -> Value {
-    beside.send("PATCH", &format!("{PODS}/web-1/status"), &status("10.1.0.5", ready)).await.unwrap();
-    let says = |list: &Value| list["items"][0]["endpoints"][0]["conditions"]["ready"] == ready;
-    beside.until("the slice", SLICES, says).await.unwrap()["items"][0].clone()
+async fn set_ready(cluster: &ExternalControllers, ready: bool) -> Value {
+    cluster.send("PATCH", &format!("{PODS}/web-1/status"), &status("10.1.0.5", ready)).await.unwrap();
+    let has_readiness = |list: &Value| list["items"][0]["endpoints"][0]["conditions"]["ready"] == ready;
+    cluster.until("the slice", SLICES, has_readiness).await.unwrap()["items"][0].clone()
 }
 
 /// Returns the last log line of a reconcile that wrote slices.
-async fn last_write(beside: &ExternalControllers) -> Line {
-    beside.until_logged(&["no longer ready"]).await.unwrap();
-    let output = beside.output();
+async fn last_write(cluster: &ExternalControllers) -> Line {
+    cluster.until_logged(&["no longer ready"]).await.unwrap();
+    let output = cluster.output();
     let mut wrote = output.lines().filter_map(parse).filter(|line| line.message == "wrote slices");
     wrote.next_back().unwrap_or_else(|| panic!("no line can be read:\n{output}"))
 }
@@ -56,15 +56,15 @@ async fn last_write(beside: &ExternalControllers) -> Line {
 #[tokio::test]
 async fn a_reconcile_logs_one_line_with_its_trigger_decision_and_timings() {
     for form in ["text", "json", "logfmt"] {
-        let beside = start(&[SLICES_ALONE, "--log-format", form]).await;
-        let before = set_ready(&beside, true).await;
+        let cluster = start(&[SLICES_ALONE, "--log-format", form]).await;
+        let before = set_ready(&cluster, true).await;
         // A change that affects no endpoint logs no line.
         let note = json!({"metadata": {"annotations": {"a": "b"}}});
-        beside.send("PATCH", &format!("{PODS}/web-1"), &note).await.unwrap();
-        let after = set_ready(&beside, false).await;
-        let line = last_write(&beside).await;
+        cluster.send("PATCH", &format!("{PODS}/web-1"), &note).await.unwrap();
+        let after = set_ready(&cluster, false).await;
+        let line = last_write(&cluster).await;
         let field = |name: &str| line.field(name).unwrap_or_else(|| panic!("{name} is not in {line:?}"));
-        assert_eq!(line.object(), Some(format!("{}/hello", beside.server.namespace)), "{form}");
+        assert_eq!(line.object(), Some(format!("{}/hello", cluster.server.namespace)), "{form}");
         assert_eq!(field("controller"), "endpointslice-controller");
         assert_eq!(field("trigger"), "pod web-1 not ready");
         assert_eq!(field("left"), "web-1 (not ready) at 10.1.0.5 on n");
@@ -76,26 +76,28 @@ async fn a_reconcile_logs_one_line_with_its_trigger_decision_and_timings() {
             assert!(field(time).ends_with('s'), "{time} in {line:?}");
         }
         assert_eq!(field("id").len(), 16);
-        beside.stop().await.unwrap();
+        cluster.stop().await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn an_event_carries_the_id_of_its_reconcile() {
-    let beside = start(&[SLICES_ALONE]).await;
-    beside.send("POST", PODS, &pod("lost", "gone")).await.unwrap();
-    beside.send("PATCH", &format!("{PODS}/lost/status"), &status("10.1.0.6", true)).await.unwrap();
-    let tells = |event: &&Value| event["reason"] == "FailedToUpdateEndpointSlices";
-    let list = beside
+    let cluster = start(&[SLICES_ALONE]).await;
+    cluster.send("POST", PODS, &pod("lost", "gone")).await.unwrap();
+    cluster.send("PATCH", &format!("{PODS}/lost/status"), &status("10.1.0.6", true)).await.unwrap();
+    let is_expected_event = |event: &&Value| event["reason"] == "FailedToUpdateEndpointSlices";
+    let list = cluster
         .until("the Event", EVENTS, |list| {
-            list["items"].as_array().is_some_and(|events| events.iter().any(|event| tells(&event)))
+            list["items"]
+                .as_array()
+                .is_some_and(|events| events.iter().any(|event| is_expected_event(&event)))
         })
         .await
         .unwrap();
-    let event = list["items"].as_array().unwrap().iter().find(tells).unwrap().clone();
+    let event = list["items"].as_array().unwrap().iter().find(is_expected_event).unwrap().clone();
     let id = event["metadata"]["annotations"][ID].as_str().unwrap();
-    beside.until_logged(&["WARN", "skipping Pod lost", &format!("id={id}")]).await.unwrap();
-    beside.stop().await.unwrap();
+    cluster.until_logged(&["WARN", "skipping Pod lost", &format!("id={id}")]).await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 /// Runs `logs` on the controllers' output. Returns its standard output and standard error.
@@ -115,17 +117,17 @@ pub(crate) fn logs(log: &str, arguments: &[&str]) -> (String, String) {
 
 #[tokio::test]
 async fn the_log_explains_why_an_endpoint_was_removed() {
-    let beside = start(&[SLICES_ALONE, "--v=4"]).await;
+    let cluster = start(&[SLICES_ALONE, "--v=4"]).await;
     let changes = [
         (json!({"ports": [{"port": 80, "targetPort": 8080}]}), "ports 80/TCP -> 8080/TCP"),
         (json!({"ports": [{"port": 80, "targetPort": "typo"}]}), "the slice has no port (was 8080/TCP)"),
         (json!({"selector": {"app": "helo"}}), "selector app=hello -> app=helo"),
     ];
     for (spec, expected) in changes {
-        beside.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
-        beside.until_logged(&["wrote slices", expected]).await.unwrap();
+        cluster.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
+        cluster.until_logged(&["wrote slices", expected]).await.unwrap();
     }
-    let log = beside.output();
+    let log = cluster.output();
     let writes: Vec<Line> =
         log.lines().filter_map(parse).filter(|line| line.message == "wrote slices").collect();
     let decisions: Vec<&str> = writes.iter().filter_map(|line| line.field("decision")).collect();
@@ -136,20 +138,20 @@ async fn the_log_explains_why_an_endpoint_was_removed() {
         !log.contains("reconcile{") && !log.contains("reconciling object"),
         "a span repeats fields: {log}"
     );
-    for object in [&format!("{}/web-1", beside.server.namespace), "10.1.0.5"] {
+    for object in [&format!("{}/web-1", cluster.server.namespace), "10.1.0.5"] {
         let (shown, _) = logs(&log, &["--object", object]);
         assert!(shown.contains("endpoint added") && shown.contains("endpoint removed"), "{object}: {shown}");
     }
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn the_default_log_follows_a_pod_through_a_rollout() {
-    let beside = start(&[SLICES_ALONE]).await;
-    beside.until_logged(&[r#"endpoints="1 of 1 ready" joined="web-1 at 10.1.0.5 on n""#]).await.unwrap();
-    beside.send("POST", PODS, &pod("web-2", "n")).await.unwrap();
+    let cluster = start(&[SLICES_ALONE]).await;
+    cluster.until_logged(&[r#"endpoints="1 of 1 ready" joined="web-1 at 10.1.0.5 on n""#]).await.unwrap();
+    cluster.send("POST", PODS, &pod("web-2", "n")).await.unwrap();
     let finalizers = |list: Value| json!({"metadata": {"finalizers": list}});
-    beside.send("PATCH", &format!("{PODS}/web-1"), &finalizers(json!(["example.test/hold"]))).await.unwrap();
+    cluster.send("PATCH", &format!("{PODS}/web-1"), &finalizers(json!(["example.test/hold"]))).await.unwrap();
     let steps = [
         (
             "PATCH",
@@ -190,49 +192,49 @@ async fn the_default_log_follows_a_pod_through_a_rollout() {
         ("PATCH", "web-2/status", status("10.1.0.7", false), "web-2 (its address changed) at 10.1.0.6"),
     ];
     for (method, path, body, expected) in steps {
-        beside.send(method, &format!("{PODS}/{path}"), &body).await.unwrap();
-        beside.until_logged(&[expected]).await.unwrap();
+        cluster.send(method, &format!("{PODS}/{path}"), &body).await.unwrap();
+        cluster.until_logged(&[expected]).await.unwrap();
     }
-    let (shown, _) = logs(&beside.output(), &["--object", "web-2"]);
+    let (shown, _) = logs(&cluster.output(), &["--object", "web-2"]);
     for expected in ["unready: web-2", "joined: web-2", "0 of 1 ready"] {
         assert!(shown.contains(expected), "{expected}: {shown}");
     }
 
-    // One reconcile changes more pods than one line names.
+    // Make a single reconcile change more pods than one log line can name.
     for number in 10..35 {
-        beside.send("POST", PODS, &pod(&format!("web-{number}"), "n")).await.unwrap();
+        cluster.send("POST", PODS, &pod(&format!("web-{number}"), "n")).await.unwrap();
         let unready = status(&format!("10.1.0.{number}"), false);
-        beside.send("PATCH", &format!("{PODS}/web-{number}/status"), &unready).await.unwrap();
+        cluster.send("PATCH", &format!("{PODS}/web-{number}/status"), &unready).await.unwrap();
     }
-    beside.until_logged(&["0 of 26 ready"]).await.unwrap();
+    cluster.until_logged(&["0 of 26 ready"]).await.unwrap();
     for (spec, expected) in [
         (json!({"publishNotReadyAddresses": true}), ["26 of 26 ready", "and 6 more"]),
         (json!({"selector": {"app": "other"}}), ["more endpoints changed", "web-34 (not selected)"]),
     ] {
-        beside.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
-        beside.until_logged(&expected).await.unwrap();
+        cluster.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
+        cluster.until_logged(&expected).await.unwrap();
     }
     for object in ["web-34", "10.1.0.34"] {
-        let (shown, _) = logs(&beside.output(), &["--object", object]);
+        let (shown, _) = logs(&cluster.output(), &["--object", object]);
         for expected in
             ["web-34 (publishNotReadyAddresses)", "web-34 (not selected)", "app=hello -> app=other"]
         {
             assert!(shown.contains(expected), "{object}: {shown}");
         }
     }
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn logs_shows_what_happened_to_an_object() {
-    let beside = start(&[SLICES_ALONE, "--log-format", "logfmt"]).await;
+    let cluster = start(&[SLICES_ALONE, "--log-format", "logfmt"]).await;
     let other = service("other", &json!({"selector": {"app": "other"}, "ports": [{"port": 80}]}));
-    beside.send("POST", SERVICES, &other).await.unwrap();
-    set_ready(&beside, false).await;
-    beside.until_logged(&["no longer ready"]).await.unwrap();
-    beside.until_logged(&["service=other"]).await.unwrap();
-    let log = format!("{}thread 'main' panicked: no line\n", beside.output());
-    let here = |name: &str| format!("{}/{name}", beside.server.namespace);
+    cluster.send("POST", SERVICES, &other).await.unwrap();
+    set_ready(&cluster, false).await;
+    cluster.until_logged(&["no longer ready"]).await.unwrap();
+    cluster.until_logged(&["service=other"]).await.unwrap();
+    let log = format!("{}thread 'main' panicked: no line\n", cluster.output());
+    let here = |name: &str| format!("{}/{name}", cluster.server.namespace);
     let (hello, other) = (here("hello"), here("other"));
     let (shown, said) = logs(&log, &["--object", &hello, "--since", "1h"]);
     let wrote = format!("{hello} wrote slices: 1 endpoint no longer ready; 1 slice updated");
@@ -258,17 +260,17 @@ async fn logs_shows_what_happened_to_an_object() {
     // With a label selector, the command queries the API server for the matching objects.
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
-    std::fs::write(&file, beside.server.kubeconfig()).unwrap();
-    let (file, namespace) = (file.to_str().unwrap(), &beside.server.namespace);
+    std::fs::write(&file, cluster.server.kubeconfig()).unwrap();
+    let (file, namespace) = (file.to_str().unwrap(), &cluster.server.namespace);
     let labelled = json!({"metadata": {"labels": {"team": "a"}}});
-    beside.send("PATCH", &format!("{SERVICES}/other"), &labelled).await.unwrap();
+    cluster.send("PATCH", &format!("{SERVICES}/other"), &labelled).await.unwrap();
     let (shown, _) = logs(&log, &["-l", "team=a", "-n", namespace, "--kubeconfig", file]);
     assert!(shown.contains(&format!("{other} wrote slices")) && !shown.contains(&hello), "{shown}");
     let (shown, _) = logs(&log, &["-l", "app=hello", "-n", namespace, "--kubeconfig", file]);
     assert!(shown.contains("because: pod web-1 not ready") && !shown.contains(&other), "{shown}");
     let (shown, _) = logs(&log, &["--level", "error"]);
     assert_eq!(shown, "thread 'main' panicked: no line\n");
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 /// Runs the controllers for IP addresses and node ports against a server that does not allocate them itself.
@@ -279,23 +281,23 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
         node-port-range-controller,service-pool-controller";
     let more = ["--leader-elect=false", controllers];
     let server = ApiServer::lab(BINARY, &server).await.unwrap();
-    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
-    beside.send("POST", SERVICES, &web).await.unwrap();
+    cluster.send("POST", SERVICES, &web).await.unwrap();
     let path = format!("{SERVICES}/web");
     let has_port = |s: &Value| s["spec"]["ports"][0]["nodePort"].is_number();
-    let given = beside.until("its values", &path, has_port).await.unwrap();
+    let given = cluster.until("its values", &path, has_port).await.unwrap();
     let (ip, port) =
         (given["spec"]["clusterIP"].as_str().unwrap(), given["spec"]["ports"][0]["nodePort"].to_string());
-    beside.until_logged(&["wrote addresses and ports", &port]).await.unwrap();
-    beside.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
-    beside.until_logged(&["wrote", &format!("released {port}")]).await.unwrap();
+    cluster.until_logged(&["wrote addresses and ports", &port]).await.unwrap();
+    cluster.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
+    cluster.until_logged(&["wrote", &format!("released {port}")]).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
         "spec": {"namespaceSelector": {}, "addresses": ["10.96.16.0/24"]}});
-    beside.send("POST", "/apis/service-control-plane.io/v1alpha1/servicepools", &pool).await.unwrap();
-    beside.until_logged(&["wrote service pool", "gold"]).await.unwrap();
-    beside.until_logged(&["wrote node port range", "kubernetes"]).await.unwrap();
-    let output = beside.output();
+    cluster.send("POST", "/apis/service-control-plane.io/v1alpha1/servicepools", &pool).await.unwrap();
+    cluster.until_logged(&["wrote service pool", "gold"]).await.unwrap();
+    cluster.until_logged(&["wrote node port range", "kubernetes"]).await.unwrap();
+    let output = cluster.output();
     let lines: Vec<Line> = output.lines().filter_map(parse).collect();
     let of_web = |line: &&Line| line.object().as_deref() == Some("default/web");
     let line = lines.iter().filter(of_web).find(|line| line.message == "wrote addresses and ports").unwrap();
@@ -325,16 +327,16 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
     // A reconcile that writes nothing logs nothing.
     let plain = json!({"ports": [{"port": 80}]});
     for name in ["quiet", "later"] {
-        beside.send("POST", SERVICES, &service(name, &plain)).await.unwrap();
-        beside.until_logged(&["wrote addresses and ports", &format!("\"{name}\"")]).await.unwrap();
+        cluster.send("POST", SERVICES, &service(name, &plain)).await.unwrap();
+        cluster.until_logged(&["wrote addresses and ports", &format!("\"{name}\"")]).await.unwrap();
         let labels = json!({"metadata": {"labels": {"a": "b"}}});
-        beside.send("PATCH", &format!("{SERVICES}/{name}"), &labels).await.unwrap();
+        cluster.send("PATCH", &format!("{SERVICES}/{name}"), &labels).await.unwrap();
     }
-    let output = beside.output();
+    let output = cluster.output();
     let lines = output.lines().filter_map(parse);
     let of_quiet = lines.filter(|line| line.object().as_deref() == Some("default/quiet"));
     assert_eq!(of_quiet.count(), 2, "one line for the address and one for the writes: {output}");
-    beside.stop().await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 /// When allocation for a Service fails, the Event carries the ID of the reconcile.
@@ -344,53 +346,53 @@ async fn an_allocation_event_carries_the_id_of_its_reconcile() {
     let more =
         ["--leader-elect=false", "--controllers=service-allocation-controller,node-port-range-controller"];
     let server = ApiServer::lab(BINARY, &server).await.unwrap();
-    let beside = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
     let excluded = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange", "metadata": {"name": "none"},
         "spec": {"firstPort": 30000, "lastPort": 32767, "role": "Excluded"}});
     let ranges = "/apis/service-control-plane.io/v1alpha1/nodeportranges";
-    beside.send("POST", ranges, &excluded).await.unwrap();
+    cluster.send("POST", ranges, &excluded).await.unwrap();
     // Ranges and Services arrive through separate watches, so wait until the controller has seen the range.
     let is_known = |range: &Value| range["status"]["conditions"].is_array();
-    beside.until("the range to be known", &format!("{ranges}/none"), is_known).await.unwrap();
+    cluster.until("the range to be known", &format!("{ranges}/none"), is_known).await.unwrap();
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
-    beside.send("POST", SERVICES, &web).await.unwrap();
-    let tells =
+    cluster.send("POST", SERVICES, &web).await.unwrap();
+    let is_expected_event =
         |event: &&Value| event["reason"] == "PortRangeFull" && event["involvedObject"]["name"] == "web";
-    let list = beside.until("the Event", EVENTS, |list| {
-        list["items"].as_array().unwrap().iter().any(|event| tells(&event))
+    let list = cluster.until("the Event", EVENTS, |list| {
+        list["items"].as_array().unwrap().iter().any(|event| is_expected_event(&event))
     });
     let list = list.await.unwrap();
-    let event = list["items"].as_array().unwrap().iter().find(tells).unwrap().clone();
+    let event = list["items"].as_array().unwrap().iter().find(is_expected_event).unwrap().clone();
     let id = event["metadata"]["annotations"][ID].as_str().unwrap();
-    beside.until_logged(&["WARN", "web", &format!("id={id}")]).await.unwrap();
-    beside.stop().await.unwrap();
+    cluster.until_logged(&["WARN", "web", &format!("id={id}")]).await.unwrap();
+    cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn the_level_of_one_controller_is_changed_while_it_runs() {
     let open = "--authorization-always-allow-paths=/debug/*,/readyz";
     let both = "--controllers=endpointslice-controller,endpoints-controller";
-    let beside = start(&[open, both]).await;
-    beside.send("POST", PODS, &pod("waits", "n")).await.unwrap();
+    let cluster = start(&[open, both]).await;
+    cluster.send("POST", PODS, &pod("waits", "n")).await.unwrap();
     let own = "/debug/levels/endpointslice-controller";
-    let (code, said) = beside.ask_controllers_to("PUT", own, "4", None).await.unwrap();
+    let (code, said) = cluster.ask_controllers_to("PUT", own, "4", None).await.unwrap();
     assert_eq!((code, said.as_str()), (200, "endpointslice-controller logs at 4\n"));
-    let levels = beside.ask_controllers("/debug/levels", None).await.unwrap();
+    let levels = cluster.ask_controllers("/debug/levels", None).await.unwrap();
     assert_eq!(levels, (200, r#"{"controllers":{"endpointslice-controller":4},"v":0}"#.to_owned()));
-    set_ready(&beside, false).await;
-    beside.until_logged(&["DEBUG", "waits is left out"]).await.unwrap();
-    beside.until_logged(&["wrote slices", "no longer ready"]).await.unwrap();
+    set_ready(&cluster, false).await;
+    cluster.until_logged(&["DEBUG", "waits is left out"]).await.unwrap();
+    cluster.until_logged(&["wrote slices", "no longer ready"]).await.unwrap();
     let of_others = |line: &str| {
         line.contains("DEBUG")
             && !line.contains("waits is left out")
             && !line.contains("endpointslice-controller")
     };
-    assert_eq!(beside.output().lines().find(|line| of_others(line)), None);
-    let (code, said) = beside.ask_controllers_to("DELETE", own, "", None).await.unwrap();
+    assert_eq!(cluster.output().lines().find(|line| of_others(line)), None);
+    let (code, said) = cluster.ask_controllers_to("DELETE", own, "", None).await.unwrap();
     assert_eq!((code, said.as_str()), (200, "endpointslice-controller logs at the global level\n"));
-    let before = beside.output().matches("DEBUG").count();
-    set_ready(&beside, true).await;
-    beside.until_logged(&["now ready"]).await.unwrap();
-    assert_eq!(beside.output().matches("DEBUG").count(), before);
-    beside.stop().await.unwrap();
+    let before = cluster.output().matches("DEBUG").count();
+    set_ready(&cluster, true).await;
+    cluster.until_logged(&["now ready"]).await.unwrap();
+    assert_eq!(cluster.output().matches("DEBUG").count(), before);
+    cluster.stop().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Several replicas of the controllers as separate processes: which one may write after the leader was paused.
+//! Runs several replicas of the controllers as separate processes, to test which replica may write after the leader was paused.
 
 use std::{path::Path, time::Duration};
 

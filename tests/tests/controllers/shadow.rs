@@ -90,7 +90,7 @@ async fn diff_runs_an_optional_controller() {
     server.stop().await.unwrap();
 }
 
-/// The Service of a create is known only from the body of the request, whichever encoding the lists have.
+/// For a create, only the request body names the Service, so shadow mode must read the body whichever encoding the lists use.
 #[tokio::test]
 async fn each_missing_slice_is_reported_with_its_service() {
     let flags = [CONTROLLERS, "--shadow", "--shadow-grace=1s"];

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ARGUMENTS: [&str; 2] = ["--leader-elect=false", "--controllers=endpointslice-controller"];
-/// Longer than the resolution of a timeline.
+/// A pause that is longer than the time resolution of a timeline.
 const MOMENT: Duration = Duration::from_millis(3);
 
 async fn server_with_service() -> ApiServer {
@@ -111,7 +111,8 @@ async fn read_slice(server: &ApiServer) -> (String, BTreeMap<String, State>) {
     (slice["metadata"]["resourceVersion"].as_str().unwrap_or("none").to_owned(), states.collect())
 }
 
-/// Returns a time and the states at that time, unless a write is still on its way to the log.
+/// Returns a time and the states of the endpoints at that time. Returns `None` if the slice's last write is not logged yet, or if the slice
+/// changes meanwhile.
 async fn sample(controllers: &ExternalControllers) -> Option<(Millis, BTreeMap<String, State>)> {
     let (version, states) = read_slice(&controllers.server).await;
     let log = controllers.output();
@@ -126,7 +127,7 @@ fn value_at<T: Copy>(spans: &[Span<T>], at: Millis) -> Option<T> {
     spans.iter().find(|span| (span.start..span.end).contains(&at)).map(|span| span.value)
 }
 
-/// The controller is killed at random points, and one of its logs is lost.
+/// The controller is killed at random points, and the log of one of its processes is lost.
 #[tokio::test]
 async fn a_timeline_has_no_wrong_state_outside_its_unknown_periods() {
     for seed in seeds_in("TIMELINE_SEEDS", 1) {
@@ -187,7 +188,7 @@ async fn an_outage_names_the_reasons_of_the_pod_that_left_and_of_its_replacement
     set_status(server, 1, killed).await;
     controllers.until_logged(&[r#"left="web-1 (not ready: OOMKilled) at 10.1.0.1 on n""#]).await.unwrap();
 
-    // None of these changes a slice.
+    // None of the following pod changes affects a slice, because the pods have no address.
     for number in [2, 3] {
         create_pod(server, number).await;
         let unschedulable = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "a secret"});

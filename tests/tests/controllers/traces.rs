@@ -143,7 +143,7 @@ async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
         r#"workqueue_depth{name="load-balancer-controller"}"#,
         r#"rest_client_rate_limiter_duration_seconds_count{verb="PATCH""#,
     ] {
-        // The counters exist from the start.
+        // The counters exist from the start, so only a value above 0 proves that they count.
         let has_counted = |line: &str| !line.ends_with(" 0") || line.starts_with("workqueue_depth");
         assert!(
             metrics.lines().any(|line| line.starts_with(series) && has_counted(line)),

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long a script may take.
-const PATIENCE: Duration = Duration::from_mins(5);
+const SCRIPT_TIMEOUT: Duration = Duration::from_mins(5);
 
 const KUBERNETES: &str = include_str!("clients/kubernetes.py");
 const KR8S: &str = include_str!("clients/kr8s.py");
@@ -30,9 +30,9 @@ async fn run(program: &Path, arguments: &[&str], dir: &Path) -> Result<String, S
         command.env(home, dir);
     }
     command.env("KUBECONFIG", dir.join("kubeconfig"));
-    let output = timeout(PATIENCE, command.output())
+    let output = timeout(SCRIPT_TIMEOUT, command.output())
         .await
-        .map_err(|_| format!("{} did not exit within {PATIENCE:?}", program.display()))?
+        .map_err(|_| format!("{} did not exit within {SCRIPT_TIMEOUT:?}", program.display()))?
         .map_err(|error| format!("{}: {error}", program.display()))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }

@@ -39,7 +39,7 @@ fn intended() -> Intended {
     serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap()
 }
 
-/// The cases of a folder by name, with our responses in the steps that differ on purpose.
+/// Loads the cases of a folder, sorted by name. In the steps that differ from upstream on purpose, our response replaces the recorded one.
 fn cases(folder: &str) -> Vec<Case> {
     let intended = intended();
     let load = |entry: std::io::Result<std::fs::DirEntry>| {
@@ -52,7 +52,7 @@ fn cases(folder: &str) -> Vec<Case> {
     cases
 }
 
-/// The cases that `CASES` selects, or without it all of them.
+/// The cases that the environment variable `CASES` selects, or all cases if it is not set.
 fn selected(folder: &str) -> Vec<Case> {
     let mut cases = cases(folder);
     let Ok(parts) = std::env::var("CASES") else { return cases };

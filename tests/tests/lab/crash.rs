@@ -1,4 +1,5 @@
-//! A server that is killed under write load keeps every write that it acknowledged. `hack/crash-loop.sh` runs this for longer.
+//! A server that is killed under write load keeps every write that it acknowledged. `hack/crash-loop.sh` runs a longer version of this
+//! test.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
-//! A data directory of format 1 stays usable. Never regenerate the fixture; add another one for a new format.
+//! A data directory of format 1 stays usable. Never regenerate the fixture; add another fixture for a new format.
 //!
-//! `lab --data-dir` of the released commit 1cebba0 wrote it and was stopped with SIGTERM. The CA's files, the process ID
-//! in `lock` and the zeros at the end of the journal were then removed.
+//! The fixture was written by `lab --data-dir` at the released commit 1cebba0, and the lab was stopped with SIGTERM. The CA's files, the
+//! process ID in `lock` and the zeros at the end of the journal were then removed.
 
 use std::{fs, path::Path};
 

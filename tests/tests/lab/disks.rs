@@ -1,5 +1,7 @@
-//! Tests a full disk, and one that the kernel has remounted read-only. Reads continue, writes get a 503 with `Retry-After`, the
-//! readiness check names the store, and the server recovers by itself when the disk has space again.
+//! Tests a full disk, and a disk that the kernel has remounted read-only.
+//!
+//! Reads continue, writes get a 503 with `Retry-After`, and the readiness check names the store. The server recovers by itself when the
+//! disk has space again.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +22,7 @@ use tokio::time::sleep;
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// How long the server may take to notice that the disk has space again.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A file system that is unmounted on drop.
 struct Mount {
@@ -143,7 +145,7 @@ async fn a_full_disk() {
     assert_eq!(names(&client).await, acknowledged);
 
     run("mount", &["-o", "remount,size=512m", &mount.path()]).unwrap();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + RECOVERY_TIMEOUT;
     while write(&client, "after", 10).await.code != 201 {
         assert!(tokio::time::Instant::now() < deadline, "writes still fail after space was freed");
         sleep(Duration::from_millis(100)).await;

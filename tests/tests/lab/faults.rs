@@ -165,7 +165,7 @@ async fn a_leader_releases_its_lease_on_exit() {
         let (code, lease) = lab.client.get(LEASE).await.unwrap();
         (code == 200).then(|| invariants::text(&lease["spec"], "holderIdentity"))
     };
-    // The second process becomes the leader as soon as the first releases the Lease, without waiting for it to expire.
+    // The second process becomes the leader as soon as the first releases the Lease, without waiting for the Lease to expire.
     for leader in ["first", "second"] {
         let mut command = Command::new(BINARY);
         service_tests::servers::process::clear_settings(&mut command);

@@ -1,4 +1,4 @@
-//! No command overwrites a file that it did not write, and the lab leaves none behind.
+//! No command overwrites a file that it did not write, and the lab leaves no files behind.
 
 use std::{
     fs,
@@ -50,7 +50,7 @@ async fn the_lab_replaces_only_an_empty_file_or_its_own_kubeconfig() {
     let mut own = write_kubeconfig(&config).await;
     assert_eq!(fs::read_to_string(dir.path().join("config.new")).unwrap(), "a draft");
 
-    // `kubectl config set-context --current --namespace` rewrites the file.
+    // Rewrite the file as `kubectl config set-context --current --namespace` would.
     own["contexts"][0]["context"]["namespace"] = json!("demo");
     fs::write(&config, own.to_string()).unwrap();
     let link = dir.path().join("link");
@@ -101,7 +101,7 @@ async fn generated_files_replace_only_their_earlier_versions() {
     }
 }
 
-/// Starts a lab through `env` with the given option for SIGHUP, and sends it that signal.
+/// Starts a lab through `env`, whose `option` sets how the lab handles SIGHUP. Then sends SIGHUP to the lab.
 #[cfg(target_os = "linux")]
 async fn hung_up(option: &str) -> service_tests::servers::launch::Server {
     use service_tests::{case::ServerOptions, servers::launch::Launcher};

@@ -144,7 +144,7 @@ async fn a_crd_of_another_project_gets_a_warning_about_its_schema() {
     lab.stop().await.unwrap();
 }
 
-/// Runs on any server, so kube-apiserver confirms each verdict.
+/// This test also runs on kube-apiserver, which confirms that the lab accepts and rejects the same pools.
 #[tokio::test]
 async fn load_balancer_pools_are_validated_as_their_definition_says() {
     let server = ApiServer::start(BINARY).await.unwrap();
@@ -275,7 +275,7 @@ async fn each_release_and_rejection_is_logged_once_at_the_default_level() {
 async fn kubectl_explains_and_applies_load_balancer_pools() {
     let lab = Person::start(BINARY, program().await, &[]).await;
     has(&lab.ok("explain lbpool.spec").await, &["LoadBalancerPool", "autoAssign"]);
-    // kubectl also computes its patches from the schema.
+    // The second apply is a patch, which kubectl computes from the schema.
     for address in ["192.0.2.1", "192.0.2.2"] {
         let manifest = pool("LoadBalancerPool", &json!({"addresses": [address]})).to_string();
         assert_eq!(lab.ok_with("apply -f - -o jsonpath={.spec.addresses[*]}", &manifest).await, address);

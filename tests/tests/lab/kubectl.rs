@@ -75,7 +75,7 @@ async fn describe(lab: &Lab) {
             "30080/TCP",
         ],
     );
-    // kubectl 1.32 describes ServiceCIDRs by an API version that v1.36 no longer serves.
+    // Use `get`, because kubectl 1.32 describes ServiceCIDRs through an API version that v1.36 no longer serves.
     has(&lab.ok("get servicecidr kubernetes -o yaml").await, &["- 10.96.0.0/12", "type: Ready"]);
     has(&lab.ok("describe namespace default").await, &["Name:", "default", "Active"]);
 }

@@ -1,7 +1,8 @@
 //! Sends one seeded sequence of requests to a lab in each allocation mode, and compares the rejections, the settled Services
 //! and their IPAddress and NodePort objects. `MODE_SEEDS` selects the seeds, as a count or a range.
 //!
-//! The controller is held back for a few requests at a time, so that they meet pending Services and unreleased values.
+//! The controller is paused for a few requests at a time. Those requests therefore run into Services that still wait for an address or a
+//! node port (a "value"), and into values that the controller has not released yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -34,7 +35,9 @@ const REQUESTS_PER_SEED: usize = 150;
 static VALUE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\b(10\.96\.0\.\d+|fd00::[0-9a-f]+|30[01]\d\d)\b").unwrap());
 
-/// Where a value was chosen from, or `None` if it is outside the upper bands and so must have been requested.
+/// Returns a placeholder for the range or pool from which an address or port was chosen at random.
+///
+/// Returns `None` for a value outside the upper bands, because a client must have requested that value explicitly.
 fn origin(value: &str) -> Option<&'static str> {
     match pools::Value::parse(value)? {
         pools::Value::Address(IpAddr::V4(address)) => match address.octets()[3] {
@@ -49,7 +52,7 @@ fn origin(value: &str) -> Option<&'static str> {
     }
 }
 
-/// The JSON text with each randomly chosen value replaced by its origin.
+/// Returns the JSON text with each randomly chosen address or port replaced by the placeholder that `origin` returns for it.
 fn masked(json: &Value) -> String {
     let replace = |found: &Captures<'_>| origin(&found[0]).unwrap_or(&found[0]).to_owned();
     VALUE.replace_all(&json.to_string(), replace).into_owned()
@@ -92,7 +95,7 @@ async fn state(lab: &Lab) -> (BTreeMap<String, Value>, Vec<String>) {
     (services, lines)
 }
 
-/// The two labs of one seed.
+/// The two labs that one seed runs against: one lab for each allocation mode.
 struct Labs {
     transaction: Lab,
     reconcile: Lab,
@@ -105,7 +108,7 @@ struct Labs {
     pending: BTreeSet<&'static str>,
     /// The Services that have released an address since the controller last ran.
     releasing: BTreeSet<&'static str>,
-    /// The requests so far, for the message of a failure.
+    /// The requests that were sent so far. A failed assertion prints them.
     history: Vec<String>,
 }
 
@@ -181,11 +184,12 @@ impl Labs {
     /// Whether the result of an update is documented to depend on whether the controller has run.
     fn depends_on_timing(&self, request: &Request) -> bool {
         let sets = |field: &str| request.spec.get(field).is_some();
-        // A pending Service can still request an immutable value, and has no node ports to keep when it stops getting them.
+        // A pending Service can still request a value that would be immutable once allocated. It also has no node ports to keep when an
+        // update turns off `allocateLoadBalancerNodePorts`.
         let needs_values =
             ["clusterIP", "clusterIPs", "healthCheckNodePort", "allocateLoadBalancerNodePorts"];
         let meets_pending = self.pending.contains(request.name) && needs_values.into_iter().any(sets);
-        // A Service that needs an address again gets the one that the controller has not released yet.
+        // If a Service needs an address again, it gets its previous address back as long as the controller has not released that address.
         let meets_release = self.releasing.contains(request.name);
         !matches!(request.verb, Verb::Create | Verb::Delete) && (meets_pending || meets_release)
     }
@@ -209,14 +213,14 @@ impl Labs {
         } else if masked(&expected) == masked(&actual) {
             tally.same_rejection += 1;
         } else {
-            // An error can quote only the values that the Service has.
+            // The messages may differ only because the lab `reconcile` cannot quote an address or port that it has not allocated yet.
             let quotes_missing_value = was_pending || self.quotes_new_choice(name, &expected);
             assert!(code == StatusCode::UNPROCESSABLE_ENTITY && quotes_missing_value, "{}", report());
             tally.same_code += 1;
         }
     }
 
-    /// Whether a rejection quotes a value that the transaction chose for this very request.
+    /// Whether a rejection quotes an address or port that the lab `transaction` chose while it handled the rejected request.
     fn quotes_new_choice(&self, name: &str, status: &Value) -> bool {
         let stored = self.stored.get(name).map(values).unwrap_or_default();
         let quoted = VALUE.find_iter(status["message"].as_str().unwrap());

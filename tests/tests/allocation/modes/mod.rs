@@ -1,4 +1,5 @@
-//! A lab with `--allocation=reconcile` and the allocation controller responds like a lab that allocates in its transaction.
+//! Tests that a lab with `--allocation=reconcile` and the allocation controller gives the same responses as a lab that allocates in the
+//! transaction that stores the Service.
 
 mod comparison;
 mod pending;

@@ -13,7 +13,7 @@ fn lab(allocation: Allocation) -> Lab {
     Lab::new(allocation, &DUAL_STACK, PortSharing::WithinService)
 }
 
-/// Runs the controller until every Service has its values.
+/// Runs the controller until every Service has its cluster IPs and node ports.
 async fn allocate(lab: &Lab) {
     let controller = crate::lead(lab.client.clone());
     settled(&lab.client).await;
@@ -27,7 +27,7 @@ async fn accept(lab: &Lab, verb: Verb, name: &'static str, spec: Value) -> Value
     service
 }
 
-/// Sends a request that must be invalid, and returns the message.
+/// Sends a request that the lab must reject as invalid, and returns the error message.
 async fn reject(lab: &Lab, verb: Verb, name: &'static str, spec: Value) -> String {
     let (code, status) = lab.send(&Request::new(verb, name, with_port(spec))).await;
     assert_eq!(code, 422, "{status}");
@@ -43,7 +43,7 @@ fn node_port(number: i32) -> Value {
     json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": number}]})
 }
 
-/// A LoadBalancer with a health check node port. A port of 0 is chosen automatically.
+/// The spec of a LoadBalancer Service with a health check node port. If a port argument is 0, that port is allocated automatically.
 fn local(number: i32, health_check: i32) -> Value {
     json!({
         "type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": health_check,
@@ -104,7 +104,7 @@ async fn create_gets_released_values_whose_records_still_exist(#[case] release: 
     let mut spec = local(30001, 30002);
     spec["clusterIP"] = json!("10.96.0.5");
     accept(&lab, Verb::Create, "a", spec.clone()).await;
-    // The Service holds its values before they have records, and afterwards.
+    // Service `a` holds its address and ports both before and after the controller records them in IPAddress and NodePort objects.
     reject(&lab, Verb::Create, "b", spec.clone()).await;
     allocate(&lab).await;
     reject(&lab, Verb::Create, "b", spec.clone()).await;
@@ -164,7 +164,7 @@ async fn apply_pins_a_node_port_that_the_controller_chose() {
     assert_eq!(pinned["spec"]["ports"][0]["nodePort"], 30011);
 }
 
-/// Release 0.5.0 stored the controller as the owner of the values that it chose.
+/// Release 0.5.0 stored the controller in `managedFields` as the owner of the addresses and ports that it chose.
 #[tokio::test(start_paused = true)]
 async fn apply_does_not_conflict_with_a_stored_entry_of_the_controller() {
     let (lab, path) = (lab(Allocation::Reconcile), format!("{SERVICES}/a"));

@@ -1,4 +1,4 @@
-//! Generates valid and invalid requests for a few Services, and defines the ranges and pools that they run into.
+//! Generates valid and invalid requests for a few Services, and defines the ranges and pools that restrict those requests.
 //!
 //! Requested values are never in an upper band or in the free part of a pool, so they cannot collide with a random choice.
 
@@ -11,8 +11,10 @@ use super::{CRDS, Lab, NETWORKING};
 
 /// The only member of the ServicePool `gold`.
 const POOL_MEMBER: &str = "gold";
-/// The only Service with one port number for two protocols. It is never updated: an update that adds such ports gives them
-/// two node ports in a transaction, but the controller cannot tell it from a create, and gives them one.
+/// The only Service that uses one port number for two protocols. It is never updated, because the two modes would differ.
+///
+/// If an update adds such a pair of ports, a transaction allocates two node ports. The controller cannot distinguish that update from a
+/// create, so it allocates one node port for both.
 const DNS: &str = "dns";
 const NAMES: [&str; 6] = ["a", "b", "c", "d", POOL_MEMBER, DNS];
 
@@ -40,7 +42,7 @@ const INVALID_PORTS: [i32; 7] = [
     22, 70000, -1,
 ];
 
-/// Creates the objects that make the invalid values invalid.
+/// Creates the ranges, pools and allocations that make the entries of `INVALID_ADDRESSES` and `INVALID_PORTS` invalid.
 pub(super) async fn define_rules(lab: &Lab) {
     let create = async |prefix: &str, resource: &str, name: &str, spec: Value| {
         let mut object = json!({"metadata": {"name": name}, "spec": spec});
@@ -133,7 +135,7 @@ fn random_spec(rng: &mut StdRng, name: &str) -> Value {
     let service_type =
         pick(rng, &["ExternalName", "ClusterIP", "NodePort", "NodePort", "LoadBalancer", "LoadBalancer"]);
     let has_node_ports = matches!(service_type, "NodePort" | "LoadBalancer");
-    // A few requests set fields that their type does not allow.
+    // A few requests set fields that the type of the Service does not allow.
     let is_careless = rng.random_bool(0.05);
     let mut spec =
         json!({"type": service_type, "ports": random_ports(rng, name, has_node_ports || is_careless)});

@@ -1,4 +1,4 @@
-//! A data directory that is opened in one mode, and then in the other.
+//! Tests a data directory that is opened in one allocation mode, and then in the other mode.
 
 use std::path::Path;
 

@@ -12,7 +12,7 @@ async fn pending_services_cause_one_warning_that_names_the_flag() {
     let flags = ["--allocation=reconcile", "--controllers=none"];
     let lab = Lab::start_with(BINARY, &["10.96.0.0/24"], "30000-30001", &flags).await.unwrap();
     let ports = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}, {"name": "c", "port": 3}]);
-    // An allocator would have nothing to allocate to the first two.
+    // The first two Services must not cause the warning, because an allocator would have nothing to allocate to them.
     for (name, spec) in [
         ("headless", json!({"clusterIP": "None"})),
         ("too-many-ports", json!({"type": "NodePort", "ports": ports})),

@@ -1,4 +1,4 @@
-//! A request that the product sends, and the responses that faults inject.
+//! A request that the code under test sends, and the responses that injected faults return for such requests.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -7,13 +7,13 @@ use http::{Method, Response};
 use serde_json::{Value, json};
 use service_client::objects::ObjectKind;
 
-/// A request, by the parts that faults depend on.
+/// A request, parsed into the parts that decide which faults apply to it.
 pub(super) struct Call {
     pub(super) parts: Parts,
     pub(super) body: Bytes,
     pub(super) resource: String,
     pub(super) namespace: Option<String>,
-    /// Absent for a collection.
+    /// The object's `namespace/name`, or its name if it is cluster-scoped. Absent if the request is for a collection.
     pub(super) key: Option<String>,
 }
 
@@ -54,7 +54,9 @@ impl Call {
         self.parameter("watch") == Some("true")
     }
 
-    /// Whether it starts to fill a cache. In any encoding, a watcher's first page has the size that belongs to its kind.
+    /// Whether this request starts to fill a watcher's cache.
+    ///
+    /// In any encoding, a watcher requests its first page with the page size of the listed kind, which distinguishes it from other lists.
     pub(super) fn is_list(&self) -> bool {
         let kinds = [ObjectKind::Pods, ObjectKind::Slices, ObjectKind::Endpoints];
         // All other kinds have the page size of Services.
@@ -79,12 +81,13 @@ fn status(code: u16, reason: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": "injected"})
 }
 
-/// The line with which a watch reports that its version has expired.
+/// The watch event that reports that the watch's resource version has expired.
 pub(super) fn expired_event() -> Bytes {
     format!("{}\n", json!({"type": "ERROR", "object": status(410, "Expired")})).into()
 }
 
-/// A rejection as kube-apiserver sends it. API Priority and Fairness sends plain text, and the delay only in a header.
+/// A rejection as kube-apiserver sends it. A 429 from API Priority and Fairness has a plain-text body, and specifies the retry delay only
+/// in a header.
 pub(super) fn rejection(code: u16) -> Response<Body> {
     let response = Response::builder().status(code);
     let reason = match code {

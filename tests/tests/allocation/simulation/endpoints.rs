@@ -16,14 +16,14 @@ use super::server::SLOW_NAMESPACE;
 
 const STEPS: usize = 24;
 pub(super) const NAMESPACES: [&str; 2] = ["default", SLOW_NAMESPACE];
-/// The Node of the anchors. Only its zone changes.
+/// The Node of the anchor pods, which stay ready for the whole run. Only the zone of this Node changes.
 const NODE: &str = "node";
-/// A Node that is also deleted and recreated.
+/// A Node that changes its zone, and that is also deleted and recreated.
 const SPARE_NODE: &str = "spare";
 
 pub(super) struct Cluster {
     pub(super) run: Run,
-    /// Numbers pods and Services. A restore does not reset it, so no name or address is used twice.
+    /// The counter that numbers pods and Services. A restore does not reset it, so no name or address is used twice.
     serial: u16,
 }
 
@@ -31,7 +31,7 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
     let [backlog_at, crowd_at, rival_at] = [Fault::Backlog, Fault::Workload, Fault::Rival]
         .map(|fault| faults.contains(&fault).then(|| rng.random_range(0..STEPS)));
-    // With one worker, a slow write in one namespace has to delay the other.
+    // A backlog runs with one worker, so a slow write in one namespace would inevitably delay the other namespace.
     if backlog_at.is_some() {
         faults.retain(|fault| *fault != Fault::SlowNamespace);
     }
@@ -127,7 +127,7 @@ impl Cluster {
             .put("nodes", json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata}));
     }
 
-    /// Returns its key.
+    /// Adds a ready pod with this label, and returns the pod's key.
     pub(super) fn add_pod(&mut self, namespace: &str, label: &str) -> String {
         self.serial += 1;
         let name = format!("{label}-{}", self.serial);
@@ -139,7 +139,7 @@ impl Cluster {
         format!("{namespace}/{name}")
     }
 
-    /// The Services `web` and `scratch` may have hints and two families.
+    /// Creates a headless Service. The Services `web` and `scratch` randomly get topology hints and two IP families.
     pub(super) async fn add_service(&mut self, namespace: &str, name: &str, label: &str) {
         let mut spec = json!({"clusterIP": "None", "selector": {label: "true"}, "ports": [{"port": 80}]});
         if matches!(name, "web" | "scratch") {
@@ -161,7 +161,7 @@ impl Cluster {
         });
     }
 
-    /// Moves a Node to another zone, or deletes or recreates the spare one.
+    /// Moves a Node to another zone, or deletes or recreates the spare Node.
     fn change_node(&mut self) {
         let server = self.run.server.clone();
         let name = self.run.pick(&[NODE, SPARE_NODE, SPARE_NODE]).unwrap();
@@ -235,11 +235,12 @@ impl Cluster {
         self.add_service("default", &name, "web").await;
     }
 
-    /// The slices then keep only the endpoints that are mirrored from the Endpoints.
+    /// Removes the selector of a restored Service. Its slices then keep only the endpoints that are mirrored from its Endpoints object.
     async fn remove_selector(&mut self) {
         let Some(key) = self.pick("services", "/restored-") else { return };
         let endpoints = self.run.server.state().objects.get("endpoints", &key).cloned();
-        // Without a selector, a slice that the Service does not own is the user's and stays.
+        // Once a Service has no selector, a slice that it does not own counts as the user's and is never deleted. So the controller must
+        // have replaced the restored slice first.
         let replaced = self.run.server.state().objects.get("endpointslices", &format!("{key}-old")).is_none();
         if replaced && endpoints.is_some_and(|endpoints| listed(&endpoints).contains_key(ANCHOR)) {
             let (path, patch) = (key.replace("default", SERVICES), json!({"spec": {"selector": null}}));

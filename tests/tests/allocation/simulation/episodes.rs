@@ -1,4 +1,5 @@
-//! Episodes of the endpoint scenario that need more than one step: a backlog, a crowd of Services and a rival writer.
+//! The parts of the endpoint scenario that take more than one step: a backlog, many Services that change together (a "crowd"), and a client
+//! that undoes the controllers' writes (a "rival").
 
 use std::time::Duration;
 
@@ -12,12 +13,12 @@ use super::endpoints::{Cluster, NAMESPACES};
 use super::published::SERVICE_NAME;
 use super::server::Window;
 
-/// The number of Services in a crowd. A change of their pod takes twice as many writes.
+/// The number of Services in a crowd. They select the same pod, and a change of that pod takes two writes for each Service.
 const CROWD: usize = 40;
 
 impl Cluster {
-    /// Three Services change faster than they can be written, for longer than any work may wait. Meanwhile another Service
-    /// needs a write, which fails once.
+    /// Changes three Services faster than the controllers can write their endpoints, for longer than any deadline allows work to wait.
+    /// Meanwhile another Service needs a write, and that write fails once.
     pub(super) async fn backlog(&mut self) {
         let server = self.run.server.clone();
         let namespace = self.run.pick(&NAMESPACES).unwrap();
@@ -43,7 +44,8 @@ impl Cluster {
         }
     }
 
-    /// Retries and the reads of a takeover must not grow with the number of Services.
+    /// Changes many Services together. Checks that neither the retries under throttling nor the reads of a new leader grow with the number
+    /// of Services.
     pub(super) async fn crowd(&mut self) {
         self.run.wait_until_calm().await;
         self.run.server.state().trace("fault Workload");
@@ -53,7 +55,7 @@ impl Cluster {
         }
         self.run.wait_until_calm().await;
 
-        // Upstream's 15 workers would each retry once a second.
+        // The budget allows for upstream's rate of retries: each of its 15 workers would retry once a second.
         let seconds = 8;
         let before = self.run.server.state().requests;
         self.run.overload(Duration::from_secs(seconds as u64));
@@ -75,8 +77,8 @@ impl Cluster {
         self.run.wait(Duration::from_secs(5)).await;
     }
 
-    /// Another client puts a label back whenever a controller removes it. The controller must slow down, and still publish
-    /// a change of a pod in time.
+    /// Acts as another client that restores a label whenever a controller removes it. The controller must slow down its repairs, and still
+    /// publish a change of a pod in time.
     pub(super) async fn rival(&mut self) {
         let pod = self.add_pod("default", "web");
         self.run.wait_until_calm().await;
@@ -97,7 +99,8 @@ impl Cluster {
             }
             self.run.wait(Duration::from_millis(100)).await;
         }
-        // Upstream repairs a slice once a second. Each Service of the pod takes two writes for its change.
+        // The budget allows one repair a second, which is upstream's rate for a slice. The pod's change also takes two writes for each
+        // Service that selects the pod.
         let services = server.state().objects.all("services").count();
         self.assert_requests("a rival writer", before, 20 + 2 * services);
     }

@@ -1,4 +1,4 @@
-//! The faults that a seed can choose, how each is injected, and what it excuses.
+//! The faults that a seed can choose, how each fault is injected, and which delays of the controllers' work it permits.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::progress::Scope;
 use super::run::{LEASE, RETRY_PERIOD, Run};
 use super::server::{RECOVERY, SLOW_NAMESPACE, Window};
 
-/// How long the Lease may be without a working holder: it expires, and a standby notices that.
+/// How long the Lease may be without a working holder: the time for the Lease to expire, and for a standby to notice the expiry.
 const TAKEOVER: Duration = LEASE.saturating_add(RETRY_PERIOD.saturating_mul(3));
 /// The server's `Retry-After`, with jitter.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -20,7 +20,7 @@ const RELIST_BACKOFF: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The server of one process lags for one resource.
+    /// For one resource, the API server that one process uses serves outdated data.
     Lag,
     /// etcd is restored from a snapshot, with or without a revision bump.
     Restore,
@@ -32,7 +32,7 @@ pub(super) enum Fault {
     Backlog,
     /// Writes are stored, but their responses are lost.
     Lost,
-    /// Another client changes an object just before the product writes it.
+    /// Another client changes an object just before the code under test writes it.
     Conflict,
     /// Half of all requests, or all writes, get 429.
     Throttle,
@@ -44,7 +44,7 @@ pub(super) enum Fault {
     Unreadable,
     /// Admission takes 8 or 32 seconds in one namespace.
     SlowNamespace,
-    /// Lease requests are slow, or fail for less than the renew deadline. client-go keeps its Lease through both.
+    /// Lease requests are slow, or fail for less than the renew deadline. client-go keeps its Lease in both cases.
     LeaseTrouble,
     /// Many Services change together, first while writes are throttled and then during a takeover.
     Workload,
@@ -76,7 +76,8 @@ impl Fault {
         found.unwrap_or_else(|| panic!("unknown fault {name:?}; expected one of {:?}", Self::ALL))
     }
 
-    /// The faults of a seed. Leaving most of them out finds more than always mixing all.
+    /// Chooses the faults of a seed. A run that enables only a few kinds of fault finds more bugs than a run that always enables all of
+    /// them.
     pub(super) fn choose(rng: &mut StdRng) -> Vec<Self> {
         let probability = |fault| match fault {
             Self::Workload => 0.04,
@@ -96,11 +97,11 @@ impl Run {
     pub(super) async fn inject(&mut self, fault: Fault, process: &'static str) {
         let length = Duration::from_secs(self.rng.random_range(1..9));
         match fault {
-            // The scenario decides when these happen.
+            // The scenario injects these faults itself.
             Fault::Mutate | Fault::Backlog | Fault::Workload | Fault::Rival => {}
             Fault::Lag => self.lag(process, length * 4),
             Fault::Restore => self.restore(length / 4).await,
-            // These three excuse only the backoff of a key whose write they fail.
+            // The next three faults permit no general delay. Only a key whose write they fail may wait, for the length of its backoff.
             Fault::Reject => {
                 let resource = self.pick(self.scenario.created).unwrap();
                 self.open(fault, Window::Reject(resource), length, Scope::Nothing, Duration::ZERO);
@@ -136,7 +137,7 @@ impl Run {
         let resource = self.pick(self.scenario.watched).unwrap();
         self.trace_fault(Fault::Lag, &(process, resource), length);
         self.excuse(Scope::Everything, length);
-        // A lag matters most when its process starts or takes over.
+        // A lag matters most when the lagging process starts or becomes the leader, so schedule a fault that causes this.
         let next = self.pick(&[Fault::Restart, Fault::LeaderChange, Fault::LeaderChange]).unwrap();
         if self.faults.contains(&next) {
             self.follow_up.get_or_insert((next, process, self.rng.random_range(2..7)));
@@ -195,7 +196,7 @@ impl Run {
     }
 
     fn trouble_lease(&mut self, length: Duration) {
-        // On top of earlier failures, these would cost any client its Lease.
+        // If Lease requests have already failed, further failures would make any client lose its Lease.
         if !self.server.state().lease_is_healthy() {
             return;
         }
@@ -204,7 +205,7 @@ impl Run {
         self.open(Fault::LeaseTrouble, window, length, Scope::Nothing, Duration::ZERO);
     }
 
-    /// Opens a window that holds up the work in `scope`, for its own length and for `aftermath`.
+    /// Activates the fault `window` for `length`. The work in `scope` may be delayed for that long, plus `aftermath`.
     fn open(&mut self, fault: Fault, window: Window, length: Duration, scope: Scope, aftermath: Duration) {
         self.trace_fault(fault, &window, length);
         self.server.state().open(window, length);
@@ -215,8 +216,8 @@ impl Run {
         self.server.state().trace(format_args!("fault {fault:?} {detail:?} for {length:?}"));
     }
 
-    /// Records that the controllers have to start again or change their leader, at the earliest after `length`.
-    /// Every fault that is in effect until then can delay that.
+    /// Records that the controllers have to restart or change their leader, which they can do after `length` at the earliest. Every fault
+    /// that is in effect until then can delay the restart or takeover further.
     fn interrupt(&mut self, length: Duration) {
         let faults_end = self.server.state().progress.last_excuse(Instant::now() + length, |_| true);
         self.resume_after(faults_end);

@@ -1,4 +1,4 @@
-//! The lab, every revision that it has stored, and restores to one of them.
+//! The lab, a record of every revision that it has stored, and the ability to restore any of those revisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use service_lab_apiserver::server::{LabConfig, Portless};
 use service_lab_store::{EventType, ObjectError, ResourceId, Watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The recorded resources, by API group. A restore loses the others.
+/// The resources whose changes are recorded, by API group. A restore loses the objects of all other resources.
 const RESOURCES: [(&str, &[&str]); 5] = [
     ("", &["namespaces", "nodes", "pods", "services", "endpoints"]),
     ("discovery.k8s.io", &["endpointslices"]),
@@ -30,7 +30,7 @@ pub(super) struct Change {
     pub(super) key: String,
     pub(super) old: Option<Arc<Value>>,
     pub(super) new: Option<Arc<Value>>,
-    /// Whether the product made it, rather than the test or the garbage collector.
+    /// Whether the code under test made this change, rather than the test or the garbage collector.
     pub(super) by_product: bool,
 }
 
@@ -88,7 +88,7 @@ impl History {
         history
     }
 
-    /// A lab with the objects and resource versions of the revision `snapshot`, which continues from `revision`.
+    /// Returns a new lab with the objects and resource versions of the revision `snapshot`. Its revision counter continues from `revision`.
     pub(super) fn restored(&self, snapshot: u64, revision: u64) -> Self {
         let kept = self.changes.partition_point(|change| change.revision <= snapshot);
         Self::open(self.config.clone(), &self.changes[..kept], revision)

@@ -1,5 +1,7 @@
-//! The scenario and the invariants of allocation. Either the controller allocates for a server that does not, or the server
-//! allocates and two replicas of the webhook choose for it.
+//! The scenario and the invariants of allocation.
+//!
+//! A run uses one of two setups. Either the allocation controller allocates and the API server does not, or the API server allocates the
+//! addresses and node ports that two replicas of the webhook choose.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -38,13 +40,13 @@ use crate::stored::Stored;
 const STEPS: usize = 20;
 const NODE_PORTS: &str = "30000-30019";
 const WEBHOOKS: [&str; 2] = ["webhook-a", "webhook-b"];
-/// The addresses and the node ports of the pool.
+/// The number of addresses in the ServicePool, and also its number of node ports.
 const POOL_SIZE: usize = 4;
 /// Two nested ServiceCIDRs, which are deleted during the run.
 const NESTED: [(&str, &str); 2] = [("outer", "10.97.0.0/26"), ("inner", "10.97.0.0/28")];
-/// The address of the Service `pinned`, which is in both from the start.
+/// The address of the Service `pinned`. It is inside both nested ServiceCIDRs from the start of the run.
 const PINNED: &str = "10.97.0.9";
-/// What allocation depends on.
+/// The resources that allocation needs to read.
 const READ: &[&str] =
     &["services", "ipaddresses", "nodeports", "servicecidrs", "nodeportranges", "servicepools"];
 
@@ -102,7 +104,7 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             delay: run.pick(&[0, 0, 10, 1000]).unwrap(),
             meets_conflict: run.rng.random_bool(0.25),
         };
-        // There are no more members than the pool has values, so each of them can be served.
+        // The pool selects at most `POOL_SIZE` Services, so it has an address and a node port for each of them.
         let (number, choice) = (run.rng.random_range(0..POOL_SIZE + 2), run.rng.random_range(0..4));
         requests.spawn(user.change(number, choice));
         run.step().await;
@@ -116,7 +118,9 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     run.compare_with_a_fresh_process().await;
 }
 
-/// Creates the nested ServiceCIDRs and their Service. Returns the path of each, and the step that deletes it, if any does.
+/// Creates the nested ServiceCIDRs and the Service `pinned`. Returns, for each object, the step at which to delete it and its path.
+///
+/// The step may be beyond the end of the run, in which case the object is never deleted.
 async fn add_nested_ranges(run: &mut Run) -> Vec<(usize, String)> {
     let mut paths = vec![format!("{SERVICES}/pinned")];
     for (name, cidr) in NESTED {
@@ -130,7 +134,8 @@ async fn add_nested_ranges(run: &mut Run) -> Vec<(usize, String)> {
     paths.into_iter().map(|path| (run.rng.random_range(0..STEPS * 3 / 2), path)).collect()
 }
 
-/// Like a fresh webhook, the running replicas must find exactly the values that are free.
+/// Allocates all remaining addresses and node ports of the pool. The running webhook replicas must find exactly the free ones, as a freshly
+/// started webhook would.
 async fn fill_the_pool(run: &mut Run, registry: &Registry, replicas: &Replicas) {
     let mut requests = JoinSet::new();
     for number in 0..POOL_SIZE {
@@ -208,7 +213,7 @@ fn with_type(mut service: Value, kind: &str) -> Value {
     service
 }
 
-/// A client, and the admission chain that its requests pass.
+/// A client that changes Services, together with the admission chain that its requests pass through.
 struct User {
     server: Server,
     /// Absent if the controller allocates.
@@ -221,7 +226,7 @@ struct User {
 }
 
 impl User {
-    /// Creates, deletes or recreates a Service, or changes its type. Under faults, any of these may be rejected.
+    /// Creates, deletes or recreates a Service, or changes its type. Under faults, any of these requests may be rejected.
     async fn change(self, number: usize, choice: u8) {
         let old = self.server.state().objects.get("services", &format!("default/s{number}")).cloned();
         let outcome = match old {
@@ -256,7 +261,8 @@ impl User {
         }
     }
 
-    /// Creates a Service of this type, or patches `old` to it. Returns whether the webhook chose a value, or else the rejection.
+    /// Creates a Service of the type `kind`, or changes `old` to that type. Returns whether the webhook chose an address or port, or an
+    /// error if the request is rejected.
     async fn write(&self, number: usize, mut old: Option<Arc<Value>>, kind: &str) -> Result<bool, Value> {
         let key = format!("default/s{number}");
         let mut meets_conflict = self.meets_conflict;
@@ -294,7 +300,9 @@ impl User {
         if code < 300 { Ok(()) } else { Err(body["message"].clone()) }
     }
 
-    /// Applies the webhook's patch, and returns whether there was one. The `failurePolicy` is `Ignore`.
+    /// Calls the webhook and applies its patch to `new`. Returns whether there was a patch.
+    ///
+    /// A failed call is ignored, as with the `failurePolicy` `Ignore`.
     async fn review(&self, stage: Stage, old: Option<&Value>, new: &mut Value) -> Result<bool, Value> {
         let Some(webhook) = &self.webhook else { return Ok(false) };
         let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": {
@@ -318,13 +326,15 @@ impl User {
     }
 }
 
-/// No address or port has two owners, whether Services or ledger entries name them, and a range outlives its addresses.
+/// The invariants of allocation: no address or port has two owners, according to either the Services or the IPAddress and NodePort objects,
+/// and a ServiceCIDR is not removed while an address needs it.
 struct Owners {
-    /// Whether NodePorts only follow what the server has allocated. They then lag, and have to be right only in the end.
+    /// Whether NodePort objects only record the ports that the API server has allocated. If so, they lag behind the Services, and have to
+    /// be correct only at the end of the run.
     ports_are_mirrored: bool,
 }
 
-/// The allocations of a Service, as the resource and name of their entries.
+/// The addresses and node ports of a Service, each as the resource and the name of the IPAddress or NodePort object that records it.
 fn allocations(service: &Value) -> Vec<(&'static str, String)> {
     let addresses =
         each(&service["spec"]["clusterIPs"]).map(|ip| ("ipaddresses", ip.as_str().unwrap().to_owned()));
@@ -342,7 +352,9 @@ fn contains(range: &Value, address: &str) -> bool {
         .any(|cidr| cidr.as_str().unwrap().parse::<IpNet>().unwrap().contains(&address))
 }
 
-/// Other addresses may be allocated just before a range is deleted, where a lagging controller cannot see them.
+/// Checks that a ServiceCIDR still contains the address of the Service `pinned`.
+///
+/// Other addresses are not checked. They may be allocated just before a ServiceCIDR is deleted, so a lagging controller cannot see them.
 fn pinned_address_keeps_a_range(objects: &Objects) -> Result<(), String> {
     let has_range = objects.all("servicecidrs").any(|(_, range)| contains(range, PINNED));
     if has_range || objects.get("services", "default/pinned").is_none() {
@@ -364,7 +376,8 @@ impl Invariants for Owners {
                 }
             }
         }
-        // The lab changes a Service and its entries in one transaction of several revisions.
+        // The lab changes a Service and its IPAddress and NodePort objects in one transaction of several revisions, so they may disagree in
+        // the middle of that transaction.
         if !change.by_product || (self.ports_are_mirrored && change.resource == "nodeports") {
             return Ok(());
         }

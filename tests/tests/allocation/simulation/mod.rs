@@ -6,18 +6,18 @@
 //! run (processes, faults) --> server --> history (the lab) --> invariants, progress
 //! ```
 //!
-//! Each seed runs in a child process without address randomization, and with `deterministic.c` in place of the clocks and
-//! the entropy source. Nothing less gives an exact replay, because kube-runtime and tokio randomize their own order.
+//! Each seed runs in a child process without address space randomization, and with `deterministic.c` in place of the clocks and the entropy
+//! source. An exact replay needs all of this, because kube-runtime and tokio randomize the order of their own work.
 //!
 //! The simulation checks that:
 //!
-//! * At every revision, ready pods stay published, no pod's state goes back in time, others' metadata survives, and no address or
-//!   port has two owners. After a restore, the controllers have 30 s to recover.
-//! * Each change is published within a deadline, and a fault delays only the work that depends on what it breaks.
+//! * At every revision, ready pods stay published, no pod's published state goes back in time, metadata that other clients added survives,
+//!   and no address or port has two owners. After a restore, the controllers have 30 s to recover.
+//! * Each change is published within a deadline. A fault delays only the work that depends on the part that the fault breaks.
 //! * The leader exits only if it is cut off from its Lease or the server is restored, and it abandons no write that is still
 //!   being admitted.
 //! * Throttling, a takeover and a client that undoes writes each stay within a budget of requests.
-//! * In the end, a fresh controller has nothing to write, and the webhook can fill its pool.
+//! * In the end, a freshly started controller has nothing to write, and the webhook can allocate every free address and port of its pool.
 //!
 //! A failure prints the command that replays it. The simulation needs Linux 5.6, `cc`, `setarch`, `unshare`, and either root or
 //! user namespaces. Code under simulation must not start threads.
@@ -46,11 +46,11 @@ use tempfile::TempDir;
 
 use faults::Fault;
 
-/// The seed of a child process.
+/// The environment variable that passes the seed to a child process.
 const CHILD: &str = "SIMULATION_CHILD";
-/// Runs one seed, and prints its trace.
+/// The environment variable that selects a single seed to run. The trace of that seed is printed.
 const SEED: &str = "SIMULATION_SEED";
-/// Enables exactly these faults, such as `Lag,Restart`, instead of those that the seed chooses.
+/// The environment variable that lists the faults to enable, such as `Lag,Restart`, instead of the faults that the seed chooses.
 const FAULTS: &str = "SIMULATION_FAULTS";
 const TEST: &str = "simulation::no_seed_breaks_an_invariant";
 const SEEDS: u64 = 200;
@@ -76,10 +76,11 @@ impl Simulator {
 
     fn run(&self, seed: u64) -> Outcome {
         let mut child = Command::new("timeout");
-        // The limit ends a busy loop, in which virtual time stands still.
+        // This timeout ends a busy loop, during which virtual time stands still.
         child.arg("300");
-        // The election reads the kernel's boot clock and monotonic clock without libc, and counts the lead of the first as
-        // time in suspend. A preemption between the two reads would add real time. Here the boot clock never leads.
+        // Leader election reads the kernel's boot clock and monotonic clock without libc. If the boot clock is ahead, it counts the
+        // difference as time spent in suspend. A preemption between the two reads would therefore add real time to the simulation. In this
+        // time namespace, the boot clock is never ahead.
         child.args(["unshare", "--time", "--monotonic=1000000000", "--kill-child"]);
         if !rustix::process::geteuid().is_root() {
             child.arg("--user");
@@ -96,16 +97,17 @@ impl Simulator {
     }
 }
 
-/// The child process.
+/// Simulates one seed. This runs in the child process.
 fn simulate(seed: u64) {
-    // Otherwise a task could swallow a panic, of the product or of an invariant.
+    // Exit on any panic. Otherwise a task could swallow a panic of the code under test or of an invariant check.
     std::panic::set_hook(Box::new(|panic| {
         eprintln!("{} at {}", panic.payload_as_str().unwrap_or_default(), panic.location().unwrap());
         std::process::exit(1);
     }));
     tracing_subscriber::fmt().with_ansi(false).without_time().with_target(false).init();
     let faults = env::var(FAULTS).ok().map(|names| names.split_terminator(',').map(Fault::named).collect());
-    // The address of the main thread's stack depends on the environment, and seeds hash maps.
+    // Run on a new thread, because the address of the main thread's stack depends on the environment, and hash maps derive their seeds from
+    // stack addresses.
     let simulation = thread::Builder::new().stack_size(16 << 20).spawn(move || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_time().start_paused(true).on_thread_unpark(advance_system_clocks);
@@ -120,7 +122,7 @@ fn simulate(seed: u64) {
     simulation.unwrap().join().unwrap();
 }
 
-/// Lets the system's clocks catch up with tokio's. `deterministic.c` makes the sleep return immediately.
+/// Advances the system's clocks until they catch up with tokio's clock. `deterministic.c` makes the sleep return immediately.
 fn advance_system_clocks() {
     let behind = tokio::time::Instant::now().into_std().saturating_duration_since(std::time::Instant::now());
     if behind > Duration::ZERO {

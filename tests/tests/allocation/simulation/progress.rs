@@ -1,7 +1,7 @@
 //! How soon the controllers must do their work, and which work each fault may hold up.
 //!
-//! Each piece of work has its own clock, which only its completion stops. A fault excuses the work that depends on what it
-//! breaks, and nothing else.
+//! Each piece of work has its own deadline, which applies until that work is complete. A fault "excuses" work, which means that it
+//! postpones the deadline. It excuses only the work that depends on the part that the fault breaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,19 +12,19 @@ use tokio::time::Instant;
 const LONGEST_BACKOFF: Duration = Duration::from_secs(75);
 /// The longest that work may wait behind a backlog.
 const BEHIND_BACKLOG: Duration = Duration::from_secs(30);
-/// The same for a removal, which goes first.
+/// The longest that the removal of an endpoint may wait behind a backlog. The limit is shorter because removals have priority.
 const REMOVAL_BEHIND_BACKLOG: Duration = Duration::from_secs(12);
 
 /// Something that the controllers have yet to do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Work {
     pub(super) kind: WorkKind,
-    /// The resource to write. Ledger entries count as their Service.
+    /// The resource to write. A write of an IPAddress or NodePort object counts as a write of its Service.
     pub(super) resource: &'static str,
     /// The key of the Service or ServiceCIDR.
     pub(super) key: String,
     pub(super) goal: String,
-    /// The resources that a controller must be able to read to do it.
+    /// The resources that a controller must be able to read to do this work.
     pub(super) inputs: &'static [&'static str],
 }
 
@@ -32,7 +32,8 @@ pub(super) struct Work {
 pub(super) enum WorkKind {
     /// An endpoint is published as ready, but its pod is unready or gone.
     Removal,
-    /// A deleted ServiceCIDR has no addresses. It waits for its grace period and for that of a nested range.
+    /// A deleted ServiceCIDR has no addresses, but still exists. Its removal waits for its own grace period and for the grace period of a
+    /// nested ServiceCIDR.
     RangeRemoval,
     Change,
 }
@@ -69,7 +70,7 @@ impl Scope {
     }
 }
 
-/// The failed writes of one key, for which the server specified no delay.
+/// The failed writes of one key whose responses had no `Retry-After`.
 struct Failures {
     count: u32,
     last: Instant,
@@ -87,9 +88,9 @@ pub(super) struct Progress {
     /// Since when each piece of work has been pending.
     pending: BTreeMap<Work, Instant>,
     excused_until: BTreeMap<Scope, Instant>,
-    /// By resource and key.
+    /// The failed writes, by resource and key.
     failures: BTreeMap<(String, String), Failures>,
-    /// Until then, there may be more work than the controllers can do.
+    /// The end of the backlog. Until this time, there may be more work than the controllers can do.
     pub(super) backlog_until: Option<Instant>,
 }
 
@@ -110,7 +111,7 @@ impl Progress {
         *latest = until.max(*latest);
     }
 
-    /// When the last excuse with a matching scope ends, unless all of them have ended by `now`.
+    /// Returns the latest time until which work in a matching scope is excused, or `now` if that is later.
     pub(super) fn last_excuse(&self, now: Instant, matches: impl Fn(Scope) -> bool) -> Instant {
         let matching = self.excused_until.iter().filter(|(scope, _)| matches(**scope));
         matching.map(|(_, until)| *until).fold(now, Instant::max)
@@ -120,7 +121,8 @@ impl Progress {
     pub(super) fn write_failed(&mut self, resource: &str, key: String, now: Instant) {
         let first = Failures { count: 0, last: now };
         let failures = self.failures.entry((resource.to_owned(), key)).or_insert(first);
-        // A key that still failed would have failed again by now, unless another fault held it up.
+        // Start a new count after a long gap. If the key's writes were still failing, another write would have failed by now, unless
+        // another fault delayed it.
         if now > failures.retry_by() + LONGEST_BACKOFF {
             failures.count = 0;
         }
@@ -141,7 +143,7 @@ impl Progress {
 
     fn deadline(&self, work: &Work, since: Instant) -> Instant {
         let mut start = self.last_excuse(since, |scope| scope.covers(work));
-        // A change that follows the last failure ends the backoff.
+        // The backoff does not postpone work that arose after the last failure, because a new change ends the backoff.
         let failures = self.failures.get(&(work.resource.to_owned(), work.key.clone()));
         if let Some(failures) = failures.filter(|failures| since <= failures.last + Duration::from_secs(1)) {
             start = start.max(failures.retry_by());

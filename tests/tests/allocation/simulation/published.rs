@@ -8,7 +8,7 @@ use super::history::{Change, Objects, each};
 use super::progress::{Work, WorkKind};
 use super::server::Invariants;
 
-/// The address of a pod that every Service selects, and that stays ready.
+/// The address of the anchor pod, which every Service selects and which stays ready.
 pub(super) const ANCHOR: &str = "10.1.0.1";
 const ANCHOR_V6: &str = "fd00:1::1";
 /// A Service that is edited, deleted and recreated. Only its eventual state is checked.
@@ -17,20 +17,21 @@ pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub(super) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 pub(super) const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// Whether each address is ready. No two pods have the same address, except the anchors.
+/// Whether each address is ready. No two pods have the same address, except the anchor pods of different namespaces.
 type Addresses = BTreeMap<String, bool>;
 
 #[derive(Default)]
 pub(super) struct Published {
-    /// By address, every readiness that the pod has had, and `None` once it is deleted.
+    /// For each address, every readiness that its pod has had, in order. `None` is appended once the pod is deleted.
     pods: BTreeMap<String, Vec<Option<bool>>>,
-    /// By address, the Node of the pod.
+    /// For each address, the Node of its pod.
     nodes: BTreeMap<String, String>,
-    /// The addresses whose Node has been deleted. Their removal does not show that the controller has seen the pod's deletion.
+    /// The addresses whose Node has been deleted. The removal of such an address does not prove that the controller has seen the deletion
+    /// of its pod.
     orphans: BTreeSet<String>,
-    /// By resource, Service and address, the earliest of those states that explains what has been published.
+    /// For each resource, Service and address, the index of the earliest state in `pods` that explains the published endpoint.
     reached: BTreeMap<(&'static str, String, String), usize>,
-    /// The resources and Services for which each address of the anchor has been published.
+    /// The combinations of resource, Service and anchor pod address that have been published as ready.
     serving: BTreeSet<(&'static str, String, &'static str)>,
 }
 
@@ -89,7 +90,7 @@ fn addresses_of(pod: &Value) -> impl Iterator<Item = String> {
     each(&pod["status"]["podIPs"]).map(|address| text(&address["ip"]))
 }
 
-/// The addresses that a Service should have; `None` if they are not the controllers' concern.
+/// The addresses that a Service should have in `resource`. Returns `None` if the controllers do not manage those addresses.
 fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
     let Some(service) = objects.get("services", key) else { return Some(Addresses::new()) };
     let Some(selector) = service["spec"]["selector"].as_object() else {
@@ -103,13 +104,13 @@ fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
             && objects.get("nodes", &text(&pod["spec"]["nodeName"])).is_some()
             && (resource == "endpointslices" || !is_terminating(pod))
     });
-    // IPv4 comes first, and Endpoints have only the first family.
+    // A pod's first address is IPv4, and an Endpoints object lists only the first IP family.
     let families = if resource == "endpoints" { 1 } else { each(&service["spec"]["ipFamilies"]).count() };
     let endpoints = |pod| addresses_of(pod).take(families).map(move |address| (address, is_ready(pod)));
     Some(selected.flat_map(|pod| endpoints(pod)).collect())
 }
 
-/// The addresses in a Service's slices whose zone or hints are not those of their Node.
+/// The addresses in a Service's slices whose zone or hints do not match the zone of their Node.
 fn misplaced(objects: &Objects, key: &str) -> Vec<String> {
     let Some(service) = objects.get("services", key).filter(|one| one["spec"]["selector"].is_object()) else {
         return Vec::new();
@@ -128,7 +129,8 @@ fn misplaced(objects: &Objects, key: &str) -> Vec<String> {
 }
 
 impl Published {
-    /// The work on one resource of a Service, by address, so that a write for one pod does not excuse another.
+    /// The pending work on one resource of a Service. Each address is a separate piece of work, so that a write for one pod does not reset
+    /// the deadline of another pod.
     fn pending_of(&self, objects: &Objects, resource: &'static str, key: &str) -> Vec<Work> {
         let Some(desired) = desired(objects, resource, key) else { return Vec::new() };
         let published = published(objects, resource, key);
@@ -147,7 +149,7 @@ impl Published {
         for address in desired.keys().chain(published.iter().map(|(address, _)| address)) {
             let copies = published.iter().filter(|(other, _)| other == address);
             let mut actual: Vec<bool> = copies.map(|(_, ready)| *ready).collect();
-            // After a selector is removed, a pod stays in its slice while the mirror has it too.
+            // After a selector is removed, a pod stays in its original slice while the mirrored slice lists it too.
             if !selects && key.contains("/restored-") && actual.len() == 2 {
                 actual.dedup();
             }
@@ -174,7 +176,7 @@ impl Published {
         pending
     }
 
-    /// A Service whose pod stays ready never loses that endpoint, unless another client deletes it.
+    /// Checks that a Service never loses the endpoint of the anchor pod, which stays ready, unless another client deletes that endpoint.
     fn anchor_stays(
         &mut self,
         objects: &Objects,
@@ -203,7 +205,7 @@ impl Published {
         Ok(())
     }
 
-    /// What is published of a pod may be late and may skip states, but it never goes back in time.
+    /// Checks that the published state of a pod never goes back in time. It may be late, and it may skip states.
     fn no_pod_returns(&mut self, objects: &Objects, change: &Change, service: &str) -> Result<(), String> {
         let [old, new] =
             [&change.old, &change.new].map(|object| object.as_deref().map(listed).unwrap_or_default());
@@ -251,7 +253,7 @@ impl Invariants for Published {
                 for anchor in [ANCHOR, ANCHOR_V6] {
                     self.anchor_stays(objects, change, &service, anchor)?;
                 }
-                // A mirror follows its Endpoints, which may be older than the slices that it replaces.
+                // Mirrored slices are exempt. They follow the Endpoints object, which may be older than the slices that they replace.
                 if change.by_product && !is_mirrored(object) {
                     self.no_pod_returns(objects, change, &service)?;
                 }

@@ -1,4 +1,5 @@
-//! kube-apiserver's order of allocating and storing. The lab does both in one transaction, which hides the states in between.
+//! Models the order in which kube-apiserver allocates addresses and ports and stores a Service. The lab does both in one transaction, which
+//! hides the states in between.
 //!
 //! ```text
 //! create: mutate, allocate, validate, store             a failure undoes the allocation
@@ -20,12 +21,12 @@ use tokio::time::{Instant, sleep};
 
 use super::server::Server;
 
-/// When the repair loop frees a leaked port. The real one takes minutes, which would only lengthen the run.
+/// How long it takes until the repair loop frees a leaked port. The real repair loop takes minutes, which would only lengthen the run.
 const PORT_REPAIR: Duration = Duration::from_mins(1);
-/// The time between two writes of one request, in which the product can react to the first.
+/// The time between two writes of one request. During this time, the code under test can react to the first write.
 const GAP: Duration = Duration::from_millis(50);
 
-/// What one attempt has allocated.
+/// The address and the port that one attempt of a request has allocated.
 #[derive(Default)]
 pub(super) struct Allocated {
     address: Option<String>,
@@ -36,7 +37,7 @@ pub(super) struct Allocated {
 #[derive(Clone)]
 pub(super) struct Registry {
     server: Server,
-    /// The allocated ports that no stored Service has, and since when.
+    /// The allocated ports that no stored Service has, each with the time of its allocation.
     unstored_ports: Arc<Mutex<BTreeMap<u64, Instant>>>,
 }
 
@@ -63,7 +64,7 @@ impl Registry {
         Self { server, unstored_ports: Arc::default() }
     }
 
-    /// Allocates the values that `new` adds, and chooses those that it leaves open.
+    /// Allocates the address and the node port that `new` needs and `old` lacks. Chooses them at random if `new` does not request them.
     pub(super) fn allocate(&self, old: Option<&Value>, new: &mut Value) -> Result<Allocated, Value> {
         // The status that admission returns is never stored.
         new["status"] = json!({});
@@ -128,7 +129,7 @@ impl Registry {
         self.unstored_ports.lock().retain(|port, _| Some(*port) != allocated.port);
     }
 
-    /// Deletes the IPAddress, whichever Service it names. Returns the address if it had one.
+    /// Deletes the IPAddress object, whichever Service it names. Returns the address if that object existed.
     fn release_address<'a>(&self, address: Option<&'a str>) -> Option<&'a str> {
         let mut state = self.server.state();
         let address = address.filter(|address| state.objects.get("ipaddresses", address).is_some())?;
@@ -150,7 +151,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Returns whether `old` was still current. If not, the attempt's values have leaked.
+    /// Stores `new` if `old` is still the stored version, and returns whether it did. If not, the address and port in `allocated` have
+    /// leaked.
     pub(super) async fn update(&self, old: &Value, new: Value, allocated: &Allocated) -> bool {
         let released = self.release_address(address_of(old).filter(|_| address_of(&new).is_none()));
         sleep(GAP).await;

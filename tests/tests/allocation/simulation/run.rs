@@ -1,4 +1,5 @@
-//! One seed: its processes, the passing of time, and the checks of progress and of exits.
+//! The run of one seed: it starts the processes, advances time, and checks that work is done in time and that no process exits
+//! unexpectedly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 use super::faults::Fault;
 use super::server::{Connection, Invariants, Server};
 
-/// The default timings of the election.
+/// The default timings of leader election.
 pub(super) const LEASE: Duration = Duration::from_secs(15);
 pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(2);
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
-/// Longer than the longest retry delay and grace period.
-const QUIET: Duration = Duration::from_secs(85);
+/// How long nothing must change for a run to count as settled: longer than the longest retry delay and grace period.
+const QUIET_PERIOD: Duration = Duration::from_secs(85);
 
 /// The arguments with which a process is started.
 pub(super) struct Start {
@@ -35,7 +36,7 @@ pub(super) struct Start {
 pub(super) struct Scenario {
     pub(super) config: LabConfig,
     pub(super) invariants: fn() -> Box<dyn Invariants>,
-    /// Runs a replica of the controllers, or one of `others`.
+    /// Runs a process: either a replica of the controllers, or one of the processes that `others` names.
     pub(super) program: Box<dyn Fn(Start) -> BoxFuture<'static, ()>>,
     pub(super) others: &'static [&'static str],
     /// The resources that may lag.
@@ -46,12 +47,12 @@ pub(super) struct Scenario {
     pub(super) created: &'static [&'static str],
 }
 
-/// Killed when dropped.
+/// A simulated process. It is killed when this is dropped.
 struct Process {
     connection: Arc<Connection>,
     shutdown: CancellationToken,
     task: JoinHandle<()>,
-    /// Whether the simulation has asked it to exit.
+    /// Whether the simulation has asked the process to exit.
     is_stopping: bool,
 }
 
@@ -69,13 +70,13 @@ pub(super) struct Run {
     pub(super) faults: Vec<Fault>,
     pub(super) scenario: Scenario,
     pub(super) elects: bool,
-    /// Until then, the controllers may be starting or changing their leader.
+    /// Until this time, the controllers may be starting or changing their leader.
     pub(super) interrupted_until: Instant,
     pub(super) snapshots: Vec<u64>,
-    /// A fault that follows a lag, its process, and the number of steps until then.
+    /// The fault that is scheduled to follow a lag, the process that it affects, and the number of steps until it is injected.
     pub(super) follow_up: Option<(Fault, &'static str, u8)>,
     processes: BTreeMap<&'static str, Process>,
-    /// Until when a fault explains that a process loses its Lease.
+    /// For each process, the time until which an injected fault permits it to lose its Lease and exit.
     may_exit_until: BTreeMap<&'static str, Instant>,
     starts: usize,
     /// The number of stored changes when the pending work was last computed.
@@ -105,7 +106,8 @@ impl Run {
         }
     }
 
-    /// The generator of a seed, and its faults unless they are given.
+    /// Returns the random number generator of a seed, and the faults to enable: `faults` if given, or else the faults that the seed
+    /// chooses.
     pub(super) fn seeded(seed: u64, faults: Option<Vec<Fault>>) -> (StdRng, Vec<Fault>) {
         let mut rng = StdRng::seed_from_u64(seed);
         let chosen = Fault::choose(&mut rng);
@@ -178,7 +180,7 @@ impl Run {
         }
         let pause = self.pick(&[0, 3, 20, 300, 1500, 5000]).unwrap();
         self.wait(Duration::from_millis(pause)).await;
-        // Otherwise overlapping faults could excuse every change of a run.
+        // Occasionally wait for all faults to end. Otherwise overlapping faults could postpone every deadline of a run.
         if self.rng.random_bool(0.05) {
             self.wait_until_calm().await;
         }
@@ -197,7 +199,7 @@ impl Run {
         }
     }
 
-    /// Restarts the processes that have exited. Unless a fault explains it, a process neither exits nor abandons a write.
+    /// Restarts the processes that have exited. Panics if a process has exited or abandoned a write, unless a fault explains that.
     fn supervise(&mut self) {
         for name in self.processes.keys().copied().collect::<Vec<_>>() {
             let process = &self.processes[name];
@@ -213,7 +215,7 @@ impl Run {
         }
     }
 
-    /// Removes admission's finalizer from deleted objects.
+    /// Completes the deletion of slices and Endpoints objects that the finalizer from admission holds back.
     fn finalize(&self) {
         let mut state = self.server.state();
         for resource in ["endpoints", "endpointslices"] {
@@ -238,7 +240,7 @@ impl Run {
         state.progress.set_pending(pending, Instant::now());
     }
 
-    /// Waits until the faults are over and nothing is pending. The checks of progress limit that wait.
+    /// Waits until the faults are over and no work is pending. The wait is bounded, because overdue work fails the run.
     pub(super) async fn wait_until_calm(&mut self) {
         loop {
             self.wait(Duration::from_secs(1)).await;
@@ -257,19 +259,19 @@ impl Run {
         loop {
             self.wait(Duration::from_secs(5)).await;
             let state = self.server.state();
-            if state.progress.is_idle() && state.changed_at.max(calm_since).elapsed() >= QUIET {
+            if state.progress.is_idle() && state.changed_at.max(calm_since).elapsed() >= QUIET_PERIOD {
                 return state.trace("settled");
             }
-            assert!(calm_since.elapsed() < 5 * QUIET, "the controllers never stop writing");
+            assert!(calm_since.elapsed() < 5 * QUIET_PERIOD, "the controllers never stop writing");
         }
     }
 
-    /// Replaces all processes by a fresh one, which must have nothing to write.
+    /// Replaces all processes by one freshly started process, and asserts that it has nothing to write.
     pub(super) async fn compare_with_a_fresh_process(mut self) {
         self.processes.clear();
         self.elects = false;
         self.start("fresh");
-        sleep(QUIET).await;
+        sleep(QUIET_PERIOD).await;
         let Process { connection, task, .. } = &self.processes["fresh"];
         assert!(
             !task.is_finished() && !connection.watches.lock().is_empty(),

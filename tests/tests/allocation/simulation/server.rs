@@ -1,7 +1,7 @@
-//! The layer between the product and the lab. It injects faults, prints the trace and checks each stored revision.
+//! The layer between the code under test and the lab. It injects faults, prints the trace and checks each stored revision.
 //!
-//! The faults are those of kube-apiserver. A lagging server delays watches and serves old `resourceVersion=0` lists, but
-//! its other reads are current.
+//! The faults imitate those of kube-apiserver. A lagging server delays watches and serves outdated `resourceVersion=0` lists, but its other
+//! reads are current.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -31,11 +31,11 @@ use super::published::SERVICE_NAME;
 pub(super) const ADMITTED: &str = "example.com/admitted";
 /// The annotation that other clients add.
 const NOTE: &str = "example.com/note";
-/// How long the product has to notice a restore, once no fault holds it up.
+/// How long the code under test may take to notice a restore, counted from when no other fault delays it.
 pub(super) const RECOVERY: Duration = Duration::from_secs(30);
 /// The namespace of [`Window::SlowNamespace`].
 pub(super) const SLOW_NAMESPACE: &str = "kube-public";
-/// How many requests for the leader's Lease may fail at random between two renewals. client-go survives that many.
+/// How many requests for the leader's Lease may fail at random between two renewals. client-go keeps its Lease through that many failures.
 const LEASE_FAILURES: u8 = 4;
 /// No scenario needs more requests than this from one process in [`FLOOD_PERIOD`].
 const FLOOD: usize = 500;
@@ -60,7 +60,7 @@ pub(super) enum Window {
     Partition(&'static str),
     /// Half of the requests get 429.
     Throttle,
-    /// Every write gets 429, except those of Leases, which have their own priority level.
+    /// Every write gets 429, except writes of Leases, which have their own priority level.
     Overload,
     /// Every read of this resource gets this status code.
     Unreadable(&'static str, u16),
@@ -86,23 +86,24 @@ pub(crate) struct Server(Arc<Mutex<State>>);
 pub(super) struct State {
     pub(super) objects: Objects,
     pub(super) invariants: Option<Box<dyn Invariants>>,
-    /// Until then, the product may still act on the past that a restore discarded, and violations are only traced.
+    /// Until this time, the code under test may still act on state that a restore discarded. Violations of the invariants are then only
+    /// printed in the trace.
     pub(super) recovered_at: Instant,
     /// When the last change of anything but a Lease was stored.
     pub(super) changed_at: Instant,
-    /// The number of such changes and of restores.
+    /// The number of stored changes of anything but a Lease, plus the number of restores.
     pub(super) changes: usize,
-    /// The number of the product's requests, except those for Leases.
+    /// The number of requests that the code under test has sent, except requests for Leases.
     pub(super) requests: usize,
     pub(super) progress: Progress,
     windows: BTreeMap<Window, Instant>,
     /// When the leader's Lease was last written successfully.
     renewed_at: Option<Instant>,
-    /// The failures that were injected into its requests since then.
+    /// The number of failures that were injected into requests for the leader's Lease since `renewed_at`.
     lease_failures: u8,
-    /// By process and resource, the revision at which its server stopped, and when that catches up.
+    /// For each lagging process and resource, the revision at which its API server is stuck, and the time at which that server catches up.
     pub(super) lags: BTreeMap<(&'static str, String), (u64, Instant)>,
-    /// The revision of the last restore with a bump. As in etcd, watches from before it have expired.
+    /// The revision of the last restore with a revision bump. As in etcd, a watch from an earlier revision has expired.
     compacted: u64,
     /// The revisions that restores without a bump have discarded, and that the server therefore uses twice.
     reused: BTreeSet<u64>,
@@ -110,7 +111,7 @@ pub(super) struct State {
     pub(super) mutates: bool,
     /// Whether a policy forbids removing that annotation.
     pub(super) protects: bool,
-    /// The next write whose body has this text gets 500.
+    /// The next write whose body contains this text gets 500.
     pub(super) fail_once: Option<String>,
     pub(super) history: History,
     connections: Vec<Arc<Connection>>,
@@ -118,12 +119,12 @@ pub(super) struct State {
     started: Instant,
 }
 
-/// The server's side of one process.
+/// The state that the server keeps about one process.
 pub(crate) struct Connection {
     process: &'static str,
-    /// Its writes, except of Events and Leases.
+    /// The writes that the process has sent, except writes of Events and Leases.
     pub(crate) writes: Mutex<Vec<String>>,
-    /// By resource. Cancelling a token closes the watch, and later ones get 410 until the process has relisted.
+    /// A token for each watched resource. Cancelling it closes the watch, and later watches get 410 until the process has relisted.
     pub(crate) watches: Mutex<BTreeMap<String, CancellationToken>>,
     /// The resource and revision of each list since the last restore that no watch has continued yet.
     lists: Mutex<Vec<(String, u64)>>,
@@ -131,12 +132,12 @@ pub(crate) struct Connection {
     pub(crate) killed: CancellationToken,
     /// A write that the process cancelled while admission was still within kube-apiserver's time limit.
     pub(super) abandoned: Mutex<Option<String>>,
-    /// When its latest requests arrived.
+    /// The arrival times of the process's latest requests.
     recent: Mutex<VecDeque<Instant>>,
 }
 
 impl Connection {
-    /// Whether a watch from this revision continues a list.
+    /// Returns whether a watch from this revision continues a list. If so, removes that list from `lists`.
     fn take_list(&self, resource: &str, revision: u64) -> bool {
         let mut lists = self.lists.lock();
         let position = lists.iter().position(|(listed, at)| listed == resource && *at == revision);
@@ -155,7 +156,7 @@ impl Connection {
     }
 }
 
-/// Records a write as abandoned, unless `line` is taken before the drop.
+/// Guards a write that is in admission. If it is dropped while `line` is still set, it records the write as abandoned.
 struct Admitting<'a> {
     connection: &'a Connection,
     line: Option<String>,
@@ -171,7 +172,7 @@ impl Drop for Admitting<'_> {
 
 /// The response that the client receives.
 struct Reply {
-    /// For the trace.
+    /// A summary of the response, for the trace.
     outcome: String,
     /// Absent if the connection breaks.
     response: Option<Response<Body>>,
@@ -216,14 +217,14 @@ impl Server {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// The state, with everything that has been stored so far.
+    /// Locks and returns the state, after bringing it up to date with all revisions that have been stored so far.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.0.lock();
         state.observe(None);
         state
     }
 
-    /// A client without faults, for the test's own requests until the next restore.
+    /// A client without faults, for the test's own requests. It is valid until the next restore.
     pub(crate) fn client(&self) -> Client {
         Client::new(self.0.lock().history.router.clone(), "default")
     }
@@ -311,7 +312,7 @@ impl Server {
             }
         }
         let request = Request::from_parts(call.parts, Body::from(call.body));
-        // Without a yield, the revisions that follow are those of this request.
+        // Do not yield to other tasks, so that all revisions that are observed next were stored by this request.
         let response = tokio::task::unconstrained(router.oneshot(request)).await.unwrap();
         let outcome = response.status().as_u16().to_string();
         let mut state = self.0.lock();
@@ -390,8 +391,8 @@ impl State {
         self.edit(resource, key, |object| object["metadata"]["annotations"][NOTE] = note.into());
     }
 
-    /// Restores a snapshot, as etcd does: objects keep their old resource versions, and all watches end. With `bump`, the
-    /// revision continues above the discarded ones.
+    /// Restores a snapshot, as etcd does: objects keep their old resource versions, and all watches close. With `bump`, the revision
+    /// counter continues above the discarded revisions.
     pub(super) fn restore(&mut self, snapshot: u64, bump: bool, mut invariants: Box<dyn Invariants>) {
         let revision = if bump { self.history.revision() + 10 } else { snapshot };
         // The snapshot keeps the compaction of an earlier restore.
@@ -403,7 +404,7 @@ impl State {
         self.objects = Objects::default();
         for change in &self.history.changes {
             self.objects.apply(change);
-            // Each of them has been checked before.
+            // Only rebuild the state of the invariants. Each change was already checked when it was first stored.
             let _ = invariants.check(&self.objects, change);
         }
         self.invariants = Some(invariants);
@@ -416,7 +417,7 @@ impl State {
         }
     }
 
-    /// Checks the revisions since the last call, which `process` stored if it is given.
+    /// Checks the revisions that were stored since the last call. `process` names the process that stored them, if any.
     fn observe(&mut self, process: Option<&str>) {
         for change in self.history.record(process.is_some()) {
             self.objects.apply(&change);
@@ -444,7 +445,7 @@ impl State {
         self.windows.insert(window, Instant::now() + length);
     }
 
-    /// Excuses work. During the recovery from a restore, that also prolongs the recovery.
+    /// Permits the work in `scope` to be delayed until `until`. During the recovery from a restore, this also prolongs the recovery.
     pub(super) fn excuse(&mut self, scope: Scope, until: Instant) {
         self.progress.excuse(scope, until);
         if Instant::now() < self.recovered_at {
@@ -460,7 +461,7 @@ impl State {
         }
     }
 
-    /// Whether the last renewal was on time, and no fault of the Lease is in effect.
+    /// Whether the last renewal of the leader's Lease was on time, and no fault affects that Lease.
     pub(super) fn lease_is_healthy(&self) -> bool {
         let is_recent = self.renewed_at.is_some_and(|at| at.elapsed() < Duration::from_millis(2100));
         is_recent && self.lease_failures == 0 && !self.lease_is_troubled()
@@ -542,7 +543,7 @@ impl State {
         self.windows.get(&window).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Whether a window that affects half of the requests affects this one.
+    /// Decides whether a fault that affects half of all requests affects this request.
     fn strikes(&mut self, window: Window, call: &Call) -> bool {
         if !(self.is_open(window) && self.rng.random_bool(0.5)) {
             return false;
@@ -560,7 +561,7 @@ impl State {
         self.lags.get(key).copied().filter(|(_, until)| Instant::now() < *until)
     }
 
-    /// Changes a request on its way, or returns what the client gets instead of the lab's response.
+    /// Applies the active faults to a request, which may modify it. Returns a reply if the request must not reach the lab.
     fn intercept(&mut self, connection: &Connection, call: &mut Call) -> Option<Reply> {
         let partitioned = call.is_about_lease() && self.is_open(Window::Partition(connection.process));
         if partitioned || self.is_open(Window::Down) {
@@ -588,7 +589,7 @@ impl State {
         } else if call.is_watch() {
             let expired =
                 connection.watches.lock().get(&call.resource).is_some_and(CancellationToken::is_cancelled);
-            // A process may watch a resource twice, and one relist must not revive the other watch.
+            // A process may watch a resource twice. A relist for one watch must not make the other, outdated watch valid again.
             let compacted = version.is_some_and(|version| (1..self.compacted).contains(&version));
             // No client can detect a restore once the server has reached the client's version again, so the server has to expire the watch.
             let follows_list = version.is_some_and(|version| connection.take_list(&call.resource, version));
@@ -613,7 +614,7 @@ impl State {
         (!self.admit(call)).then(|| Reply::rejected(403))
     }
 
-    /// Mutating admission, then validating admission.
+    /// Runs mutating admission and then validating admission. Returns whether the request is allowed.
     fn admit(&self, call: &mut Call) -> bool {
         if call.parts.method == Method::POST {
             if self.mutates && call.writes_endpoints() {
@@ -633,18 +634,18 @@ impl State {
             return true;
         };
         let (old, new) = (&old["metadata"], &call.json()["metadata"]);
-        // A conflict is found before admission.
+        // Let a write with a stale resource version pass, because the API server reports the conflict before it runs admission.
         new["resourceVersion"] != old["resourceVersion"]
             || new["annotations"][ADMITTED] == old["annotations"][ADMITTED]
     }
 }
 
-/// Whether a request is for the Lease of the election, rather than that of the webhook.
+/// Whether a request is for the Lease of leader election, rather than the webhook's Lease.
 fn is_about_leader(call: &Call) -> bool {
     call.is_about_lease() && call.key.as_deref() == Some("default/leader")
 }
 
-/// The product keeps the annotations and finalizers that others have added.
+/// Checks that the code under test keeps the annotations and finalizers that other clients have added.
 fn metadata_survives(change: &Change) -> Result<(), String> {
     let (Some(old), Some(new), true) = (&change.old, &change.new, change.by_product) else { return Ok(()) };
     let foreign = |object: &Value| {
@@ -653,7 +654,7 @@ fn metadata_survives(change: &Change) -> Result<(), String> {
         json!([annotations[ADMITTED], annotations[NOTE], each(finalizers).any(|name| name == ADMITTED)])
     };
     let (old, new) = (foreign(old), foreign(new));
-    // A mirrored slice has the annotations of its Endpoints, as upstream's does.
+    // As in upstream, a mirrored slice copies the annotations of its Endpoints object, so only its finalizer is compared.
     let mirrored = change.new.as_deref().is_some_and(super::published::is_mirrored);
     if old == new || (mirrored && old[2] == new[2]) {
         return Ok(());

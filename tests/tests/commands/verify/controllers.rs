@@ -1,4 +1,4 @@
-//! A lab that leaves allocation to the controller, and labs in which controllers are missing.
+//! Tests `verify` on a lab that leaves allocation to the controller, and on labs in which controllers are missing.
 
 use serde_json::json;
 use service_tests::servers::external_controllers::OWN;

@@ -78,7 +78,7 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("slice-writer", "an EndpointSlice for a Service", hide_slices),
-    // Upstream's controller is the first to write for only one of the Services.
+    // Upstream's controller is the first writer of a slice for only one of the step's Services.
     ("slice-writer", "an EndpointSlice written by kube-controller-manager", |exchange| {
         install(exchange, "service-controller-manager", &["--controllers=endpointslice-controller"]);
         if exchange.is("GET", "endpointslice-controller-9") {

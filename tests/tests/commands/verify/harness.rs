@@ -159,7 +159,7 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Waits for a request, and returns its response.
+    /// Waits until the command has sent a matching request, and returns the response to that request.
     pub(super) async fn wait_for(&self, method: &str, part_of_path: &str) -> Value {
         eventually(part_of_path, async || {
             let exchanges = self.exchanges.lock();

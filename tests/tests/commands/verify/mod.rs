@@ -1,4 +1,4 @@
-//! `verify` on the lab. `allocation/admission/verify.rs` runs it on kube-apiserver.
+//! Tests `verify` on the lab. `allocation/admission/verify.rs` runs it on kube-apiserver.
 
 mod controllers;
 mod faults;
@@ -14,7 +14,7 @@ use service_tests::servers::external_controllers::OWN;
 use self::faults::hide_slices;
 use self::harness::{Exchange, Fault, Lab, NO_FAULT};
 
-/// With [`hide_pool_status`], this run waits while it has Services and a pool.
+/// The arguments of a run that, with the fault [`hide_pool_status`], keeps waiting after it has created Services and a pool.
 const WAITING: &str = "verify --steps=named-ports,pool --pools --timeout=10m";
 
 fn hide_pool_status(exchange: &mut Exchange) {
@@ -259,7 +259,7 @@ async fn a_later_run_removes_a_killed_run_and_spares_a_running_one() {
         let killed = lab.spawn(WAITING, hide_pool_status).await;
         let pool = killed.wait_for("GET", "/servicepools/").await;
         let name = pool["metadata"]["name"].as_str().unwrap();
-        // Just after a renewal, no other one is in flight that could undo the patch below.
+        // Kill the run just after it has renewed its namespace, so that no renewal is in flight that could undo the patch below.
         killed.wait_for("PATCH", "/api/v1/namespaces/").await;
         killed.signal("KILL").await;
         let expired =

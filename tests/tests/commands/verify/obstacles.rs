@@ -1,4 +1,4 @@
-//! Full ranges, policies, and runs that end early.
+//! Tests `verify` with full ranges, with admission policies that deny its requests, and in runs that end early.
 
 use serde_json::{Value, json};
 use service_tests::servers::external_controllers::OWN;

@@ -23,7 +23,7 @@ async fn server() -> ApiServer {
     ApiServer::real(require::variable(ASSETS).into(), &options).await.unwrap()
 }
 
-/// A client, and the encodings of its responses.
+/// Returns a client, and a list that records the encoding of each successful response to it.
 async fn client(
     server: &ApiServer,
     content_type: ContentType,

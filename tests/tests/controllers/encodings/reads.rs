@@ -1,4 +1,4 @@
-//! Both encodings hand every cache the same sequence of objects.
+//! Checks that JSON and protobuf deliver the same sequence of objects to every cache.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +21,7 @@ use service_tests::servers::api_server::ApiServer;
 
 use super::{ENCODINGS, client, samples, server};
 
-/// Reads two streams in step, up to the event for which `last` holds. Returns the number of objects.
+/// Asserts that two streams deliver equal events, up to the first event for which `last` returns true. Returns the number of objects seen.
 async fn agree<K: Watched>(
     streams: &mut (impl Stream<Item = (WatchEvent<Lenient<K>>, WatchEvent<Lenient<K>>)> + Unpin),
     last: impl Fn(&WatchEvent<Lenient<K>>) -> bool,
@@ -41,13 +41,14 @@ async fn agree<K: Watched>(
     }
 }
 
-/// Creates, updates, lists and deletes the samples of a kind. `partial` selects watches of metadata.
+/// Creates, updates, lists and deletes the sample objects of a kind, and compares the events in both encodings. If `partial` is true, the
+/// watches request only metadata.
 async fn compare<K: Watched>(server: &ApiServer, partial: bool) {
     let clients = [client(server, ENCODINGS[0]).await, client(server, ENCODINGS[1]).await];
     let follow = || {
         let [json, protobuf] = clients.each_ref().map(|(client, _)| {
             let guard = Guard::new(K::KIND, Arc::new(()), Some(Arc::new(partial.into())));
-            // The server updates its own objects at any time.
+            // Exclude the objects named `kubernetes`, because the server updates them at any time.
             let fields = Some("metadata.name!=kubernetes".to_owned());
             events::<Lenient<K>>(client.clone(), guard, Selectors { labels: None, fields })
         });
@@ -76,7 +77,7 @@ async fn compare<K: Watched>(server: &ApiServer, partial: bool) {
     assert!(!clients[0].1.lock().contains(&ContentType::Protobuf));
 }
 
-/// Only a protobuf client can store such an annotation.
+/// Creates an Endpoints object with invalid UTF-8 in an annotation. Only a protobuf client can store such an annotation.
 async fn create_with_invalid_utf8(server: &ApiServer) {
     let mut object = messages::Endpoints::default();
     "binary".clone_into(&mut object.metadata.name);

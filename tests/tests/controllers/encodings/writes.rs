@@ -42,7 +42,10 @@ fn creation(encoding: ContentType, kind: ObjectKind, object: &Value) -> Write {
         .unwrap()
 }
 
-/// Removes what differs between two creations. `managedFields` records an empty list only from JSON, where it differs from none.
+/// Removes the metadata that differs between two creations of the same object.
+///
+/// That includes `managedFields`, which records an empty list only for a JSON write. Protobuf cannot distinguish an empty list from an
+/// absent list.
 fn content(mut object: Value) -> Value {
     for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
         object.pointer_mut(&format!("/metadata/{field}")).map(Value::take);

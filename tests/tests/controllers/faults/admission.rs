@@ -33,7 +33,7 @@ pub(crate) enum Verdict {
     Patch(Value),
 }
 
-/// Starts a webhook, and then the controllers with two workers for slices.
+/// Starts a webhook and a kube-apiserver that calls it, and then the controllers with two workers for slices.
 pub(super) async fn cluster(
     decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static,
 ) -> ExternalControllers {
@@ -183,7 +183,7 @@ async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector:
     } else {
         namespace.add_service("web", "web").await;
     }
-    // A slice also stays alongside its mirror, so that its endpoint does not move.
+    // After the selector is removed, the old slice stays alongside the mirrored slice, so that its endpoint does not move between slices.
     let expected = (usize::from(removes_selector), 1);
     let is_replaced = async || {
         let objects = slices.objects("web");

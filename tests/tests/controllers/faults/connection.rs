@@ -1,4 +1,4 @@
-//! The connection to kube-apiserver: the Lease next to watches and lists, and kubeconfigs that work with kubectl.
+//! Tests the connection to kube-apiserver: Lease requests that share it with watches and lists, and kubeconfigs that work with kubectl.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +58,8 @@ impl Balancer {
     }
 }
 
-/// Prints the time until the change is published. Both programs have a standby on the healthy server, and default timings.
+/// Prints the time until a pod's change is published. Both our controllers and kube-controller-manager run with default timings, and with a
+/// standby replica on the healthy API server.
 #[rstest]
 #[case::ours(false)]
 #[case::upstream(true)]
@@ -154,7 +155,7 @@ async fn a_large_list_on_its_connection_does_not_cost_the_lease() {
     assert_eq!(balancer.connections.load(SeqCst), 1);
 }
 
-/// Without extensions, OpenSSL 3.0 issues certificates of version 1.
+/// A script that issues client certificates. They have no extensions, so OpenSSL 3.0 issues them as X.509 version 1.
 const CERTIFICATES: &str = "set -e
     for curve in prime256v1 secp521r1; do
         openssl ecparam -genkey -name $curve -out $curve.key

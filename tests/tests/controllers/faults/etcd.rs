@@ -26,7 +26,8 @@ use super::{BINARY, Namespace, follow_both, server, until_both_ready};
 const OLD: &str = "10.1.0.1";
 const NEW: &str = "10.1.0.2";
 
-/// The `run` command for the API server at `url`. It releases its Lease on SIGTERM, and otherwise keeps it for the whole test.
+/// The `run` command for the API server at `url`. The process releases its Lease on SIGTERM, and otherwise keeps the Lease for the whole
+/// test.
 pub(super) async fn run(server: &ApiServer, url: &str) -> (Command, TempDir) {
     let (dir, mut command) = (tempfile::tempdir().unwrap(), Command::new(BINARY));
     let kubeconfig = dir.path().join("kubeconfig");
@@ -58,7 +59,7 @@ async fn a_restore_with_a_revision_bump_replaces_the_caches(#[case] takes_over: 
     server.snapshot().await.unwrap();
     Namespace::of(&server).set_status("old", OLD, false).await;
     until_both_ready(&both, "web", &[NEW]).await;
-    // Once it is ready, the standby has cached what the restore discards.
+    // Once the standby is ready, it has cached the change that the restore will discard.
     let (standby, _standby_dir) = ready_replica(&server, &url).await;
 
     let (survivor, other) = if takes_over { (standby, leader) } else { (leader, standby) };
@@ -67,7 +68,7 @@ async fn a_restore_with_a_revision_bump_replaces_the_caches(#[case] takes_over: 
     server.restore().await.unwrap();
     let both = follow_both(&server).await;
     until_both_ready(&both, "web", &[OLD, NEW]).await;
-    // As the pod's kubelet would.
+    // Report the pod as unready again, as its kubelet would after the restore.
     Namespace::of(&server).set_status("old", OLD, false).await;
     if takes_over {
         let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/service-controller-manager";

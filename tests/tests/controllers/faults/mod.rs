@@ -1,4 +1,4 @@
-//! Faults of a real control plane, against the `run` command with the shipped roles.
+//! Tests the `run` command, with the shipped roles, against faults of a real control plane.
 
 pub(crate) mod admission;
 mod connection;
@@ -26,7 +26,8 @@ pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ALL_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 const ALL_ENDPOINTS: &str = "/api/v1/endpoints";
 
-/// A new kube-apiserver with one Node. The tests drop it, because a graceful shutdown would wait for their watches.
+/// Starts a kube-apiserver with one Node. The tests drop the server instead of stopping it, because a graceful shutdown would wait for
+/// their watches.
 pub(crate) async fn server() -> ApiServer {
     let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
     server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "node"}})).await.unwrap();
@@ -81,7 +82,7 @@ pub(crate) struct Events(Arc<Mutex<Vec<Value>>>);
 
 impl Events {
     pub(crate) async fn follow(server: &ApiServer, collection: &str) -> Self {
-        // A watch without a version would wait for the watch cache, which etcd 3.4 cannot bring up to date.
+        // A watch without a resource version would wait for the watch cache, which etcd 3.4 cannot bring up to date.
         let watch =
             request("GET", &format!("{collection}?watch=true&resourceVersion=0"), Bytes::new()).unwrap();
         let response = server.client.open(watch).await.unwrap();
@@ -114,7 +115,7 @@ impl Events {
             .collect()
     }
 
-    /// The ready addresses of a Service after each of its events, and its objects after the last one.
+    /// Returns the ready addresses of a Service after each of its events, and its slices or Endpoints object after the last event.
     fn replay(&self, service: &str) -> (Vec<BTreeSet<String>>, Vec<Value>) {
         let (mut objects, mut states, events) = (BTreeMap::new(), Vec::new(), self.0.lock());
         for event in events.iter().filter(|event| service_of(&event["object"]) == service) {

@@ -64,7 +64,7 @@ async fn a_node_that_the_server_cannot_decode_stops_no_replica() {
     namespace.set_status("web", POD, false).await;
     until_both_ready(&both, "web", &[]).await;
 
-    // The cache cannot show whether this pod's Node is new or deleted.
+    // The outdated cache of Nodes cannot show whether this pod's Node is new or was deleted.
     let pod = json!({"metadata": {"name": "new", "labels": {"app": "web"}},
         "spec": {"nodeName": "new-node", "containers": [{"name": "c", "image": "x"}]}});
     namespace.send("POST", "pods", &pod).await;
@@ -73,7 +73,7 @@ async fn a_node_that_the_server_cannot_decode_stops_no_replica() {
     namespace.set_status("new", "10.1.0.2", false).await;
     until_both_ready(&both, "web", &[]).await;
 
-    // Like upstream's, a new process can run every controller but that of the slices.
+    // As with kube-controller-manager, a new process can run every controller except the EndpointSlice controller.
     standby.terminate().await.unwrap();
     let (mut command, dir) = run(&server, &url).await;
     command.arg("--secure-port=0");
@@ -167,7 +167,7 @@ async fn a_write_whose_admission_takes_31_seconds_is_stored() {
         Verdict::Hold(Duration::from_millis(15_500))
     })
     .await;
-    // One webhook may take 30 s at most.
+    // Register a second webhook, because a single webhook may take at most 30 s.
     let mut configuration = cluster.send("GET", WEBHOOKS, &Value::Null).await.unwrap();
     let mut second = configuration["webhooks"][0].clone();
     second["name"] = "second.example.com".into();

@@ -1,4 +1,5 @@
-//! The command that `run` suggests for kube-controller-manager's command line works on the same node as that program.
+//! Given kube-controller-manager's flags, `run` suggests a command to use instead. This tests that the suggested command works on the same
+//! node as kube-controller-manager.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use tokio::process::Command;
 
 use super::{BINARY, Namespace, follow_both, server, until_both_ready};
 
-/// kubeadm's flags after the guide's edit, without those that name certificates.
+/// The flags that kubeadm gives kube-controller-manager, edited as the guide describes. The flags that name certificates are left out.
 const FLAGS: [&str; 7] = [
     "--kubeconfig=controller-manager.conf",
     "--authorization-kubeconfig=controller-manager.conf",
@@ -43,7 +44,8 @@ async fn start(mut command: Command, listening: &str, dir: &Path) -> Process {
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver, kube-controller-manager and kubectl"]
 async fn the_suggested_command_publishes_endpoints_in_both_start_orders() {
-    // Both programs use fixed ports. kube-apiserver needs a default route to choose its address.
+    // Use a private network namespace, because both programs use fixed ports. In it, kube-apiserver needs a default route to choose its
+    // address.
     require::private_namespaces();
     let route = "ip link add eth0 up type veth peer name peer; ip link set peer up
         ip address add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1";
@@ -72,7 +74,7 @@ async fn the_suggested_command_publishes_endpoints_in_both_start_orders() {
     for (service, ours_is_first) in [("ours-first", true), ("upstream-first", false)] {
         let mut upstream =
             Command::new(Path::new(&require::variable(ASSETS)).join("kube-controller-manager"));
-        // The Node has no kubelet, so its pod would be marked unready.
+        // The Node has no kubelet, so the node lifecycle controller would mark its pod as unready.
         upstream.args(FLAGS).arg("--controllers=-node-lifecycle-controller");
         let upstream = start(upstream, "Serving securely", dir);
         let ours = start(shell(&format!("exec {suggestion}")), "enabled controllers", dir);

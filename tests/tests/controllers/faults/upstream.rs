@@ -1,4 +1,4 @@
-//! `diff` next to several versions of kube-controller-manager, and on a large cluster without any controller.
+//! Tests `diff` alongside several versions of kube-controller-manager, and on a large cluster without any controller.
 
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,7 @@ async fn diff(server: &ApiServer, dir: &Path) -> (Option<i32>, String, String) {
 async fn diff_reports_only_what_upstream_has_not_published(#[case] binaries: &str) {
     let binaries = PathBuf::from(require::variable(binaries));
     let server = ApiServer::real(binaries.clone(), &ranges()).await.unwrap();
-    // RBAC needs a moment for new roles.
+    // Create the account early, because RBAC needs a moment before new roles take effect.
     server.kubeconfig_of(Account::Shadow, "").await.unwrap();
     let node = json!({"metadata": {"name": "node", "labels": {"topology.kubernetes.io/zone": "a"}}});
     server.send("POST", "/api/v1/nodes", &node).await.unwrap();

@@ -7,7 +7,7 @@ use service_tests::servers::lab::{SERVICE_CIDRS, service};
 
 use super::cluster::Cluster;
 
-/// A LoadBalancer stays pending, because another has the last address.
+/// A LoadBalancer Service stays pending, because another Service has the last address of the pool.
 pub(super) async fn full_pool(cluster: &Cluster) {
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
         "metadata": {"name": "office"}, "spec": {"addresses": ["192.0.2.1/32"]}});
@@ -20,7 +20,7 @@ pub(super) async fn full_pool(cluster: &Cluster) {
     cluster.explains("walnut", &["WARN", "PoolFull", "office"]).await;
 }
 
-/// A node port reaches the wrong application, because its Service was deleted and another requested it.
+/// A node port reaches the wrong application, because its Service was deleted and another Service requested the port.
 pub(super) async fn reused_node_port(cluster: &Cluster) {
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]});
     cluster.create(SERVICES, service("willow", &spec)).await;

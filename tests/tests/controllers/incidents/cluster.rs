@@ -16,12 +16,12 @@ use crate::reconcile_log::logs;
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CONTROLLERS: &str = "--controllers=endpointslice-controller,endpoints-controller,service-cidr-controller,\
     ip-address-audit-controller,node-port-audit-controller,load-balancer-controller";
-/// The Node of the pods whose Node does not matter.
+/// The Node for pods whose placement does not matter to the test.
 pub(super) const NODE: &str = "node";
 
 pub(super) struct Cluster {
     pub(super) controllers: ExternalControllers,
-    /// The Services whose slices a webhook denies, and how often it has done so.
+    /// The Services whose slice writes a webhook denies, each with the number of writes that it has denied.
     pub(super) denials: Arc<Mutex<BTreeMap<String, usize>>>,
 }
 
@@ -72,7 +72,7 @@ impl Cluster {
         self.patch(&format!("{PODS}/{pod}/status"), json!({"status": status})).await;
     }
 
-    /// Adds the ready pod `APP-NUMBER` with one named port. Its address ends in that number.
+    /// Adds the ready pod `APP-NUMBER` with one named port. The pod's address ends in `number`.
     pub(super) async fn add_pod(&self, app: &str, number: u8, node: &str, port: &str) {
         let (name, address) = (format!("{app}-{number}"), format!("10.244.0.{number}"));
         let container = json!({"name": "c", "image": "i", "ports": [{"name": port, "containerPort": 8080}]});
@@ -83,7 +83,7 @@ impl Cluster {
         self.set_status(&name, status).await;
     }
 
-    /// Adds a Service and its pods, given by number and Node, and waits until all are published.
+    /// Adds a Service and its pods, and waits until all pods are published. Each entry of `pods` is a pod's number and its Node.
     pub(super) async fn deploy(&self, app: &str, pods: &[(u8, &str)]) {
         for (number, node) in pods {
             self.add_pod(app, *number, node, "http").await;
@@ -97,7 +97,7 @@ impl Cluster {
         self.controllers.until_logged(facts).await.unwrap();
     }
 
-    /// Waits for a line with all `facts`, and checks that `logs --object` shows them. Returns its output.
+    /// Waits for a log line with all `facts`, and checks that `logs --object` shows them. Returns the output of that command.
     pub(super) async fn explains(&self, object: &str, facts: &[&str]) -> String {
         self.until_logged(&[&[object], facts].concat()).await;
         let (shown, _) = logs(&self.controllers.output(), &["--object", object]);

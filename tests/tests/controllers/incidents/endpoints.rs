@@ -23,11 +23,13 @@ pub(super) async fn deleted_service(cluster: &Cluster) {
     assert_eq!(shown.matches("the Service was deleted").count(), 1);
 }
 
-/// A Node stops reporting, so the node lifecycle controller marks it and then its pods. A probe fails on another Node.
+/// A Node stops reporting, so the node lifecycle controller marks the Node and then its pods as not ready. On another Node, the readiness
+/// probe of a pod fails.
 pub(super) async fn failed_node(cluster: &Cluster) {
     cluster.deploy("cedar", &[(31, "node-2"), (32, NODE), (33, NODE)]).await;
     cluster.patch("/api/v1/nodes/node-2/status", json!({"status": readiness("Unknown")})).await;
-    // A pod on a newer Node is published only after the watch of Nodes has delivered that change.
+    // Wait until the controller has seen that change: a pod on a Node that is created later is published only after the watch of Nodes has
+    // delivered the change.
     cluster.create("/api/v1/nodes", json!({"metadata": {"name": "node-4"}})).await;
     cluster.deploy("marker", &[(39, "node-4")]).await;
 
@@ -39,7 +41,7 @@ pub(super) async fn failed_node(cluster: &Cluster) {
     cluster.explains("cedar", &["cedar-32 (not ready)"]).await;
 }
 
-/// A webhook denies the slices of three Services. Only the first gets a warning.
+/// A webhook denies the slice writes of three Services. A warning is logged only for the first Service.
 pub(super) async fn blocked_writes(cluster: &Cluster) {
     let apps = [("hazel", 41), ("holly", 42), ("larch", 43)];
     for (app, number) in apps {
@@ -71,7 +73,7 @@ pub(super) async fn renamed_port(cluster: &Cluster) {
     cluster.explains("maple", &["WARN", "targetPort http/TCP", "web/TCP"]).await;
     cluster.explains("maple", &["2 of 2 ready (2 without a targetPort)"]).await;
 
-    // A new port that no pod has changes no slice.
+    // Adding a Service port whose target port no pod has changes no slice, but must still be logged.
     cluster.deploy("olive", &[(55, NODE), (56, NODE)]).await;
     let ports = json!([{"name": "a", "port": 80, "targetPort": "http"}]);
     cluster.patch(&format!("{SERVICES}/olive"), json!({"spec": {"ports": ports}})).await;

@@ -1,7 +1,7 @@
-//! Ordinary incidents on kube-apiserver. At the default level, `logs --object` must show the cause of each.
+//! Ordinary incidents on kube-apiserver. At the default log level, `logs --object` must show the cause of each incident.
 //!
-//! They happen concurrently, so they share one server and one log. No object's name hints at a cause, so that the output of
-//! `--nocapture` can be given to a reader who has to find it.
+//! The incidents happen concurrently, so they share one server and one log. No object's name hints at a cause, so that the output of
+//! `--nocapture` can be given to a reader who has to find the cause.
 
 mod allocation;
 mod cluster;
@@ -33,7 +33,7 @@ async fn the_default_log_explains_each_incident() {
         AssertUnwindSafe(incident).catch_unwind().map(move |result| result.is_err().then_some(name))
     });
     let unexplained: Vec<&str> = join_all(failures).await.into_iter().flatten().collect();
-    // This comes last, because the other Services could get addresses from its range.
+    // This incident comes last, because the Services of the other incidents could get addresses from its ServiceCIDR.
     allocation::service_cidr_in_use(cluster).await;
     assert!(unexplained.is_empty(), "the log does not explain {unexplained:?}");
 }

@@ -1,12 +1,12 @@
-//! A control experiment: models of the programs that read EndpointSlices follow the same changes under kube-controller-manager
-//! and under our controller.
+//! A controlled experiment. Models of the programs that read EndpointSlices ("readers") follow the same changes twice: once under
+//! kube-controller-manager, which is the control, and once under our controller.
 //!
-//! Upstream packs slices in random order, so whether it harms a reader differs between runs of one seed. The two sides are
-//! therefore not compared seed by seed. Ours must harm no reader at all. The control checks the
-//! models, which may fail under upstream only where its source explains that.
+//! Upstream packs slices in random order, so whether it harms a reader differs between runs of one seed. The two sides are therefore not
+//! compared seed by seed. Our controller must harm no reader at all. The control validates the models: under upstream, a model may report
+//! harm only where upstream's source code explains that harm.
 //!
-//! A seed orders rollouts, scaling, port changes and recreated pods around two takeovers. The test fails if we leave a reader
-//! with wrong endpoints, or briefly with none.
+//! A seed determines the order of rollouts, scaling, port changes and recreated pods around two takeovers. The test fails if our controller
+//! leaves a reader with wrong endpoints, or briefly with no endpoints.
 
 mod objects;
 mod rules;
@@ -30,7 +30,7 @@ use self::script::Change;
 use self::trial::{Harm, Symptom, Trial};
 use crate::faults::{BINARY, server};
 
-/// Both programs get these flags. With such small slices, a few pods fill several.
+/// Both programs get these flags. With such small slices, a few pods fill several slices.
 const FLAGS: [&str; 7] = [
     "--controllers=endpointslice-controller,endpointslice-mirroring-controller",
     "--max-endpoints-per-slice=3",
@@ -66,7 +66,8 @@ impl Program {
     }
 }
 
-/// Runs every seed. Upstream writes the first slices, and `program` takes over from it and later from itself.
+/// Runs every seed with three successive controller processes. Upstream writes the first slices, then `program` takes over, and finally a
+/// second process of `program` takes over.
 async fn run_side(server: &ApiServer, side: &str, program: Program, idle: Duration) -> Vec<Harm> {
     let dir = tempfile::tempdir().unwrap();
     let mut trials =
@@ -80,7 +81,7 @@ async fn run_side(server: &ApiServer, side: &str, program: Program, idle: Durati
         running = Some(program.start(server, dir.path()));
         stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.run(index)).await;
     }
-    // No condition shows that a controller will not write again.
+    // Wait for a fixed time, because no observable condition proves that a controller will not write again.
     tokio::time::sleep(idle).await;
     join_all(trials.iter_mut().map(|trial| trial.observe(Change::Idle, false))).await;
     let mut process = running.unwrap();
@@ -96,7 +97,7 @@ async fn run_side(server: &ApiServer, side: &str, program: Program, idle: Durati
     harms
 }
 
-/// Whether upstream's random packing or its random order of updates can cause this.
+/// Whether upstream's random packing or its random order of updates can cause this harm.
 fn upstream_can_cause(harm: &Harm) -> bool {
     match harm.change {
         Change::SecondPort => matches!(harm.reader, "Linkerd" | "Cilium"),

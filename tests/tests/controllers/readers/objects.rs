@@ -1,4 +1,4 @@
-//! Stores the Service and the pods of a workload, in place of their owner and the kubelet.
+//! Writes the Service and the pods of a workload to the API server, in place of a workload controller and the kubelet.
 
 use serde_json::{Value, json};
 use service_tests::servers::api_server::ApiServer;
@@ -52,7 +52,8 @@ impl Objects {
         }
     }
 
-    /// Also stores the Endpoints object, because running its controller would double the writes of every step.
+    /// Removes the Service's selector. Also writes the Endpoints object, because running the Endpoints controller would double the writes
+    /// of every step.
     async fn remove_selector(&self) {
         let endpoints = self.workload.endpoints();
         let mut ports = vec![json!({"name": PORT_NAME, "port": endpoints[0].address.port()})];

@@ -1,4 +1,4 @@
-//! How other programs turn a Service's slice events into the backends of one port, according to their source.
+//! Models of how other programs turn a Service's slice events into the backends of one port, according to their source code.
 //!
 //! Each model takes the worst case: every event is applied alone, the least useful duplicate wins, and there is no fallback to
 //! terminating endpoints.
@@ -13,7 +13,7 @@ pub(super) struct Endpoint {
     pub address: SocketAddr,
     pub ready: bool,
     pub serving: bool,
-    /// The number of ports in its slice, which shows whether an edit of the Service has been published.
+    /// The number of ports in the endpoint's slice, which shows whether an edit of the Service has been published.
     pub port_count: usize,
     /// Whether its slice mirrors an Endpoints object.
     pub mirrored: bool,
@@ -43,7 +43,8 @@ impl Readers {
             self.linkerd.insert(endpoint.pod.clone(), endpoint.clone());
         }
 
-        // Cilium (`runServiceEndpointsReflector`) does the same by address and port, with unready endpoints too.
+        // Cilium (`runServiceEndpointsReflector`) does not check other slices either. It keys endpoints by address and port, and also keeps
+        // unready endpoints.
         for endpoint in &old {
             self.cilium.remove(&endpoint.address);
         }
@@ -57,7 +58,7 @@ impl Readers {
         [
             ("Linkerd", ready(self.linkerd.values())),
             ("Cilium", ready(self.cilium.values())),
-            // The others merge all slices after each event, and differ in what they treat as duplicates.
+            // The other readers merge all slices after each event, and differ in which endpoints they treat as duplicates.
             ("kube-proxy", ready_without_duplicates(self.endpoints(), |address| address)),
             ("Istio", ready_without_duplicates(self.endpoints(), |address| address.ip())),
             ("Traefik", ready_without_duplicates(serving, |address| address.ip())),
@@ -70,7 +71,7 @@ impl Readers {
         self.slices.values().flatten()
     }
 
-    /// Restarts the readers from a list of the slices, so that each loss is reported once.
+    /// Restarts the readers from a list of the slices, so that each lost endpoint is reported only once.
     pub(super) fn restart(&mut self) {
         for (slice, endpoints) in std::mem::take(self).slices {
             self.apply(&slice, &endpoints);

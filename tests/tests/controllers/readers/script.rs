@@ -1,4 +1,4 @@
-//! Generates the states that one Service and its pods pass through. Pure.
+//! Generates the states that one Service and its pods pass through. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -8,7 +8,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::rules::Endpoint;
 
-/// How far the container port `other` is above the container port `web`.
+/// The difference between the numbers of the container ports `other` and `web`.
 pub(super) const OTHER_PORT_OFFSET: u16 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +79,7 @@ impl Workload {
     }
 }
 
-/// A state that is published before the next one is applied.
+/// A state of the workload. The controller must publish it before the next state is applied.
 pub(super) struct Step {
     pub change: Change,
     pub workload: Workload,
@@ -105,7 +105,7 @@ pub(super) fn generate(seed: u64) -> [Vec<Step>; 3] {
         Change::ReuseAddresses,
     ];
     changes.shuffle(&mut generator.rng);
-    // The last change leaves slices that a controller might tidy up: partly filled ones, or duplicates.
+    // The last change leaves slices that a controller might tidy up: partly filled slices, or slices with duplicate endpoints.
     let ending = if seed % 4 == 3 { Change::RemoveSelector } else { Change::Scale };
     let last = [&changes[4..], &[ending]].concat();
     [&[Change::Scale], &changes[..4], &last].map(|changes| generator.steps_of_one_process(changes))
@@ -114,7 +114,7 @@ pub(super) fn generate(seed: u64) -> [Vec<Step>; 3] {
 struct Generator {
     rng: StdRng,
     workload: Workload,
-    /// The states of the current change.
+    /// The states that the workload passes through during the current change.
     states: Vec<Workload>,
     last_id: u8,
     /// The container port of new pods.
@@ -187,7 +187,8 @@ impl Generator {
         }
     }
 
-    /// Deletes three pods, and then adds successors that inherit something from them.
+    /// Deletes three pods, and then adds a successor for each. `inherit` copies the name or the address of the deleted pod to its
+    /// successor.
     fn replace_pods(&mut self, inherit: impl Fn(Pod, &mut Pod)) {
         let ids = self.shuffled_pods();
         let deleted: Vec<Pod> = ids[..3].iter().filter_map(|id| self.workload.pods.remove(id)).collect();

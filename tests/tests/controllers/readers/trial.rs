@@ -15,7 +15,7 @@ use crate::order::each;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Symptom {
-    /// The slices are correct, and the reader's backends are not.
+    /// The slices are correct, but the reader's backends are wrong.
     WrongSet,
     /// The reader had no backend after some event, although there were ready pods before and after the step.
     EmptySet,
@@ -31,7 +31,7 @@ pub(super) struct Harm {
     pub details: String,
 }
 
-/// One seed on one side of the experiment.
+/// The run of one seed under either upstream's controller or ours.
 pub(super) struct Trial {
     namespace: String,
     script: [Vec<Step>; 3],
@@ -55,12 +55,12 @@ impl Trial {
         }
     }
 
-    /// Makes the changes that this controller process finds when it starts.
+    /// Applies the first step of the controller process with this index, so that the process finds those changes when it starts.
     pub(super) async fn prepare(&mut self, process: usize) {
         self.objects.change_to(&self.script[process][0].workload).await;
     }
 
-    /// Runs the steps of this controller process.
+    /// Runs the steps of the controller process with this index.
     pub(super) async fn run(&mut self, process: usize) {
         for (index, step) in std::mem::take(&mut self.script[process]).iter().enumerate() {
             self.objects.change_to(&step.workload).await;
