@@ -84,10 +84,10 @@ pub enum StopOrStart {
     Start,
 }
 
-/// Successful writes by resource, then verb.
+/// The number of successful writes, by resource and then by verb.
 pub type Writes = BTreeMap<String, BTreeMap<String, u64>>;
 
-/// A settle step.
+/// A step that waits until the controllers stop writing, and then compares the listed objects with the expected objects.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SettleStep {
@@ -100,7 +100,7 @@ pub struct SettleStep {
     pub within: Option<f64>,
     /// A remark for the reader.
     pub note: Option<String>,
-    /// What the server must list.
+    /// The objects that the server must list.
     #[serde(default)]
     pub expect_objects: Vec<ExpectObjects>,
     /// The maximum number of writes since the previous settle step.
@@ -117,7 +117,7 @@ const fn default_quiet() -> f64 {
 pub enum ExpectObjects {
     /// Whole objects.
     Items(ExpectItems),
-    /// Groups of slices, where it is arbitrary which endpoint is in which slice.
+    /// Groups of slices, for cases in which it does not matter which endpoint is in which slice.
     Groups(ExpectGroups),
 }
 
@@ -147,15 +147,15 @@ pub struct ExpectGroups {
 pub struct Group {
     /// The fields that the slices have in common.
     pub object: Value,
-    /// Endpoints per slice, largest first.
+    /// The number of endpoints in each slice, largest first.
     pub counts: Option<Vec<usize>>,
-    /// Bounds of the number of slices, where the counts are arbitrary too.
+    /// The minimum and maximum number of slices, for cases in which the number of endpoints in each slice is arbitrary too.
     pub slices: Option<(usize, usize)>,
     /// The maximum number of endpoints in a slice.
     pub max_per_slice: Option<usize>,
     /// All endpoints of the group.
     pub endpoints: Vec<Value>,
-    /// Endpoints by zone, then by the zone they have a hint for; the endpoints are then listed without hints.
+    /// The number of endpoints, by their own zone and then by the zone in their hint. If this is set, `endpoints` omits the hints.
     pub hints: Option<BTreeMap<String, BTreeMap<String, u64>>>,
 }
 
@@ -167,7 +167,7 @@ pub struct RequestStep {
     pub method: String,
     /// Path and query.
     pub path: String,
-    /// `application/json` if missing.
+    /// The Content-Type header, `application/json` if missing.
     pub content_type: Option<String>,
     /// The Accept header, `application/json` if missing.
     pub accept: Option<String>,
@@ -177,7 +177,7 @@ pub struct RequestStep {
     pub raw_body: Option<String>,
     /// How many events to read from a watch.
     pub watch: Option<usize>,
-    /// Whether to repeat the request for up to ten seconds.
+    /// Whether to repeat the request, for up to ten seconds, until it gets the expected response.
     #[serde(default)]
     pub retry: bool,
     /// Seconds to wait after the response.
@@ -185,7 +185,7 @@ pub struct RequestStep {
     /// A variable and its inclusive range. The request is sent once for each number in the range.
     #[serde(rename = "for")]
     pub repeat: Option<BTreeMap<String, (u64, u64)>>,
-    /// The fields of the response to bind, by name.
+    /// Maps a variable name to the path of a response field. Later steps can refer to the field's value by that name.
     #[serde(default)]
     pub bind: BTreeMap<String, String>,
     /// A remark for the reader.
@@ -204,7 +204,7 @@ pub struct Expect {
     pub body: Option<Value>,
     /// Events of a watch.
     pub events: Option<Vec<Value>>,
-    /// Texts of the `Warning` headers in order; none if missing.
+    /// The texts of the `Warning` headers, in order. If this field is missing, no warning is expected.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// References whose values must all differ.
@@ -274,7 +274,7 @@ pub fn load_folder(folder: &Path) -> Result<Vec<Case>, CaseError> {
     paths.iter().map(|path| Case::load(path)).collect()
 }
 
-/// An object's field by a dotted path.
+/// Returns the field of an object at a dotted path, such as `spec.clusterIP`.
 pub fn field<'v>(value: &'v Value, dotted: &str) -> Option<&'v Value> {
     dotted.split('.').try_fold(value, |value, key| match value {
         Value::Object(map) => map.get(key),

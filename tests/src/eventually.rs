@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 const PATIENCE: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Calls `look` repeatedly until it returns a value.
+/// Calls `check` repeatedly until it returns a value.
 ///
 /// # Panics
 /// On a timeout, which fails the calling test.

@@ -1,4 +1,4 @@
-//! The harness of the system tests and the benchmarks. `tests/README.md` maps this crate.
+//! The harness of the system tests and the benchmarks. `tests/README.md` describes the layout of this crate.
 
 pub mod case;
 pub mod cli;

@@ -5,7 +5,7 @@ use std::process::Command;
 /// Requires these programs on `PATH`.
 ///
 /// # Panics
-/// If one is missing.
+/// If a program is missing.
 pub fn programs(names: &[&str]) {
     let path = std::env::var_os("PATH").unwrap_or_default();
     for name in names {
@@ -27,10 +27,10 @@ pub fn variable(name: &str) -> String {
 /// Moves the calling thread, and every thread and process that it starts later, into new network and mount namespaces.
 /// Links, routes, mounts and named namespaces then disappear with the test, even if it is killed.
 ///
-/// Call it first, in a test with a single-threaded runtime.
+/// Call this function at the start of a test, and give the test a single-threaded runtime.
 ///
 /// # Panics
-/// Without root on Linux.
+/// Unless the test runs as root on Linux.
 pub fn private_namespaces() {
     programs(&["ip", "mount"]);
     let entered = unshare();

@@ -20,7 +20,7 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 
 const NAMESPACE: &str = "default";
 const CONNECTIONS: usize = 8;
-/// Usable addresses of a /16.
+/// The number of usable addresses in a /16.
 const ADDRESSES: usize = 65_534;
 
 const HELP: &str = "usage: tools bench_lab BINARY [fill] [rate] [start] [watch]   (default: all)";

@@ -1,4 +1,5 @@
-//! Measures the cost of the web UI as part of `run`, and prints a table without asserting anything. `hack/bench/page.sh` runs it.
+//! Measures the cost of the web UI in a process of the `run` subcommand, and prints a table without asserting anything.
+//! `hack/bench/page.sh` runs it.
 
 use std::{
     error::Error,
@@ -37,7 +38,7 @@ const WINDOW: Duration = Duration::from_secs(30);
 const CHANGES: u64 = 10;
 const SAMPLES: usize = 50;
 
-/// Services, each with an EndpointSlice of three endpoints.
+/// Returns the requests that create `count` Services, each with an EndpointSlice of three endpoints.
 fn objects(count: usize) -> Vec<LoadRequest> {
     let mut requests = Vec::with_capacity(2 * count);
     for n in 0..count {
@@ -112,7 +113,7 @@ async fn changes(lab: &Client, count: usize, viewer: &mut Viewer, delays: &mut V
             &patch,
         )
         .await?;
-        // Wait for every tenth change only. The others are pushed in the meantime.
+        // Wait for every tenth change only. The other changes are pushed to the viewer in the meantime.
         if n % 10 == 9 {
             viewer.until(&format!("\"port\":{}", 1000 + n)).await?;
             delays.push(sent.elapsed());

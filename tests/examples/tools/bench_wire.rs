@@ -1,7 +1,8 @@
-//! The floor for `bench_upstream`: the controllers' traffic, at the cost of TLS and system calls alone.
+//! A lower bound for the results of `bench_upstream`. This tool causes the same traffic as the controllers, but spends CPU time only on TLS
+//! and system calls.
 //!
-//! It reads the same lists and watches on blocking sockets and decodes nothing. For each of the first `UPDATES` pod events,
-//! it rewrites one slice and one Endpoints object.
+//! It reads the same lists and watches as the controllers, on blocking sockets and without decoding them. For each of the first `UPDATES`
+//! pod events, it rewrites one slice and one Endpoints object.
 
 use std::{
     error::Error,
@@ -30,7 +31,7 @@ struct Server {
     tls: Arc<ClientConfig>,
 }
 
-/// HTTP/1.0, so that responses have no chunks.
+/// Formats a request. It uses HTTP/1.0, so that the server does not send a chunked response.
 fn request(line: &str, accept: &str, body: &str) -> String {
     let keep =
         if body.is_empty() { "" } else { "connection: keep-alive\r\ncontent-type: application/json\r\n" };
@@ -40,7 +41,7 @@ fn request(line: &str, accept: &str, body: &str) -> String {
     )
 }
 
-/// Reads the headers of a successful response. Returns its length, or 0.
+/// Reads the headers of a successful response. Returns the `Content-Length`, or 0 if that header is missing.
 fn head(connection: &mut Connection) -> Outcome<u64> {
     let mut head = String::new();
     while connection.read_line(&mut head)? > 2 {}
@@ -77,7 +78,7 @@ impl Server {
         Ok(connection)
     }
 
-    /// Lists a kind and watches it. Also returns its first object.
+    /// Lists the objects of a kind and starts a watch of them. Returns the watch's connection and the first object of the list.
     fn follow(&self, kind: ObjectKind, accept: &str) -> Outcome<(Connection, serde_json::Value)> {
         skip(&mut self.get(kind, "limit=0", PROTOBUF)?, u64::MAX)?;
         let mut list: serde_json::Value =
@@ -90,7 +91,8 @@ impl Server {
     }
 }
 
-/// Two unconditional updates of an object. Each undoes the other.
+/// Returns two requests that update an object unconditionally. They set an annotation to different values, so sending them alternately
+/// always changes the object.
 fn updates(kind: ObjectKind, mut object: serde_json::Value) -> [String; 2] {
     let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
     let collection = kind.path().replace("/v1/", &format!("/v1/namespaces/{}/", text("namespace")));

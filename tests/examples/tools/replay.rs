@@ -98,7 +98,7 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Case>, String> {
     Ok(cases)
 }
 
-/// The binary next to this example's folder.
+/// Returns the path of the product's binary, which Cargo puts in the parent of this example's directory.
 fn built_binary() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     own.parent().and_then(Path::parent).unwrap_or(Path::new("")).join("service-controller-manager")

@@ -36,7 +36,7 @@ const FLAGS: &[&str] = &[
 /// A failure of the browser.
 #[derive(Debug, thiserror::Error)]
 pub enum BrowserError {
-    /// It cannot be started.
+    /// The browser cannot be started.
     #[error(transparent)]
     Launch(#[from] LaunchError),
     /// chromedriver did not respond.
@@ -50,12 +50,12 @@ pub enum BrowserError {
         /// The error message.
         message: String,
     },
-    /// A script did not become true before the timeout.
+    /// A script did not return a truthy value before the timeout.
     #[error("timed out waiting for {script}; last value: {last}")]
     Timeout {
         /// The script whose value was waited for.
         script: String,
-        /// Its last value.
+        /// The last value that the script returned.
         last: Value,
     },
     /// A screenshot cannot be saved.
@@ -79,7 +79,7 @@ pub async fn is_installed() -> bool {
     command.status().await.is_ok_and(|status| status.success())
 }
 
-/// chromedriver picks a free IPv6 port, and exits if the same port is in use for IPv4.
+/// Starts chromedriver, and retries if it exits. It picks a free IPv6 port, and exits if the same port is in use for IPv4.
 async fn start_driver(log: &Path) -> Result<(Process, u16), LaunchError> {
     let mut tries = 1;
     loop {
@@ -101,7 +101,8 @@ impl Browser {
         let tls = tls::trusting_any_server().map_err(LaunchError::from)?;
         let client = Client::new(Target::new(&format!("http://127.0.0.1:{port}"), Arc::clone(&tls), None)?);
         let data = format!("--user-data-dir={}", profile.path().join("profile").display());
-        // Chromium refuses to start as root with its sandbox on. The profile's owner is the current user.
+        // Chromium refuses to start as root with its sandbox on. The profile directory was just created, so its owner shows whether the
+        // current user is root.
         let root =
             profile.path().metadata().is_ok_and(|meta| std::os::unix::fs::MetadataExt::uid(&meta) == 0);
         let arguments: Vec<&str> =

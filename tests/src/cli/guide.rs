@@ -1,7 +1,7 @@
 //! Runs the commands of a guide under `docs/`.
 //!
-//! Every `sh` block runs in order, and a command that ends in `# fails` must fail. A `text` block after it lists lines that
-//! the output must contain, with `...` as a wildcard. Commands that only read are repeated until it does.
+//! Every `sh` block runs in order, and a command that ends in `# fails` must fail. A `text` block that follows an `sh` block lists lines
+//! that the output must contain, with `...` as a wildcard. Read-only commands are repeated until the output contains those lines.
 
 use std::{
     path::Path,
@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The limit for one step: generous, but shorter than the five minutes after which an undetected dead watch ends by itself.
+/// The time limit for one step. It is generous, but shorter than the five minutes after which an undetected dead watch ends by itself.
 pub const TIMEOUT: Duration = Duration::from_secs(150);
 const POLL: Duration = Duration::from_millis(500);
 
@@ -33,10 +33,10 @@ pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     section.unwrap_or_default()
 }
 
-/// Passes each command of `text` to `run`, which returns whether it succeeded and what it printed.
+/// Passes each command of `text` to `run`, which returns whether the command succeeded, and the command's output.
 ///
 /// # Panics
-/// If there are no commands, or one does not behave as documented.
+/// If there are no commands, or a command does not behave as documented.
 pub fn follow(text: &str, mut run: impl FnMut(&str) -> (bool, String)) {
     assert!(text.contains("```sh\n"), "the guide has no commands");
     let mut blocks = text.split("```").skip(1).step_by(2).peekable();
@@ -84,7 +84,7 @@ fn run_block(run: &mut impl FnMut(&str) -> (bool, String), commands: &[String], 
     }
 }
 
-/// Splits a block into commands, leaving out those that create or delete the cluster.
+/// Splits a block into commands, leaving out the commands that create or delete the cluster.
 fn commands(script: &str) -> Vec<String> {
     let mut commands: Vec<String> = Vec::new();
     for line in script.lines() {

@@ -24,7 +24,7 @@ pub struct Kubectl {
 /// The result of running kubectl.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Whether it exited with status 0.
+    /// Whether kubectl exited with status 0.
     pub success: bool,
     /// Standard output.
     pub out: String,
@@ -51,12 +51,12 @@ impl Kubectl {
         command
     }
 
-    /// Runs it with a text as standard input.
+    /// Runs kubectl with `input` as its standard input.
     pub async fn run(&self, arguments: &[&str], input: &str) -> std::io::Result<Output> {
         self.run_with(arguments, input, &[]).await
     }
 
-    /// Runs it with more environment variables.
+    /// Like `run`, but with additional environment variables.
     pub async fn run_with(
         &self,
         arguments: &[&str],

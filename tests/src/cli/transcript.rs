@@ -1,6 +1,6 @@
 //! Compares a program's output with a transcript that has placeholders for the parts that vary, such as `{ip}` and `{age}`.
 //!
-//! Indentation is significant, but the width of columns is not. The comparison is independent of the program.
+//! Indentation is significant, but the width of columns is not. The comparison does not depend on which program produced the output.
 
 use std::net::IpAddr;
 
@@ -81,7 +81,7 @@ pub fn compare(transcript: &str, text: &str) -> Result<(), Mismatch> {
     found.next().map_or(Ok(()), |line| Err(Mismatch::Extra(line.to_owned())))
 }
 
-/// Compares with lines in any order.
+/// Like `compare`, but the lines may be in any order.
 pub fn compare_unordered(transcript: &str, text: &str) -> Result<(), Mismatch> {
     let mut found: Vec<&str> = text.lines().collect();
     for expected in transcript.trim_matches('\n').lines() {

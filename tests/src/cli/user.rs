@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 /// A lab, and a kubectl that is configured for it.
 pub struct Person {
-    /// Configured for the server.
+    /// A kubectl that is configured for the lab.
     pub kubectl: Kubectl,
     /// The lab.
     pub server: Server,
@@ -27,7 +27,7 @@ pub struct Person {
 }
 
 impl Person {
-    /// Starts a lab with more arguments and hands its kubeconfig to a kubectl.
+    /// Starts a lab with the additional arguments in `more`, and configures the kubectl at `program` to use that lab.
     pub async fn start(binary: &str, program: PathBuf, more: &[&str]) -> Self {
         Self::start_in(binary, program, &["10.96.0.0/12", "fd00:10:96::/112"], more).await
     }
@@ -47,14 +47,14 @@ impl Person {
         Self { kubectl, server, _dir: dir }
     }
 
-    /// Runs a line of arguments with a text as standard input.
+    /// Runs kubectl with the arguments in `line`, and with `input` as its standard input.
     pub async fn run(&self, line: &str, input: &str) -> Output {
         let words = words(line);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         self.kubectl.run(&words, input).await.unwrap_or_else(|error| panic!("kubectl {line}: {error}"))
     }
 
-    /// Runs a line of arguments that must succeed, and returns the standard output.
+    /// Runs kubectl with the arguments in `line`, asserts that it succeeds, and returns its standard output.
     pub async fn ok(&self, line: &str) -> String {
         self.ok_with(line, "").await
     }
@@ -66,7 +66,7 @@ impl Person {
         output.out
     }
 
-    /// Runs a line of arguments that must fail, and returns the standard error.
+    /// Runs kubectl with the arguments in `line`, asserts that it fails, and returns its standard error.
     pub async fn refused(&self, line: &str, input: &str) -> String {
         let output = self.run(line, input).await;
         assert!(!output.success, "kubectl {line} succeeded unexpectedly\n{}", output.out);

@@ -35,7 +35,7 @@ pub enum CrashError {
     /// The stored state differs from the acknowledged writes.
     #[error("after kill {round}: {}", violations.join("\n"))]
     Lost {
-        /// The round, from 1.
+        /// The number of the round, starting at 1.
         round: usize,
         /// What differs.
         violations: Vec<String>,
@@ -48,7 +48,7 @@ pub enum CrashError {
 /// What happened in a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Servers killed.
+    /// How often the server was killed.
     pub kills: usize,
     /// Writes that the server acknowledged.
     pub acknowledged: usize,
@@ -116,7 +116,7 @@ struct Writer {
     known: BTreeMap<String, Value>,
     in_flight: Option<InFlight>,
     acknowledged: usize,
-    /// The error responses. Every request is valid, so each of them fails the test.
+    /// The error responses. Every request is valid, so any error response fails the test.
     rejections: Vec<String>,
     writes: usize,
     has_namespace: bool,
@@ -228,7 +228,8 @@ fn stripped(mut service: Value) -> Value {
     service
 }
 
-/// Compares the stored state with each writer's record, after adding the unacknowledged writes that were persisted.
+/// Compares the stored state with each writer's record, and returns the differences. Unacknowledged writes that were persisted are added to
+/// the record first.
 async fn inspect(
     target: &Target,
     writers: &mut [Writer],
@@ -275,7 +276,7 @@ async fn inspect(
     Ok(violations)
 }
 
-/// Adds an unacknowledged write to `known` if it was persisted, and returns whether it was.
+/// Adds an unacknowledged write to `known` if it was persisted, and returns whether it was persisted.
 fn adopt_if_persisted(
     pending: &InFlight,
     stored: &BTreeMap<String, Value>,

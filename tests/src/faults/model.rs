@@ -1,5 +1,5 @@
 //! Runs random operations on Services over HTTP and checks them against a simple model. The model tracks which IP addresses and ports are
-//! allocated, and predicts each response from that. The ranges are small, so that they become full.
+//! allocated, and predicts each response from those allocations. The ranges are small, so that they become full.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,7 @@ pub enum ModelError {
     /// The server's behaviour differs from the model's prediction.
     #[error("operation {number} (seed {seed}), {what}: {problem}")]
     Differs {
-        /// The operation, from 0.
+        /// The number of the operation, starting at 0.
         number: usize,
         /// The seed of the run.
         seed: u64,
@@ -98,7 +98,7 @@ struct Taken {
     ports: BTreeSet<u64>,
 }
 
-/// The reasons why a write must be rejected. It must succeed if neither holds.
+/// The reasons why a write must be rejected. It must succeed if neither reason applies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Prediction {
     /// A requested IP address or port is already allocated, which is a client error.
@@ -200,7 +200,7 @@ impl Run {
     }
 
     /// Generates a random spec. Only a new Service is headless or requests specific IP addresses or ports, because the rules for updating
-    /// those are too complex for the model.
+    /// those fields are too complex for the model.
     fn wanted(&mut self, fresh: bool) -> Wanted {
         let kinds = ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "None"];
         let kinds = if fresh { &kinds[..] } else { &kinds[..4] };
@@ -351,7 +351,8 @@ fn predict(wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Prediction {
     prediction
 }
 
-/// Node ports that an update without node ports keeps: those of ports of the same name, and that of the health check.
+/// Returns the node ports that a Service keeps if an update specifies no node ports. These are the node port of each port whose name stays
+/// the same, and the health check node port.
 fn carried_ports(wanted: &Wanted, old: &Value) -> Vec<u64> {
     let number =
         |value: &Value, name: &str| field(value, name).and_then(Value::as_u64).filter(|number| *number > 0);
@@ -378,8 +379,8 @@ fn all_ports() -> impl Iterator<Item = u64> {
     (PORTS.first..=PORTS.last).map(u64::from)
 }
 
-/// Checks that the IP addresses and ports in a response were free, and that the server chose none from the lower band while the upper band
-/// had room.
+/// Checks that the IP addresses and ports in a response were free, and that the server chose no address or port from the lower band of a
+/// range while the upper band had room.
 fn check_values(response: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Result<(), String> {
     let ips = invariants::cluster_ips(response);
     let ports: Vec<u64> = invariants::node_ports(response).into_iter().map(|(_, port)| port).collect();

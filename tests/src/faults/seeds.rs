@@ -1,9 +1,10 @@
 //! Selects the seeds of a generated test.
 
-/// The seeds that a variable gives as a count or a range.
+/// Returns the seeds that an environment variable specifies, as a count (`100`) or a range (`8..12`). If the variable is unset, returns the
+/// first `default` seeds.
 ///
 /// # Panics
-/// If its value is neither.
+/// If the variable's value is neither a count nor a range.
 pub fn seeds_in(variable: &str, default: u64) -> std::ops::Range<u64> {
     let Ok(text) = std::env::var(variable) else { return 0..default };
     let (first, end) = text.split_once("..").unwrap_or(("0", &text));

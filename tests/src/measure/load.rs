@@ -24,7 +24,7 @@ pub struct LoadRequest {
     pub method: http::Method,
     /// Path and query.
     pub path: String,
-    /// The body, empty for none.
+    /// The body, which is empty if the request has no body.
     pub body: Bytes,
 }
 
@@ -122,13 +122,13 @@ impl Timings {
         count(self.latencies.len()) / self.elapsed.as_secs_f64()
     }
 
-    /// The latency that this share (0 to 1) of the requests did not exceed.
+    /// Returns the latency that a fraction `share` (0 to 1) of the requests did not exceed.
     pub fn percentile(&self, share: f64) -> Duration {
         percentile(&self.latencies, share)
     }
 }
 
-/// The value that this share (0 to 1) of sorted values does not exceed; zero without values.
+/// Returns the value that a fraction `share` (0 to 1) of the sorted values do not exceed, or zero if there are no values.
 pub fn percentile(sorted: &[Duration], share: f64) -> Duration {
     #[expect(
         clippy::cast_possible_truncation,
@@ -200,7 +200,7 @@ pub async fn send_paced(
     tasks.join_all().await.into_iter().collect()
 }
 
-/// Returns the requests that create the Services `NAME-FROM` to `NAME-(TO-1)` in a namespace.
+/// Returns the requests that create a Service `NAME-NUMBER` in a namespace for each of `numbers`.
 pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<LoadRequest> {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     numbers
@@ -212,7 +212,7 @@ pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -
         .collect()
 }
 
-/// Returns the requests that delete the Services from `creations`.
+/// Returns the requests that delete the Services that `creations` creates.
 pub fn deletions(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<LoadRequest> {
     numbers
         .map(|number| LoadRequest {

@@ -26,7 +26,7 @@ struct View {
     events: usize,
 }
 
-/// A watch of all EndpointSlices. It closes when this is dropped.
+/// A watch of all EndpointSlices. The watch closes when this value is dropped.
 #[derive(Debug)]
 pub struct EndpointsSeen {
     view: Arc<Mutex<View>>,
@@ -60,7 +60,8 @@ impl EndpointsSeen {
         self.view.lock().events
     }
 
-    /// Waits until a pod's endpoint has the given readiness. Returns when that was first observed, or `None` on a timeout.
+    /// Waits until a pod's endpoint has the given readiness. Returns the time at which that readiness was first observed, or `None` on a
+    /// timeout.
     pub async fn until(&self, pod: usize, ready: bool, time_limit: Duration) -> Option<Instant> {
         let wait = async {
             loop {
@@ -76,7 +77,7 @@ impl EndpointsSeen {
         timeout(time_limit, wait).await.ok()
     }
 
-    /// Waits until the endpoint of a pod is unready or gone, and returns the time.
+    /// Waits until the endpoint of a pod is unready or gone, and returns the time of that observation, or `None` on a timeout.
     pub async fn until_removed(&self, pod: usize, time_limit: Duration) -> Option<Instant> {
         let wait = async {
             loop {

@@ -14,7 +14,7 @@ use crate::servers::http::{Client, HttpError, Target, request};
 /// The ready addresses of each object, by its name.
 type Ready = BTreeMap<String, Vec<Value>>;
 
-/// A watch of one resource. It closes when this is dropped.
+/// A watch of one resource. The watch closes when this value is dropped.
 #[derive(Debug)]
 pub struct Published(watch::Receiver<Ready>);
 
@@ -24,7 +24,7 @@ pub struct Published(watch::Receiver<Ready>);
 pub struct WatchClosed;
 
 impl Published {
-    /// Follows the EndpointSlices and the Endpoints of a namespace, and returns them in that order.
+    /// Follows the EndpointSlices and the Endpoints of a namespace, and returns the two watches in that order.
     pub async fn follow_both(target: &Target, namespace: &str) -> Result<[Self; 2], HttpError> {
         let slices = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices");
         let endpoints = format!("/api/v1/namespaces/{namespace}/endpoints");
@@ -44,7 +44,7 @@ impl Published {
         Ok(Self(receiver))
     }
 
-    /// Waits until exactly `objects` objects list the address as ready, and returns that time.
+    /// Waits until exactly `objects` objects list the address as ready, and returns the time at which that was observed.
     pub async fn until_ready_in(&self, address: &str, objects: usize) -> Result<Instant, WatchClosed> {
         let lists = |ready: &&Vec<Value>| ready.iter().any(|listed| listed == address);
         let mut receiver = self.0.clone();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A metric family in a scrape.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Family {
-    /// Its type.
+    /// The metric type, such as `counter`.
     pub kind: String,
     /// The names of its labels, except a histogram's `le`.
     pub labels: BTreeSet<String>,
@@ -14,8 +14,8 @@ pub struct Family {
 }
 
 impl Family {
-    /// Whether both families have the same type, labels and buckets. If `self` has no labels or buckets, as before its first sample, only
-    /// the type is compared.
+    /// Whether both families have the same type, labels and buckets. If `self` has no labels or buckets, which is the case before its first
+    /// sample, only the type is compared.
     pub fn agrees(&self, other: &Self) -> bool {
         let close = |(one, other): (&f64, &f64)| (one - other).abs() <= one.abs() * 1e-9;
         let buckets =

@@ -10,7 +10,7 @@ pub fn cpu(pid: u32) -> io::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let coarse =
         cpu_of(&stat).ok_or_else(|| io::Error::other(format!("unexpected /proc/{pid}/stat: {stat}")))?;
-    // These are exact, but lack the threads that have exited.
+    // The times in `schedstat` are exact, unlike the clock ticks in `stat`, but they omit the threads that have exited.
     let threads = fs::read_dir(format!("/proc/{pid}/task"))?.filter_map(|thread| {
         let stat = fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
         stat.split(' ').next()?.parse().ok().map(Duration::from_nanos)

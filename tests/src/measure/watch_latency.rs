@@ -18,7 +18,7 @@ use crate::{
     servers::http::{Client, HttpError, Target, request},
 };
 
-/// How long a watcher waits for the next event before it counts the remaining ones as lost.
+/// How long a watcher waits for the next event before it counts the remaining events as lost.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the watchers saw.
@@ -32,7 +32,7 @@ pub struct Seen {
     pub rate: f64,
 }
 
-/// Sends creates at a rate while several watchers read the Services of a namespace.
+/// Sends create requests at a fixed rate while several clients watch the Services of a namespace.
 pub async fn watch_while_creating(
     target: &Target,
     namespace: &str,

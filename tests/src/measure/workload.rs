@@ -1,6 +1,6 @@
 //! The benchmark workloads for the controllers: Services with many pods, created and updated only through API requests.
 //!
-//! A pod is as large as one that a Deployment creates (about 5 KB with its managed fields), so decoding it costs as much as in a cluster.
+//! A pod is as large as a pod that a Deployment creates (about 5 KB with its managed fields), so decoding it costs as much as in a cluster.
 //! This module builds the requests, but does not send them.
 
 use bytes::Bytes;
@@ -32,7 +32,7 @@ pub const WORKLOADS: [Workload; 5] = [
     Workload { name: "limit", services: 10_000, pods: 15, namespaces: 100 },
 ];
 
-/// The number of nodes in a workload with fewer than [`MANY`] pods, and in a larger one.
+/// The number of nodes in a workload with fewer than [`MANY`] pods, followed by the number of nodes in any larger workload.
 const NODES: [usize; 2] = [100, 5000];
 const MANY: usize = 100_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -69,7 +69,7 @@ impl Workload {
         (0..self.nodes()).map(node).chain((0..self.namespaces).map(namespace)).collect()
     }
 
-    /// The requests that create everything, with ready pods. Each batch depends on the previous ones.
+    /// The requests that create everything, with ready pods. Each batch depends on the previous batches.
     pub fn setup(&self) -> [Vec<LoadRequest>; 4] {
         let creations = (0..self.all_pods()).map(|pod| self.creation(pod)).collect();
         let statuses = (0..self.all_pods()).map(|pod| self.status(pod, true)).collect();
@@ -81,13 +81,13 @@ impl Workload {
         (0..self.services).map(|number| service(&self.namespace(number), number)).collect()
     }
 
-    /// The creation of a pod, without status.
+    /// Returns the request that creates a pod, without a status.
     pub fn creation(&self, pod: usize) -> LoadRequest {
         let path = format!("/api/v1/namespaces/{}/pods", self.namespace_of(pod));
         post(&path, &body(pod, pod % self.services, pod % self.nodes()))
     }
 
-    /// The immediate deletion of a pod.
+    /// Returns the request that deletes a pod immediately.
     pub fn deletion(&self, pod: usize) -> LoadRequest {
         LoadRequest {
             method: Method::DELETE,
@@ -96,7 +96,7 @@ impl Workload {
         }
     }
 
-    /// The graceful deletion of a pod. Without a kubelet, the pod then stays terminating.
+    /// Returns the request that deletes a pod gracefully. Without a kubelet, the pod then stays terminating.
     pub fn termination(&self, pod: usize) -> LoadRequest {
         LoadRequest { method: Method::DELETE, path: self.path(pod, ""), body: Bytes::new() }
     }
@@ -124,20 +124,20 @@ impl Workload {
     }
 }
 
-/// The first pod number, and the Service number, of a rollout. The numbers of every workload are lower.
+/// The number of a rollout's Service, and also of its first pod. The Services and pods of every workload have lower numbers.
 const ROLL_OUT: usize = 1_000_000;
 
-/// The creation of a rollout's Service.
+/// Returns the request that creates a rollout's Service.
 pub fn roll_out_service() -> LoadRequest {
     service("crowd-0", ROLL_OUT)
 }
 
-/// The number of a pod of a roll-out.
+/// Converts the index of a pod within a rollout to its pod number.
 pub const fn roll_out_pod(number: usize) -> usize {
     ROLL_OUT + number
 }
 
-/// The creation of a pod of a roll-out, without status.
+/// Returns the request that creates a pod of a rollout, without a status.
 pub fn roll_out_creation(pod: usize) -> LoadRequest {
     post("/api/v1/namespaces/crowd-0/pods", &body(pod, ROLL_OUT, pod % NODES[0]))
 }

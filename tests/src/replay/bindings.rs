@@ -1,4 +1,4 @@
-//! Values bound to names, and their use in requests and expected strings: `${k}`.
+//! Binds values to names, and substitutes those values for references such as `${k}` in requests and expected strings.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ pub struct Bindings(BTreeMap<String, Value>);
 pub struct Unbound(pub String);
 
 impl Bindings {
-    /// Binds a value to a name. If the name is already bound, it keeps its old value, which is returned as the error if it differs.
+    /// Binds a value to a name. If the name is already bound, it keeps its old value. If the new value differs, the old value is returned
+    /// as the error.
     pub fn bind(&mut self, name: &str, value: &Value) -> Result<(), Value> {
         match self.0.get(name) {
             Some(bound) if bound == value => Ok(()),

@@ -1,4 +1,4 @@
-//! Deletes the objects that a recorded case left on a server, before the next case uses it. Do not use this on a shared server.
+//! Deletes the objects that a recorded case left on a server, before the next case uses that server. Do not use this on a shared server.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const COLLECTIONS: [&str; 8] = [
     "/apis/networking.k8s.io/v1/ipaddresses",
 ];
 /// The name of the server's own Service, and of its slice and its ServiceCIDR.
-const OWN: &str = "kubernetes";
+const SERVER_OBJECT_NAME: &str = "kubernetes";
 const PATIENCE: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -46,7 +46,7 @@ pub enum CleanError {
 /// Deletes all objects that cases create, regardless of finalizers and grace periods.
 pub async fn clean(client: &Client) -> Result<(), CleanError> {
     let address = own_address(client).await?;
-    let own = [OWN, &address];
+    let own = [SERVER_OBJECT_NAME, &address];
     for list in COLLECTIONS {
         let start = Instant::now();
         loop {
@@ -70,7 +70,7 @@ pub async fn clean(client: &Client) -> Result<(), CleanError> {
     Ok(())
 }
 
-/// The cluster IP of the server's own Service, which it may create only after it reports ready.
+/// The cluster IP of the server's own Service. The server may report that it is ready before it has created that Service.
 async fn own_address(client: &Client) -> Result<String, CleanError> {
     let start = Instant::now();
     while start.elapsed() < PATIENCE {

@@ -9,7 +9,7 @@ use crate::replay::matcher::Mismatch;
 const MAX_MISMATCHES: usize = 12;
 const MAX_VALUE_LENGTH: usize = 600;
 
-/// Formats mismatches, with `-` before the expected value and `+` before the actual one.
+/// Formats mismatches, with `-` before the expected value and `+` before the actual value.
 pub fn render(mismatches: &[Mismatch]) -> String {
     let mut out = String::new();
     for mismatch in mismatches.iter().take(MAX_MISMATCHES) {

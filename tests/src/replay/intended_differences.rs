@@ -1,4 +1,4 @@
-//! Replaces the recorded response by ours in the steps of a case that differ on purpose.
+//! Adjusts the expectations of a recorded case in the steps where our server intentionally responds differently from kube-apiserver.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub struct Intended(pub BTreeMap<String, BTreeMap<usize, Vec<Change>>>);
 #[derive(Debug, Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 pub enum Change {
-    /// Our text is the recorded one, followed by more.
+    /// Our server's text starts with the recorded text, and has more text after it.
     Extend {
         /// A JSON pointer to the text.
         extend: String,
@@ -23,7 +23,8 @@ pub enum Change {
 }
 
 impl Intended {
-    /// Applies the changes of a case to its JSON. Fails if one does not fit, or alters anything but an expectation.
+    /// Applies the changes for a case to the case's JSON. Fails if a change cannot be applied, or if it alters anything other than an
+    /// expectation.
     pub fn apply(&self, case: &mut Value) -> Result<(), String> {
         let name = case["name"].as_str().unwrap_or_default().to_owned();
         for (index, changes) in self.0.get(&name).into_iter().flatten() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// The reason why a case may fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// The recorded behaviour is clearly wrong and ours is correct. The text specifies where ours is documented.
+    /// The recorded behaviour is clearly wrong and ours is correct. The text specifies where our behaviour is documented.
     Better(String),
     /// Only a message of the Go runtime or its JSON decoder differs.
     Wording(String),

@@ -1,5 +1,7 @@
-//! Compares listed objects with an expected list, or with groups of slices, in any order. The search for an assignment backtracks, because
-//! a name that one object binds determines which other objects match. This module sends no requests.
+//! Compares listed objects with an expected list, or with groups of slices, in any order. This module sends no requests.
+//!
+//! It searches for an *assignment*, which pairs each expected object with a listed object. The search backtracks, because a placeholder in
+//! one object can bind a name, and the bound value determines which other objects match.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ pub fn items(matcher: &mut Matcher, expected: &[Value], got: &[Value]) {
     });
 }
 
-/// Compares slices with groups.
+/// Compares listed slices with the expected groups of slices.
 pub fn groups(matcher: &mut Matcher, expected: &[Group], got: &[Value]) {
     let mut expected = expected.to_vec();
     for group in &mut expected {
@@ -256,8 +258,8 @@ mod tests {
 
     #[test]
     fn an_assignment_needs_backtracking() {
-        // The first expected object matches either listed object. Its first candidate is the only match for the second, so the search
-        // must undo that choice and its binding.
+        // The first expected object matches either listed object. Its first candidate is the only match for the second expected object, so
+        // the search must undo that choice and its binding.
         let expected = [json!({"a": "$any#x"}), json!({"a": "1"})];
         let got = [json!({"a": "1"}), json!({"a": "3"})];
         let mut found = matcher();

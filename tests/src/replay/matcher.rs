@@ -11,7 +11,7 @@ use crate::replay::{
 /// One place where the response differs from the expectation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Mismatch {
-    /// JSON path, empty for the whole.
+    /// The JSON path, which is empty for the whole response.
     pub path: String,
     /// What was expected; `None` for a key that must be absent.
     pub expected: Option<Value>,
@@ -137,7 +137,7 @@ impl Matcher {
     }
 }
 
-/// The pairs of two lists, to the end of the longer one.
+/// Pairs the elements of two lists by index, up to the end of the longer list.
 fn pairs<'v>(
     expected: &'v [Value],
     got: &'v [Value],
@@ -153,7 +153,7 @@ fn join(path: &str, key: &str) -> String {
     }
 }
 
-/// Checks that the values of all references differ. The error names two that are equal.
+/// Checks that the values of all references differ. The error names two references whose values are equal.
 pub fn distinct(references: &[String], bindings: &Bindings) -> Result<(), String> {
     let mut seen: Vec<(&String, Value)> = Vec::with_capacity(references.len());
     for reference in references {

@@ -18,8 +18,10 @@ pub fn response(value: &mut Value) {
     }
 }
 
-/// Returns the objects of a list in the form of `expectObjects`: with `kind` and `apiVersion`, without the ignored fields and the server's
-/// own Service and endpoints, and with their inner lists sorted.
+/// Returns the objects of a list in the form that `expectObjects` uses.
+///
+/// Each object gets `kind` and `apiVersion`, loses the fields that the comparison ignores, and has its inner lists sorted. The server's own
+/// Service and its endpoints are left out.
 pub fn listed(list: &Value) -> Option<Vec<Value>> {
     let kind = list.get("kind")?.as_str()?.strip_suffix("List")?;
     let version = list.get("apiVersion")?;

@@ -1,4 +1,4 @@
-//! Parses the placeholders of an expected body, and decides which values each accepts. Bindings are handled elsewhere.
+//! Parses the placeholders of an expected body, and decides which values each placeholder accepts. Bindings are handled elsewhere.
 
 use std::net::IpAddr;
 
@@ -8,17 +8,18 @@ use serde_json::Value;
 /// Characters of generated names.
 const NAME_CHARACTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
 const NAME_LENGTH: usize = 5;
-/// Ranges up to this size have no bands.
+/// A range up to this size is not divided into bands: all of it counts as the upper band.
 const LARGEST_WITHOUT_BANDS: u128 = 16;
 
-/// A part of a range.
+/// A part of a range of addresses or ports. The server allocates from the upper band first, so that the lower band stays free for clients
+/// that request a specific address or port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Band {
-    /// The first addresses or ports.
+    /// The first addresses or ports of the range.
     Lower,
-    /// The rest.
+    /// The rest of the range.
     Upper,
-    /// Both.
+    /// Either of the two bands.
     Either,
 }
 
@@ -39,20 +40,21 @@ pub enum Kind {
     Port(Band),
     /// A generated name with this prefix.
     Name(String),
-    /// A text that continues this one. Only `differing-steps.yaml` causes it.
+    /// A text that starts with this prefix and is longer than it. This placeholder comes only from `differing-steps.yaml`, never from a
+    /// recording.
     Prefix(String),
 }
 
 /// A placeholder with the name it binds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placeholder {
-    /// What it accepts.
+    /// The values that the placeholder accepts.
     pub kind: Kind,
     /// The name of the binding.
     pub binds: Option<String>,
 }
 
-/// A string that starts like a placeholder but is not a valid one.
+/// A string that starts like a placeholder but is not a valid placeholder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a valid placeholder")]
 pub struct UnknownPlaceholder(pub String);

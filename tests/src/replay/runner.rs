@@ -78,13 +78,13 @@ pub struct Options {
 /// Where the server of a case comes from.
 #[derive(Debug, Clone)]
 pub enum Servers {
-    /// A fresh one for each case.
+    /// A new server is started for each case.
     Fresh(Launcher),
     /// A server that is already running.
     Running(Target),
 }
 
-/// Runs a case, including the start and the stop of its server if it gets a fresh one.
+/// Runs a case, and also starts and stops its server if the options specify a fresh server.
 pub async fn run(case: &Case, options: &Options) -> Report {
     let started = Instant::now();
     let failures = match &options.servers {
@@ -105,7 +105,7 @@ async fn on_fresh(case: &Case, server: Server, options: &Options) -> Vec<Failure
     failures
 }
 
-/// A failure outside the steps.
+/// A failure that belongs to no step, such as a failure to start the server.
 fn setup_failure(what: &str, error: &dyn std::error::Error) -> Failure {
     Failure { step: 0, what: what.to_owned(), difference: format!("    {error}\n") }
 }
@@ -311,7 +311,7 @@ impl Replay {
     }
 }
 
-/// Whether retrying can stop: for a GET when the whole response matches, and for other methods when the status code does.
+/// Whether retrying can stop: for a GET when the whole response matches, and for other methods when the status code matches.
 fn can_stop_retrying(step: &RequestStep, got: &Got, mismatches: &[Mismatch]) -> bool {
     if step.method == "GET" { mismatches.is_empty() } else { step.expect.code == got.code }
 }

@@ -43,7 +43,7 @@ pub async fn settle(
         has_waited = true;
         sleep(POLL).await;
     }
-    // A list can show a write before the proxy has seen its response and counted it.
+    // A list can show a write before the proxy has seen the response to that write and counted it.
     if has_waited {
         mismatches.extend(quiet(step, proxy, Instant::now()).await);
     }
@@ -53,7 +53,7 @@ pub async fn settle(
     if mismatches.is_empty() { Ok(()) } else { Err(mismatches) }
 }
 
-/// Waits until nothing was written for a while.
+/// Waits until the controllers have written nothing for the step's `quiet` period.
 async fn quiet(step: &SettleStep, proxy: Option<&Proxy>, started: Instant) -> Vec<Mismatch> {
     let quiet = Duration::from_secs_f64(step.quiet);
     loop {

@@ -20,10 +20,10 @@ use crate::{
     servers::{http::Client, launch::LaunchError, real_server::RealServer},
 };
 
-/// Starting another kube-apiserver pays off only for this many cases.
+/// Starting another kube-apiserver is worth the time only if there are about this many cases for it to run.
 const CASES_PER_SERVER: usize = 4;
 
-/// Runs all cases, at most `concurrency` concurrently. Returns the reports in the order of the cases.
+/// Runs all cases, at most `concurrency` at a time. Returns the reports in the order of the cases.
 pub async fn run(cases: Vec<Case>, options: &Options, concurrency: usize) -> Vec<Report> {
     let slots = Arc::new(Semaphore::new(concurrency.max(1)));
     let mut running = JoinSet::new();
@@ -78,7 +78,7 @@ pub async fn run_on_real(
     Ok(reports)
 }
 
-/// Runs cases on a server, one after another, until none is waiting.
+/// Runs cases on a server, one after another, until no case is waiting.
 async fn run_sequentially(
     server: RealServer,
     waiting: Arc<Mutex<Vec<Case>>>,

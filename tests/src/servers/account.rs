@@ -1,6 +1,7 @@
 //! The service accounts that `manifests/` defines for the programs, and their RBAC permissions.
 //!
-//! Requests to a server with RBAC impersonate these accounts, so a permission that a manifest lacks is denied. The lab has no RBAC.
+//! Requests to a server with RBAC impersonate these accounts, so a request is denied if the manifest lacks the permission for it. The lab
+//! has no RBAC.
 
 use std::{error::Error, iter};
 
@@ -40,12 +41,13 @@ impl Account {
         }
     }
 
-    /// Returns the objects of its manifest: the service account, its roles and their bindings. An administrator has none.
+    /// Returns the objects in the account's manifest: the service account, its roles and their bindings. An administrator has no manifest,
+    /// and so no objects.
     pub fn objects(self) -> Result<Vec<Value>, UnreadableManifest> {
         self.manifest().map_or(Ok(Vec::new()), documents)
     }
 
-    /// Returns the rules of its roles.
+    /// Returns the rules of the account's roles.
     pub fn rules(self) -> Result<Rules, UnreadableManifest> {
         Rules::read(self.objects()?).map_err(|error| UnreadableManifest(Box::new(error)))
     }

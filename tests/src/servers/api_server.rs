@@ -1,7 +1,9 @@
-//! The API server that a system test runs against. It is the cluster that `SCM_TEST_KUBECONFIG` names, a real kube-apiserver from the
-//! binaries in `KUBEBUILDER_ASSETS` (etcd, kube-apiserver and kubectl in one directory, as in envtest), or otherwise the lab.
+//! The API server that a system test runs against.
 //!
-//! In each case, the test gets all permissions, our CRDs and its own namespace. The programs that it runs against the server have the
+//! If `SCM_TEST_KUBECONFIG` is set, the server is the cluster that it names. Otherwise, if `KUBEBUILDER_ASSETS` is set, it is a real
+//! kube-apiserver from the binaries in that directory (etcd, kube-apiserver and kubectl, as in envtest). Otherwise it is the lab.
+//!
+//! In each case, the test gets all permissions, our CRDs and its own namespace. The programs that the test runs against the server have the
 //! permissions of a service account from `manifests/`.
 
 use std::{env, ffi::OsString, fmt, path::PathBuf, time::Duration};
@@ -41,9 +43,9 @@ const CRDS: [&str; 3] = [
     include_str!("../../../manifests/crds/nodeports.yaml"),
     include_str!("../../../manifests/crds/servicepools.yaml"),
 ];
-/// A cluster is shared, so one test uses it at a time.
+/// A cluster is shared, so only one test may use it at a time.
 static TURN: Semaphore = Semaphore::const_new(1);
-/// How many kube-apiservers run at a time.
+/// Limits how many kube-apiservers run at a time.
 static SLOTS: Semaphore = Semaphore::const_new(3);
 
 /// The kind of server to run against.
@@ -127,7 +129,7 @@ enum Backend {
 /// A server to run against.
 #[derive(Debug)]
 pub struct ApiServer {
-    /// A client with all rights.
+    /// A client with all permissions.
     pub client: Client,
     /// The server's address and credentials.
     pub target: Target,
@@ -147,7 +149,7 @@ pub fn ranges() -> ServerOptions {
 }
 
 impl ApiServer {
-    /// Starts the server that the environment selects, and prints which one it is. The default is the lab from the product's binary,
+    /// Starts the server that the environment selects, and prints which server that is. The default is the lab from the product's binary,
     /// without controllers.
     pub async fn start(binary: &str) -> Result<Self, ServerError> {
         let choice = Choice::from_environment();
@@ -296,7 +298,7 @@ impl ApiServer {
     }
 
     /// Creates a service account and its roles, unless the server is the lab, and returns a kubeconfig that impersonates the account. `url`
-    /// is that of the server, or of a proxy in front of it.
+    /// is the URL of the server, or of a proxy in front of it.
     pub async fn kubeconfig_of(&self, account: Account, url: &str) -> Result<String, ServerError> {
         if self.is_lab() {
             return Ok(kubeconfig_as(url, None));
@@ -312,7 +314,7 @@ impl ApiServer {
         Ok(self.real_server()?.snapshot().await?)
     }
 
-    /// Restores that snapshot with a revision bump; see [`RealServer::restore`].
+    /// Restores the saved snapshot and raises etcd's revision; see [`RealServer::restore`].
     pub async fn restore(&mut self) -> Result<(), ServerError> {
         Ok(self.real_server()?.restore().await?)
     }

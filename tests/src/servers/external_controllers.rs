@@ -44,8 +44,8 @@ pub struct ExternalControllers {
 }
 
 impl ExternalControllers {
-    /// Starts a server, creates each of `objects` at its path, and then starts the controllers. They run from `binary` as `account`, with
-    /// `more` as additional arguments of `run`.
+    /// Starts a server, creates each of `objects` at its path, and then starts the controllers. The controllers run from `binary` as
+    /// `account`, with `more` as additional arguments of `run`.
     pub async fn start(
         binary: &str,
         account: Account,

@@ -1,4 +1,5 @@
-//! A small HTTP/1.1 client for one server. It reuses one connection, and opens another for each watch. It is independent of the cases.
+//! A small HTTP/1.1 client for one server. It reuses one connection, and opens another connection for each watch. It does not depend on the
+//! recorded cases.
 
 use std::{sync::Arc, time::Duration};
 
@@ -71,7 +72,8 @@ impl Target {
         format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.authority)
     }
 
-    /// Returns the `kept` connection if it is still open, or otherwise a new one. The server may have closed it in the meantime.
+    /// Returns the `kept` connection if it is still open, or otherwise a new connection. The server may have closed the kept connection in
+    /// the meantime.
     pub async fn reconnect(
         &self,
         kept: Option<SendRequest<Full<Bytes>>>,
@@ -163,7 +165,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client; it connects with the first request.
+    /// Creates a client, which connects when it sends its first request.
     pub fn new(target: Target) -> Self {
         Self { target, kept: Mutex::new(None) }
     }
@@ -201,7 +203,7 @@ impl Client {
         Ok((response.code, response.json()))
     }
 
-    /// Sends a JSON body, or none for null; the content type is that of a merge patch for PATCH.
+    /// Sends a request with a JSON body, or without a body if `body` is null. A PATCH is sent as a merge patch.
     pub async fn call(&self, method: &str, path: &str, body: &Value) -> Result<(u16, Value), HttpError> {
         let text = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
         let mut request = request(method, path, text)?;

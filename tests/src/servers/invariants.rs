@@ -1,4 +1,5 @@
-//! The invariants of all Services and IPAddresses, which must hold after any history: nothing is allocated twice, and nothing leaks.
+//! The invariants of all Services and IPAddresses, which must hold after any sequence of operations: nothing is allocated twice, and
+//! nothing leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ pub fn violations(services: &[Value], addresses: &[Value]) -> Vec<String> {
         }
         let mut own = BTreeSet::new();
         for (protocol, port) in node_ports(service) {
-            // A Service may use one number for several protocols; another Service may not use it at all.
+            // A Service may use the same port number for several protocols, but no other Service may use that number at all.
             let other = ports.insert(port, owner.clone()).filter(|other| *other != owner);
             if let Some(other) = other {
                 found.push(format!("node port {port} belongs to {other} and {owner}"));
@@ -56,7 +57,7 @@ pub fn violations(services: &[Value], addresses: &[Value]) -> Vec<String> {
     found
 }
 
-/// `namespace/name`.
+/// Returns the `namespace/name` of a Service.
 pub fn owner_of(service: &Value) -> String {
     format!("{}/{}", text(service, "metadata.namespace"), text(service, "metadata.name"))
 }

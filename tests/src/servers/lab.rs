@@ -14,11 +14,11 @@ use crate::{
     },
 };
 
-/// Services of the namespace `default`.
+/// The path of the Services in the namespace `default`.
 pub const SERVICES: &str = "/api/v1/namespaces/default/services";
-/// IPAddresses.
+/// The path of the IPAddresses.
 pub const IP_ADDRESSES: &str = "/apis/networking.k8s.io/v1/ipaddresses";
-/// ServiceCIDRs.
+/// The path of the ServiceCIDRs.
 pub const SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1/servicecidrs";
 
 /// A running lab.
@@ -35,12 +35,12 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Starts a lab without controllers, in memory.
+    /// Starts a lab that runs no controllers and keeps its objects in memory.
     pub async fn start(binary: &str, cidrs: &[&str], node_ports: &str) -> Result<Self, LaunchError> {
         Self::start_with(binary, cidrs, node_ports, &["--controllers", "none"]).await
     }
 
-    /// Starts a lab with more arguments.
+    /// Starts a lab with the additional arguments in `more`.
     pub async fn start_with(
         binary: &str,
         cidrs: &[&str],
@@ -57,7 +57,7 @@ impl Lab {
         Ok(Self { server, client, binary: binary.into(), options, more, data: None })
     }
 
-    /// Starts a lab without controllers that keeps its objects on disk.
+    /// Starts a lab that runs no controllers and keeps its objects on disk.
     pub async fn start_on_disk(binary: &str, cidrs: &[&str], node_ports: &str) -> Result<Self, LaunchError> {
         let data = tempfile::tempdir()?;
         let directory = data.path().to_string_lossy().into_owned();
@@ -90,17 +90,17 @@ impl Lab {
         self.client.call("POST", SERVICES, &service(name, spec)).await
     }
 
-    /// Gets a Service of `default`.
+    /// Gets a Service in `default`.
     pub async fn service(&self, name: &str) -> Result<(u16, Value), HttpError> {
         self.client.get(&format!("{SERVICES}/{name}")).await
     }
 
-    /// Deletes a Service of `default`.
+    /// Deletes a Service in `default`.
     pub async fn delete(&self, name: &str) -> Result<(u16, Value), HttpError> {
         self.client.call("DELETE", &format!("{SERVICES}/{name}"), &Value::Null).await
     }
 
-    /// Merges a patch into a Service of `default`.
+    /// Applies a merge patch to a Service in `default`.
     pub async fn patch(&self, name: &str, patch: &Value) -> Result<(u16, Value), HttpError> {
         self.client.call("PATCH", &format!("{SERVICES}/{name}"), patch).await
     }
@@ -123,7 +123,7 @@ impl Lab {
     }
 }
 
-/// A Service of `default`.
+/// Builds a Service object with this name and spec, and without a namespace.
 pub fn service(name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec})
 }

@@ -24,16 +24,17 @@ use crate::{
 pub const TOKEN: &str = "admintoken";
 const READY_WITHIN: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(15);
-/// How often a start is tried when another process takes the port in between.
+/// How many times a start is attempted. A start fails if another process takes the chosen port before the server binds it.
 pub(crate) const STARTS: usize = 3;
-/// The text that precedes the lab's port in its output. `ADMIN_PORT_PREFIXES` is the same for the controllers' metrics and readiness port.
+/// The text that precedes the lab's port in its output. `ADMIN_PORT_PREFIXES` has the texts that precede the controllers' metrics and
+/// readiness port.
 const LAB_PORT_PREFIX: &str = "The API server listens on https://127.0.0.1:";
 const ADMIN_PORT_PREFIXES: [&str; 3] = [
     "metrics and readiness address=127.0.0.1:",
     "\"metrics and readiness\" address=127.0.0.1:",
     "\"metrics and readiness\",\"address\":\"127.0.0.1:",
 ];
-/// The only controller that runs inside the lab's process, because nothing else provides garbage collection there.
+/// The only controller of a case that runs inside the lab's process, because the lab has no other source of garbage collection.
 pub const GARBAGE_COLLECTOR: &str = "garbage-collector-controller";
 
 /// A server or controllers that cannot be started.
@@ -89,7 +90,7 @@ pub(crate) fn free_port() -> std::io::Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     let _client = TcpStream::connect(address)?;
-    // The side that closes first enters that state.
+    // The side that closes first enters `TIME_WAIT`.
     drop(listener.accept()?);
     Ok(address.port())
 }
@@ -171,8 +172,9 @@ fn fill(template: &str, port: u16, options: &ServerOptions, dir: &Path) -> Strin
         .replace("{dir}", &dir.to_string_lossy())
 }
 
-/// Waits until a process prints its port after one of `prefixes`, and returns the port. If the test chose the port instead, another process
-/// could bind it first and respond in place of this one.
+/// Waits until a process prints its port after one of `prefixes`, and returns the port.
+///
+/// If the test chose the port instead, an unrelated process could bind that port first and receive the test's requests.
 pub(crate) async fn announced(process: &mut Process, prefixes: &[&str]) -> Result<u16, LaunchError> {
     let deadline = Instant::now() + READY_WITHIN;
     loop {
@@ -190,7 +192,7 @@ pub(crate) async fn announced(process: &mut Process, prefixes: &[&str]) -> Resul
 
 /// Runs a command that starts controllers, with their log in a file, and waits until they are ready.
 pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Process, LaunchError> {
-    // A webhook would keep serving after SIGTERM.
+    // Without a shutdown delay of zero, a webhook would keep serving for a while after SIGTERM.
     command.arg("--secure-port=0").env("SCM_SHUTDOWN_DELAY_DURATION", "0s");
     let mut process = Process::start(command, log)?;
     announced(&mut process, &ADMIN_PORT_PREFIXES).await?;
@@ -199,7 +201,7 @@ pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Proce
     Ok(process)
 }
 
-/// The port for metrics and readiness of controllers that were started here.
+/// Returns the address at which controllers that this module started serve their metrics and readiness.
 pub fn secure_port(process: &Process) -> Result<Target, LaunchError> {
     let output = process.output();
     let port =
@@ -296,7 +298,7 @@ impl Controllers {
         Ok(Self { binary, arguments, dir: dir.to_owned(), process: None })
     }
 
-    /// Starts them and waits until they are ready.
+    /// Starts the controllers and waits until they are ready.
     pub async fn start(&mut self) -> Result<(), LaunchError> {
         let mut command = Command::new(std::path::absolute(&self.binary)?);
         command.args(&self.arguments).env("TMPDIR", &self.dir);
@@ -323,7 +325,7 @@ pub fn kubeconfig_text(server_url: &str) -> String {
     kubeconfig_as(server_url, None)
 }
 
-/// Like `kubeconfig_text`, but the administrator impersonates `user` if one is given.
+/// Like `kubeconfig_text`, but the administrator impersonates `user` if that is set.
 pub fn kubeconfig_as(server_url: &str, user: Option<&str>) -> String {
     let user = user.map(|user| format!("    as: {user}\n")).unwrap_or_default();
     format!(

@@ -1,4 +1,4 @@
-//! Determines the permission that a request needs, and whether RBAC rules allow it (rbac.authorization.k8s.io/v1 API reference).
+//! Determines the permission that a request needs, and whether RBAC rules allow the request (rbac.authorization.k8s.io/v1 API reference).
 //!
 //! This module parses rules and requests. It ignores role bindings.
 
@@ -55,7 +55,7 @@ impl RequestAttributes {
             (&Method::DELETE, None) => "deletecollection",
             _ => return None,
         };
-        // RBAC takes the name of a list or watch from its field selector.
+        // For a list or a watch, RBAC takes the object name from the field selector.
         let mut parameters = uri.query().unwrap_or_default().split('&');
         let selected =
             parameters.find_map(|parameter| parameter.strip_prefix("fieldSelector=metadata.name%3D"));
@@ -64,7 +64,7 @@ impl RequestAttributes {
     }
 }
 
-/// The rules of a manifest's ClusterRoles, and of its Roles for their namespace.
+/// The rules of a manifest's ClusterRoles and Roles. The rules of a Role apply only in the Role's namespace.
 #[derive(Debug, Default)]
 pub struct Rules {
     everywhere: Vec<PolicyRule>,
@@ -121,7 +121,7 @@ pub fn format_permission(verb: &str, group: &str, resource: &str) -> String {
     format!("{verb} {group}/{resource}")
 }
 
-/// Wildcards are not supported, because a least-privilege role has none.
+/// Whether a rule allows a request. Wildcards are not supported, because a least-privilege role has no wildcards.
 fn allows(rule: &PolicyRule, attributes: &RequestAttributes) -> bool {
     let has = |list: &Option<Vec<String>>, text: &str| list.iter().flatten().any(|item| item == text);
     let named = rule.resource_names.as_ref().filter(|names| !names.is_empty());

@@ -19,7 +19,7 @@ const GRACE: Duration = Duration::from_secs(20);
 /// A failure of a child process.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// It cannot be started or waited for.
+    /// The process cannot be started or waited for.
     #[error("{program}: {source}")]
     Io {
         /// What was run.
@@ -27,7 +27,7 @@ pub enum ProcessError {
         /// The cause.
         source: io::Error,
     },
-    /// It exited before it was ready.
+    /// The process exited before it was ready.
     #[error("{program} exited with {status}:\n{output}")]
     Ended {
         /// What was run.
@@ -37,17 +37,17 @@ pub enum ProcessError {
         /// What it wrote.
         output: String,
     },
-    /// It does not become ready.
+    /// The process does not become ready.
     #[error("{program} is not ready: {reason}\n{output}")]
     NotReady {
         /// What was run.
         program: String,
-        /// The last thing that was tried.
+        /// Why the last readiness check failed.
         reason: String,
         /// What it wrote.
         output: String,
     },
-    /// It keeps running although it should have exited.
+    /// The process keeps running although it should have exited.
     #[error("{program} did not exit within {} s:\n{output}", GRACE.as_secs())]
     Stuck {
         /// What was run.
@@ -57,7 +57,8 @@ pub enum ProcessError {
     },
 }
 
-/// Keeps the user's `SCM_*` variables, such as `SCM_DATA_DIR`, from reaching a command. Those set on the command stay.
+/// Keeps the user's `SCM_*` variables, such as `SCM_DATA_DIR`, from reaching a command. Variables that were set explicitly on the command
+/// are kept.
 pub fn clear_settings(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let explicit = command.as_std().get_envs().any(|(set, _)| set == name.as_os_str());
@@ -88,17 +89,17 @@ impl Process {
         Ok(Self { program, child, log: log.to_owned() })
     }
 
-    /// Its process id, while it runs.
+    /// Returns the process ID, or `None` once the process has exited.
     pub fn id(&self) -> Option<u32> {
         self.child.id()
     }
 
-    /// What it wrote so far.
+    /// Returns the output that the process has written so far.
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_else(|error| format!("(no output: {error})"))
     }
 
-    /// Fails if it has exited.
+    /// Fails if the process has exited.
     pub fn check_running(&mut self) -> Result<(), ProcessError> {
         match self.child.try_wait() {
             Ok(None) => Ok(()),
@@ -109,12 +110,12 @@ impl Process {
         }
     }
 
-    /// The error of a process that does not become ready.
+    /// Builds the error for a process that does not become ready.
     pub fn not_ready(&self, reason: impl Into<String>) -> ProcessError {
         ProcessError::NotReady { program: self.program.clone(), reason: reason.into(), output: self.output() }
     }
 
-    /// Sends it a signal by its name (`STOP`, `CONT`). The shell has `kill` built in, so this needs no procps.
+    /// Sends the process a signal, given by name (`STOP`, `CONT`). The shell has `kill` built in, so this needs no procps.
     pub async fn signal(&self, name: &str) -> Result<(), ProcessError> {
         let failed = |source| ProcessError::Io { program: self.program.clone(), source };
         if let Some(id) = self.child.id() {
@@ -124,7 +125,7 @@ impl Process {
         Ok(())
     }
 
-    /// Waits for it to exit, and returns its status and output.
+    /// Waits for the process to exit, and returns its status and output.
     pub async fn ended(mut self) -> Result<(ExitStatus, String), ProcessError> {
         match timeout(GRACE, self.child.wait()).await {
             Ok(Ok(status)) => Ok((status, self.output())),
@@ -133,12 +134,12 @@ impl Process {
         }
     }
 
-    /// Kills it with SIGKILL and waits for it to exit.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub async fn kill(mut self) -> Result<(), ProcessError> {
         self.child.kill().await.map_err(|source| ProcessError::Io { program: self.program.clone(), source })
     }
 
-    /// Sends it SIGTERM and waits for it to exit.
+    /// Sends the process SIGTERM and waits for it to exit.
     pub async fn terminate(mut self) -> Result<ExitStatus, ProcessError> {
         self.signal("TERM").await?;
         let failed = |source| ProcessError::Io { program: self.program.clone(), source };

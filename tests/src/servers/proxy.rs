@@ -1,5 +1,5 @@
 //! A plain-HTTP proxy in front of a server. It counts the successful writes and records the attributes of all requests. It forwards
-//! requests unchanged except for adding the token, and responds itself only if the server is unreachable.
+//! requests unchanged except for adding the token, and generates its own response only if the server is unreachable.
 
 use std::{
     collections::BTreeSet,
@@ -66,7 +66,7 @@ impl Proxy {
         format!("http://{}", self.address)
     }
 
-    /// Returns the time of the last successful write, or of the proxy's start if there was none.
+    /// Returns the time of the last successful write, or the time at which the proxy started if there was no write.
     pub fn last_write(&self) -> Instant {
         lock(&self.counted).last
     }
@@ -81,7 +81,7 @@ impl Proxy {
         lock(&self.counted).lists
     }
 
-    /// The writes since the last call.
+    /// Returns the counts of the writes since the last call, and resets them.
     pub fn take(&self) -> Writes {
         std::mem::take(&mut lock(&self.counted).writes)
     }

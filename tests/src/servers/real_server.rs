@@ -21,8 +21,8 @@ use crate::{
 };
 
 /// The text that precedes the port in the output of `kubectl proxy`.
-const PROXIES: &str = "Starting to serve on 127.0.0.1:";
-/// A start keeps a core busy for seconds, so concurrent starts could miss their deadline.
+const PROXY_PORT_PREFIX: &str = "Starting to serve on 127.0.0.1:";
+/// Lets only one kube-apiserver start at a time. A start keeps a core busy for seconds, so concurrent starts could miss their deadline.
 static STARTING: Mutex<()> = Mutex::const_new(());
 
 /// The processes that a server consists of; killed when dropped.
@@ -51,9 +51,10 @@ impl Setup {
         let mut etcd = Command::new(self.assets.join("etcd"));
         etcd.arg("--data-dir").arg(self.dir.join("etcd")).arg("--unsafe-no-fsync");
         etcd.args(["--listen-client-urls", &self.etcd_url, "--advertise-client-urls", &self.etcd_url]);
-        // As envtest starts it.
+        // Like envtest, let etcd pick any free port for its peers.
         etcd.args(["--listen-peer-urls", "http://127.0.0.1:0"]);
-        // A benchmark turns kube-apiserver's garbage collection off. etcd 3.4 ignores GOMEMLIMIT and would grow without bound.
+        // A benchmark sets GOGC to turn kube-apiserver's garbage collection off. etcd must not inherit that setting, because etcd 3.4
+        // ignores GOMEMLIMIT and would grow without bound.
         etcd.env_remove("GOGC");
         Process::start(etcd, &self.dir.join("etcd.log"))
     }
@@ -72,8 +73,8 @@ impl Setup {
         server.arg("--service-account-signing-key-file").arg(at("ca.key"));
         server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
         server.arg("--allow-privileged");
-        // No controller creates service accounts here, so their admission plugin is disabled. The other plugin checks whether a client has
-        // permission to block the deletion of an owner.
+        // No controller creates service accounts here, so the ServiceAccount admission plugin is disabled. The plugin that is enabled
+        // checks whether a client has permission to block the deletion of an owner.
         server.args(["--disable-admission-plugins", "ServiceAccount"]);
         server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);
         Process::start(server, &at("kube-apiserver.log"))
@@ -97,7 +98,7 @@ impl RealServer {
         let mut tries = 1;
         loop {
             match Self::try_start(assets, options).await {
-                // Another process may have taken a port in between.
+                // Another process may have taken one of the chosen ports before the server bound it.
                 Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
                 result => return result,
             }
@@ -114,7 +115,7 @@ impl RealServer {
             port: free_port()?,
         };
         let etcd = setup.etcd()?;
-        // Any key and certificate can sign and verify service account tokens, so the CA's are reused.
+        // Any key and certificate can sign and verify service account tokens, so the CA's key and certificate are reused for that.
         Authority::load_or_generate(dir.path()).map_err(|error| std::io::Error::other(error.to_string()))?;
         std::fs::write(dir.path().join("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
         let mut server = setup.api_server()?;
@@ -128,12 +129,13 @@ impl RealServer {
         Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is not accessible"))?)
     }
 
-    /// The directory with `ca.crt` and `ca.key`, which sign client certificates, and with the server's own `certs`.
+    /// The directory with `ca.crt` and `ca.key`, which sign client certificates, and with the subdirectory `certs`, which holds the
+    /// server's own certificate.
     pub fn directory(&self) -> Result<PathBuf, LaunchError> {
         Ok(self.setup()?.dir)
     }
 
-    /// The host and port of its etcd.
+    /// The host and port of the server's etcd.
     pub fn etcd_address(&self) -> Result<String, LaunchError> {
         Ok(self.setup()?.etcd_url.replace("http://", ""))
     }
@@ -156,12 +158,12 @@ impl RealServer {
         self.setup()?.etcdctl(&["snapshot", "save", "snapshot"]).await
     }
 
-    /// Kills the server and restores the snapshot as etcd recommends for Kubernetes: with the revision raised past the old one,
-    /// and compacted. The server returns on the same port.
+    /// Kills the server, restores the snapshot, and restarts the server on the same port. As etcd recommends for Kubernetes, the revision
+    /// is raised above its value before the restore, and the history is compacted.
     pub async fn restore(&mut self) -> Result<(), LaunchError> {
         let setup = self.setup()?;
         let etcd = Client::new(Target::new(&setup.etcd_url, tls::trusting_any_server()?, None)?);
-        // etcd 3.4 has no --bump-revision, so writes raise it.
+        // etcd 3.4 has no --bump-revision, so the revision is raised by sending writes.
         let write = async || {
             let (_, written) = etcd.call("POST", "/v3/kv/put", &json!({"key": "YnVtcA=="})).await.ok()?;
             written["header"]["revision"].as_str()?.parse::<u64>().ok()
@@ -184,7 +186,7 @@ impl RealServer {
         let mut command = Command::new("kubectl");
         command.arg("proxy").arg("--port=0").arg("--kubeconfig").arg(kubeconfig);
         let mut process = Process::start(command, &dir.path().join("kubectl.log"))?;
-        let port = announced(&mut process, &[PROXIES]).await?;
+        let port = announced(&mut process, &[PROXY_PORT_PREFIX]).await?;
         let target = Target::new(&format!("http://127.0.0.1:{port}"), tls::trusting_any_server()?, None)?;
         wait_ready(&mut process, &target).await?;
         Ok(Self { target, processes: vec![process], setup: None, _dir: dir })
@@ -195,7 +197,7 @@ impl RealServer {
         self.processes.first()?.id()
     }
 
-    /// The IDs of all its processes, including etcd.
+    /// The IDs of all the server's processes, including etcd.
     pub fn pids(&self) -> impl Iterator<Item = u32> {
         self.processes.iter().filter_map(Process::id)
     }

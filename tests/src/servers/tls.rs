@@ -30,7 +30,7 @@ pub fn trusting(pem: &[u8]) -> Result<Arc<ClientConfig>, TrustError> {
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// Trusts any server. It is for those on this machine, whose CA was created a moment ago.
+/// Trusts any server. This is meant for test servers on this machine, whose CA was created a moment ago.
 pub fn trusting_any_server() -> Result<Arc<ClientConfig>, TrustError> {
     Ok(service_tls::unverified::config()?)
 }

@@ -1,4 +1,4 @@
-//! The allocation controller can write IPAddresses, but its patches of a Service fail.
+//! Tests the allocation controller when it can write IPAddresses, but its patches of a Service fail.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ use crate::{client, lab, lead, service};
 /// Patches succeed after this many failures, because a retry loop without a delay would keep the paused clock from advancing.
 const MAX_FAILURES: usize = 200;
 
-/// A client whose patches of Services fail with this status code, and the number of those patches.
+/// Returns a client whose patches of Services fail with this status code, and a counter of those patches.
 fn failing_patches(lab: &Portless, code: u16) -> (Client, Arc<AtomicUsize>) {
     let patches = Arc::new(AtomicUsize::new(0));
     let (router, counter) = (lab.trusting(), Arc::clone(&patches));

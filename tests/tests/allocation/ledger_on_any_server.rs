@@ -137,7 +137,7 @@ async fn ranges_and_pools_report_their_status() {
 }
 
 /// Creates the Services and waits for their NodePort objects, then restarts the audit controllers with the flags in `more`. Returns the
-/// controllers and the paths of those objects.
+/// controllers and the paths of the NodePort objects.
 async fn start_after(services: &[&str], more: &[&str]) -> (ExternalControllers, Vec<String>) {
     let cluster = start(&[AUDITS]).await;
     let namespace = &cluster.server.namespace;
@@ -238,8 +238,8 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
 async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
     let cluster = start(&[LEDGER]).await;
     let (namespace, name) = (&cluster.server.namespace, &cluster.server.namespace);
-    // The lab has a NodePortRange for its `--service-node-port-range`, which must not cover this one. Other API servers allocate only ports
-    // within that flag's range.
+    // The lab has a NodePortRange for its `--service-node-port-range`, which must not cover the range of this test. Other API servers
+    // allocate only ports within that flag's range.
     let first = if cluster.server.is_lab() { 33000 } else { 31980 };
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": name}, "spec": {"firstPort": first, "lastPort": first + 1}});
@@ -269,7 +269,7 @@ async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
     cluster.stop().await.unwrap();
 }
 
-/// A ServiceCIDR is created and deleted. Its Services block the deletion until they are deleted too.
+/// A ServiceCIDR is created and deleted. The Services with addresses in it block the deletion until they are deleted too.
 #[tokio::test]
 async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     let more = ["--leader-elect=false", "--controllers=service-cidr-controller"];
@@ -311,7 +311,7 @@ async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     assert!(message.contains('2') && message.contains(&format!("{name}/web-1")), "{message}");
     let is_reported = |list: &Value| has_event(list, "ServiceCIDRInUse", &name);
     cluster.until("the Event", "/api/v1/namespaces/default/events", is_reported).await.unwrap();
-    // A ServiceCIDR that lies within another live one is removed without waiting for any Service.
+    // A ServiceCIDR that lies within another ServiceCIDR that is not being deleted is removed without waiting for any Service.
     let small = format!("{name}-small");
     let whole = cluster.send("GET", &format!("{SERVICE_CIDRS}/kubernetes"), &Value::Null).await.unwrap();
     let (first, _) = whole["spec"]["cidrs"][0].as_str().unwrap().split_once('/').unwrap();

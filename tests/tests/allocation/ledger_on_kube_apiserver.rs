@@ -1,4 +1,5 @@
-//! The ledger under kube-apiserver's own order of writes, and the controllers with Services that its older releases stored.
+//! Tests the ledger against the order in which kube-apiserver makes its writes. Also tests the controllers with Services that older
+//! releases of kube-apiserver stored.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -27,14 +28,16 @@ async fn start_ledger(server: ApiServer, content_type: &str) -> ExternalControll
         "--controllers=ip-address-audit-controller,node-port-audit-controller",
         "--leader-elect=false",
         "--authorization-always-allow-paths=/readyz,/metrics",
-        // The server's range starts at 30000, and it allocates those ports last.
+        // The server's range starts at 30000, so the ledger reports ports below 30010 as out of range. The server allocates those ports
+        // last, so no Service gets one by chance.
         "--service-node-port-range=30010-32767",
         &format!("--kube-api-content-type=application/{content_type}"),
     ];
     ExternalControllers::on(server, &binary(), Account::Ledger, &flags).await.unwrap()
 }
 
-/// Causes a finding with a port below 30010, and returns its Event. All earlier findings are due by then.
+/// Creates a Service with a port below 30010, which the ledger reports as out of range, and returns that Event. By then, the ledger has
+/// also handled all earlier findings.
 async fn audited(ledger: &ExternalControllers, port: u16) -> Value {
     let name = format!("marker-{port}");
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});

@@ -1,4 +1,4 @@
-//! load-balancer-controller as a process with its shipped role, on any server. The cases are faults that users of other load
+//! Tests load-balancer-controller as a process with its shipped RBAC role, on any API server. The cases are faults that users of other load
 //! balancers have reported.
 
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ async fn add_pool(server: &ApiServer, name: &str, spec: Value) {
     server.send("POST", &format!("{OWN}/loadbalancerpools"), &pool).await.unwrap();
 }
 
-/// Creates a LoadBalancer. Keys of `fields` that contain a slash are annotations, and the others belong to the spec.
+/// Creates a LoadBalancer Service. Keys of `fields` that contain a slash are annotations, and the others belong to the spec.
 async fn create(server: &ApiServer, name: &str, fields: Value) {
     let mut service = json!({"metadata": {"name": name},
         "spec": {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]}});
@@ -80,7 +80,7 @@ fn condition<'a>(object: &'a Value, type_: &str) -> &'a Value {
     each(&object["status"]["conditions"]).find(|condition| condition["type"] == type_).unwrap_or(&Value::Null)
 }
 
-/// The addresses of a Service, then the reason of its condition.
+/// Returns a Service's load balancer addresses, followed by the reason of its `ASSIGNED_CONDITION`.
 fn summary(service: &Value) -> String {
     let addresses = each(&service["status"]["loadBalancer"]["ingress"]).map(|entry| &entry["ip"]);
     addresses
@@ -168,7 +168,8 @@ async fn cases_2_3_17_pools_change_and_services_keep_or_regain_their_addresses()
     until(server, "web", "NoPool").await;
     let node = json!({"metadata": {"name": "lb-node"}, "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
     server.send("POST", "/api/v1/nodes", &node).await.unwrap();
-    // Nodes and pools arrive on different watches, so the pool assigns nothing until the controller has seen the Node.
+    // Nodes and pools arrive on different watches, so the pool starts with `autoAssign` off, and the test turns it on once the controller
+    // has seen the Node.
     let pool = json!({"addresses": ["192.0.2.1"], "coolDownSeconds": 3600, "autoAssign": false});
     add_pool(server, "lan", pool).await;
     until_pool(server, "lan", "Ready", "OverlapsNode").await;
@@ -265,7 +266,7 @@ async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
     run.stop().await.unwrap();
 }
 
-/// Writes the announcers' condition.
+/// Sets a Service's `ANNOUNCED_CONDITION`, as an announcer would.
 async fn report(server: &ApiServer, name: &str, reason: &str) {
     let path = format!("{SERVICES}/{name}");
     let service = server.send("GET", &path, &Value::Null).await.unwrap();

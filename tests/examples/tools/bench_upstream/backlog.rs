@@ -1,4 +1,4 @@
-//! The time until an unready pod leaves its slice, while the Services of another namespace are queued.
+//! Measures how long an unready pod stays ready in its EndpointSlice while many Services of another namespace are queued for a reconcile.
 
 use std::{
     path::Path,
@@ -54,7 +54,7 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
 }
 
 impl Backlog {
-    /// Creates the victim, and one pod that all queued Services select.
+    /// Creates the `VICTIM` Service, the Services that will be queued, and one pod that all of the queued Services select.
     async fn create(server: &RealServer) -> Outcome<Self> {
         let (target, labels) = (&server.target, json!({"app": "shared"}));
         let namespace =
@@ -78,9 +78,10 @@ impl Backlog {
         Ok(backlog)
     }
 
-    /// Returns the wait, and how many slices were written during it.
+    /// Measures one run of a controller manager. Returns how long the pod's unreadiness took to be published, and how many other slices
+    /// were written in that time.
     async fn turn(&mut self) -> Outcome<(Duration, usize)> {
-        // This shows that the process has started.
+        // Once both readiness changes are published, the controller manager is known to be running.
         self.set_ready(false).await?;
         self.set_ready(true).await?;
         self.until_quiet().await?;
@@ -100,7 +101,7 @@ impl Backlog {
         Ok((wait, ahead))
     }
 
-    /// A new address, which every queued Service has to publish.
+    /// Gives the shared pod a new address, which every Service that selects the pod has to publish.
     async fn change_shared_pod(&mut self) -> Outcome<()> {
         self.changes += 1;
         let ip = format!("10.1.0.{}", 1 + self.changes % 2);
@@ -112,7 +113,7 @@ impl Backlog {
             .await?)
     }
 
-    /// Returns the time from sending the pod's status until its slice shows it.
+    /// Returns the time from sending the pod's status until the pod's slice shows the new readiness.
     async fn set_ready(&mut self, ready: bool) -> Outcome<Duration> {
         let sent = Instant::now();
         self.connection.send(&VICTIM.status(0, ready)).await?;

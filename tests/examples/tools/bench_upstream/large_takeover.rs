@@ -1,6 +1,7 @@
-//! A planned change of leader with one large Service, next to a cold start of the same program.
+//! Compares a planned change of leader with a cold start of the same program, in a cluster with one large Service.
 //!
-//! In both, a pod has become unready while no replica was the leader, and the time is measured until its EndpointSlice shows that.
+//! In both cases, a pod becomes unready while no replica is the leader. The benchmark measures the time until the pod's EndpointSlice shows
+//! the change.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -91,7 +92,7 @@ fn print_table(pods: usize, results: &[(String, Vec<Turn>)]) {
 }
 
 impl Cluster<'_> {
-    /// Creates the slices, so that every cold start finds them.
+    /// Creates the slices, so that every cold start finds existing slices.
     async fn publish(&self, command: &str) -> Outcome<()> {
         let (process, _dir) = self.spawn(command)?;
         for pod in (0..self.workload.pods).step_by(50) {
@@ -102,7 +103,7 @@ impl Cluster<'_> {
     }
 
     async fn turn(&mut self, command: &str) -> Outcome<Turn> {
-        // Otherwise the first process would wait for the Lease of the previous turn to expire.
+        // Delete the Lease of the previous turn, or the first process would wait for that Lease to expire.
         self.client.call("DELETE", LEASE, &Value::Null).await?;
         let address = self.make_a_pod_unready().await?;
         self.collect_garbage().await?;
@@ -114,13 +115,13 @@ impl Cluster<'_> {
         sleep(cold_start + QUIET).await;
         let cold_memory = peak_memory(&leader)?;
         self.collect_garbage().await?;
-        // Otherwise the signal would always fall on the same moment between two polls of the standby.
+        // Wait for a random time, or the signal would always arrive at the same point between two of the standby's polls of the Lease.
         sleep(RETRY_PERIOD.mul_f64(rand::random())).await;
         let first_holder = self.holder().await?;
         let signalled = Instant::now();
         leader.terminate().await?;
         let address = self.make_a_pod_unready().await?;
-        // The measurement starts at the last poll that found no new holder, so that it misses no work.
+        // The measurement starts at the last poll that found no new holder, so that it includes all of the new leader's work.
         let mut elected = signalled;
         loop {
             let polled = Instant::now();
@@ -155,7 +156,7 @@ impl Cluster<'_> {
         Ok((spawn_with(command, ELECTION, dir.path())?, dir))
     }
 
-    /// Returns the pod's address, which is still published as ready.
+    /// Makes the next pod unready. Returns the pod's address, which is still published as ready.
     async fn make_a_pod_unready(&mut self) -> Outcome<String> {
         let address = self.address(self.unready).await?;
         self.slices.until_ready_in(&address, 1).await?;
@@ -174,14 +175,14 @@ impl Cluster<'_> {
         Ok(self.client.get(LEASE).await?.1["spec"]["holderIdentity"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Otherwise a cycle of the server's garbage collector could fall into one of the measurements.
+    /// Makes kube-apiserver collect its garbage now, so that a collection is less likely to fall into one of the measurements.
     async fn collect_garbage(&self) -> Outcome<()> {
         self.client.get("/debug/pprof/heap?gc=1").await?;
         Ok(())
     }
 }
 
-/// In MiB.
+/// Returns the peak resident memory of a process, in MiB.
 fn peak_memory(process: &Process) -> Outcome<f64> {
     Ok(usage::memory(process.id().ok_or("the process has exited")?)?.peak as f64 / f64::from(1 << 20))
 }

@@ -1,9 +1,12 @@
-//! Compares controller managers in turn on one kube-apiserver: `hack/bench/controllers.sh`.
+//! Compares controller managers by running one after another on the same kube-apiserver. `hack/bench/controllers.sh` runs this tool.
 //!
-//! Each line of standard input is `NAME: COMMAND`, and runs one turn. After the last, a table shows the medians for each
-//! name, and their ratios to those of the first name. Filling the server takes minutes, so keep the input open while tuning.
-//! With the argument `backlog`, it measures instead how long an unready pod waits behind other Services, and with `takeover`,
-//! what a change of leader costs. `rollout` measures what the rollout of a large Service sends to each node.
+//! Each line of standard input has the form `NAME: COMMAND`, and starts a *turn*: one measured run of that command. After the last turn, a
+//! table shows the medians for each name, and their ratios to the medians of the first name. Filling the server with objects takes minutes,
+//! so while tuning, keep standard input open and send more lines.
+//!
+//! An argument selects another measurement. `backlog` measures how long an unready pod waits behind other Services. `takeover` and
+//! `large-takeover` measure the cost of a change of leader. `rollout` measures how much data the rollout of a large Service sends to each
+//! node.
 
 mod backlog;
 mod large_takeover;
@@ -20,10 +23,11 @@ use service_tests::servers::api_server::ASSETS;
 type Outcome<T> = Result<T, Box<dyn Error>>;
 type Turns = Vec<[Cost; PHASES.len()]>;
 
-/// The name of `bench_wire`, which cannot make a cold start and needs a turn before its own.
+/// The name for turns that run `bench_wire`. That tool cannot do a cold start, so an earlier turn must have created the slices and the
+/// Endpoints objects.
 const FLOOR: &str = "floor";
 
-/// The name and the command of a turn.
+/// Splits a line of input into the name and the command of a turn.
 fn parse(line: &str) -> Outcome<(&str, &str)> {
     Ok(line.split_once(": ").ok_or("expected a line of the form NAME: COMMAND")?)
 }
@@ -34,7 +38,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Prints a table with the median of each name's turns, and its ratio to that of the first name.
+/// Prints a table with the median of each name's turns, and the ratio of each median to the first name's median.
 fn print_medians(title: &str, measure: &str, turns: &[(String, Duration)]) {
     println!("\n| {title} | {measure}, ms |\n| --- | --- |");
     let of = |name: &str| {

@@ -1,4 +1,5 @@
-//! What the rollout of one large Service sends to each watcher of its slices, and how soon its changes are published.
+//! Measures how much data the rollout of one large Service sends to each watcher of the Service's slices, and how soon pod changes are
+//! published.
 
 use std::{
     path::Path,
@@ -35,7 +36,8 @@ const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/crowd-0/endpointslice
 const PATIENCE: Duration = Duration::from_mins(2);
 /// A turn ends when no slice has been written for this long.
 const QUIET: Duration = Duration::from_secs(5);
-/// From a new pod's address until it is ready, from an old pod's deletion until it stops serving, and from then until it is gone.
+/// `STARTUP` is the time from when a new pod gets its address until it is ready. `SHUTDOWN` is the time from the deletion of an old pod
+/// until it stops serving, and `CLEANUP` is the time from then until the pod is gone.
 const STARTUP: Duration = Duration::from_secs(2);
 const SHUTDOWN: Duration = Duration::from_secs(1);
 const CLEANUP: Duration = Duration::from_millis(300);
@@ -98,7 +100,8 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
 }
 
 impl Rollout {
-    /// Lets the command pack the slices afresh, replaces the first pod of each pair by the second, and returns the [`MEASURES`].
+    /// Deletes the slices and lets the command recreate them. Then replaces the first pod of each pair with the second pod, and returns the
+    /// [`MEASURES`].
     async fn turn(
         &self,
         command: &str,
@@ -148,10 +151,11 @@ impl Rollout {
         Ok(self.client.open(watch).await?.into_body())
     }
 
-    /// Acts as a Deployment and the kubelets. Returns how long the removal and the addition took to reach a watcher.
+    /// Replaces one pod, as a Deployment and the kubelets would. Returns how long the removal of the old endpoint and the addition of the
+    /// new endpoint took to reach a watcher.
     async fn replace(&self, number: u64, old: usize, new: usize) -> Outcome<(Duration, Duration)> {
         sleep(Duration::from_secs(number) / self.per_second).await;
-        // A client sends one request at a time.
+        // A client sends one request at a time, so each replacement needs its own client.
         let client = &Client::new(self.client.target().clone());
         send(client, self.workload.creation(new)).await?;
         send(client, self.workload.status(new, false)).await?;
@@ -205,7 +209,7 @@ async fn send(client: &Client, LoadRequest { method, path, body }: LoadRequest) 
     }
 }
 
-/// In milliseconds.
+/// Returns the 99th percentile of the delays, in milliseconds.
 fn p99(mut delays: Vec<Duration>) -> f64 {
     delays.sort_unstable();
     percentile(&delays, 0.99).as_secs_f64() * 1e3

@@ -1,4 +1,4 @@
-//! One controller manager's turn on the server.
+//! Runs one controller manager against the server, and measures the cost of each phase of that run (a *turn*).
 
 use std::{
     path::Path,
@@ -25,7 +25,7 @@ use super::{Outcome, relay::Relay};
 
 pub(crate) const WORKLOAD: Workload = WORKLOADS[0];
 pub(crate) const CONNECTIONS: usize = 8;
-/// Pod updates in each phase, and their rate.
+/// The number of pod updates in each phase, and the rate at which they are sent.
 pub(crate) const UPDATES: usize = 500;
 pub(crate) const PER_SECOND: u32 = 50;
 /// A phase ends after this long without traffic.
@@ -45,7 +45,7 @@ pub(crate) struct Scenario {
     turns: usize,
 }
 
-/// Starts a controller manager without an election, with the file `kubeconfig` in `dir`.
+/// Starts a controller manager without leader election. The process uses the file `kubeconfig` in `dir`.
 pub(crate) fn spawn(command: &str, dir: &Path) -> Outcome<Process> {
     spawn_with(command, "--leader-elect=false", dir)
 }
@@ -97,7 +97,7 @@ impl Scenario {
         Ok([cold, restart, readiness, irrelevant])
     }
 
-    /// The phases after the cold start.
+    /// Runs the shell command through the phases that follow the cold start.
     pub(crate) async fn warm_turn(&mut self, command: &str) -> Outcome<[Cost; 3]> {
         self.turns += 1;
         let (process, restart) = self.launch(command).await?;
@@ -113,7 +113,7 @@ impl Scenario {
 
     async fn launch(&self, command: &str) -> Outcome<(Process, Cost)> {
         let before = self.begin(None).await?;
-        // Every pod has more than 1 kB.
+        // Every pod is larger than 1 kB, so this many received bytes show that the process is listing the pods.
         let listed = self.relay.bytes().1 + WORKLOAD.all_pods() as u64 * 1000;
         let mut process = spawn(command, self.dir.path())?;
         while self.relay.bytes().1 < listed {
@@ -130,7 +130,8 @@ impl Scenario {
         self.end(process, before).await
     }
 
-    /// Has the server collect its garbage, so that a phase does not pay for the previous one.
+    /// Begins a phase, and returns the current counters. The server first collects its garbage, so that this phase does not pay for the
+    /// garbage of the previous phase.
     async fn begin(&self, pid: Option<u32>) -> Outcome<Cost> {
         self.client.get("/debug/pprof/heap?gc=1").await?;
         self.counters(pid).await
@@ -140,7 +141,7 @@ impl Scenario {
         let (mut received, mut since) = (0, Instant::now());
         while since.elapsed() < QUIET {
             sleep(Duration::from_millis(50)).await;
-            // Pings and bookmarks are not work.
+            // Ignore small amounts of traffic, because pings and bookmarks arrive even when the process is idle.
             if self.relay.bytes().1 > received + 2000 {
                 (received, since) = (self.relay.bytes().1, Instant::now());
             }

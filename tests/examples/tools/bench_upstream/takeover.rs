@@ -1,4 +1,5 @@
-//! The cost of a takeover: the leader is stopped, and a pod that many Services select changes before the standby leads.
+//! Measures the cost of a change of leader. The leader is stopped, and a pod that many Services select changes before the standby becomes
+//! the leader.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,7 +21,7 @@ use super::scenario::{CONNECTIONS, QUIET, spawn_with};
 use super::{Outcome, parse, print_medians};
 
 const CHANGED: usize = 200;
-/// The other pods of the namespace, which a list of the changed pod has to pass.
+/// The other pods of the namespace. The server has to scan them when a controller lists the changed pod.
 const OTHERS: Workload = Workload { name: "others", services: 1, pods: 1000, namespaces: 1 };
 pub(super) const NAMESPACE: &str = "crowd-0";
 pub(super) const ELECTION: &str =
@@ -41,7 +42,7 @@ struct Takeover<'a> {
 struct Cost {
     /// From the signal until the standby holds the Lease.
     without_leader: Duration,
-    /// From then until everything is published.
+    /// From when the standby holds the Lease until all changes are published.
     catching_up: Duration,
     /// The CPU time of kube-apiserver and etcd while the new leader catches up.
     server_cpu: Duration,
@@ -95,9 +96,9 @@ impl<'a> Takeover<'a> {
         Ok(Self { server, client: Client::new(server.target.clone()), published, changes: 0 })
     }
 
-    /// Starts a leader and a standby, and stops the leader with the signal of this name.
+    /// Starts a leader and a standby, and stops the leader with the signal that `signal` names.
     async fn turn(&mut self, command: &str, signal: &str) -> Outcome<Cost> {
-        // Otherwise the first process would wait for the Lease of the previous turn to expire.
+        // Delete the Lease of the previous turn, or the first process would wait for that Lease to expire.
         self.client.call("DELETE", LEASE, &Value::Null).await?;
         let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
         for dir in &dirs {
@@ -107,9 +108,9 @@ impl<'a> Takeover<'a> {
         let address = self.change_shared_pod().await?;
         self.until_published(&address).await?;
         let standby = spawn_with(command, ELECTION, dirs[1].path())?;
-        // Our standby fills its caches meanwhile. Upstream's starts only when it leads.
+        // Our standby fills its caches during this wait. kube-controller-manager fills its caches only after it has become the leader.
         sleep(3 * QUIET).await;
-        // Otherwise the signal would always fall on the same moment between two polls of the standby.
+        // Wait for a random time, or the signal would always arrive at the same point between two of the standby's polls of the Lease.
         sleep(RETRY_PERIOD.mul_f64(rand::random())).await;
 
         let first_holder = self.holder().await?;
@@ -118,7 +119,7 @@ impl<'a> Takeover<'a> {
         leader.ended().await?;
         let address = self.change_shared_pod().await?;
         self.client.get("/debug/pprof/heap?gc=1").await?;
-        // The measurement starts at the last poll that found the old holder, so that it misses no work.
+        // The measurement starts at the last poll that found the old holder, so that it includes all of the new leader's work.
         let mut before = (Instant::now(), self.server_cpu()?);
         loop {
             let polled = (Instant::now(), self.server_cpu()?);
@@ -140,7 +141,7 @@ impl<'a> Takeover<'a> {
         Ok(cost)
     }
 
-    /// Gives the pod a new address, and returns it.
+    /// Gives the shared pod a new address, and returns that address.
     async fn change_shared_pod(&mut self) -> Outcome<String> {
         self.changes += 1;
         let ip = format!("10.1.0.{}", 1 + self.changes % 2);

@@ -1,4 +1,5 @@
-//! The cells of the matrix: each request that the controllers' role allows, crossed with each fault.
+//! The cells of the fault matrix. There is a cell for each combination of a fault and a kind of request that the controllers' RBAC role
+//! allows.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,24 +10,25 @@ use crate::servers::permissions::RequestAttributes;
 
 /// The verb of a cell whose fault affects every request for its resource.
 pub(super) const ANY: &str = "any";
-/// Permissions that only admission or the metrics port need.
-const UNUSED: [&str; 4] =
+/// Resources of the role that get no cells, because the controllers need those permissions only to pass admission or to serve the metrics
+/// port.
+const SKIPPED_RESOURCES: [&str; 4] =
     ["endpoints/finalizers", "services/finalizers", "subjectaccessreviews", "tokenreviews"];
-/// Short enough for client-go to keep its Lease, whose renew deadline is 10 s.
-const SHORT: Duration = Duration::from_millis(7500);
-/// Long enough for a cache to count as stale, and for a timeout of 30 s to expire twice.
-const LONG: Duration = Duration::from_secs(70);
+/// The length of a short fault. It is short enough for client-go to keep its Lease, whose renew deadline is 10 s.
+const SHORT_FAULT: Duration = Duration::from_millis(7500);
+/// The length of a long fault. It is long enough for a cache to count as stale, and for a timeout of 30 s to expire twice.
+const LONG_FAULT: Duration = Duration::from_secs(70);
 
 /// What happens to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// It is rejected with this status code.
+    /// The request is rejected with this status code.
     Status(u16),
-    /// It reaches the server late. The events of a watch are late too.
+    /// The request reaches the server late. The events of a watch are late too.
     Delay,
-    /// It gets no response, and its connection is closed when the fault ends.
+    /// The request gets no response, and its connection is closed when the fault ends.
     Silence,
-    /// It reaches the server, but its connection is closed before the response.
+    /// The request reaches the server, but its connection is closed before the response.
     Lost,
 }
 
@@ -40,7 +42,7 @@ const FAULTS: [Fault; 7] = [
     Fault::Lost,
 ];
 
-/// One fault of one kind of request. Its name has the form `RESOURCE:VERB:FAULT`.
+/// One fault of one kind of request. A cell's name has the form `RESOURCE:VERB:FAULT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cell {
     pub(super) resource: String,
@@ -55,7 +57,7 @@ impl Cell {
         for permission in Account::Controllers.rules()?.all() {
             let Some((verb, path)) = permission.split_once(' ') else { continue };
             let Some((_group, resource)) = path.split_once('/') else { continue };
-            if UNUSED.contains(&resource) {
+            if SKIPPED_RESOURCES.contains(&resource) {
                 continue;
             }
             if rows.iter().any(|(known, _)| known == resource) {
@@ -69,7 +71,7 @@ impl Cell {
         Ok(cells.collect())
     }
 
-    /// Whether a pattern selects this cell. A pattern is a name in which parts may be empty or missing.
+    /// Whether a pattern selects this cell. A pattern has the form of a cell's name, and an empty or missing part matches anything.
     pub fn matches(&self, pattern: &str) -> bool {
         let name = self.to_string();
         let mut parts = name.split(':');
@@ -83,7 +85,7 @@ impl Cell {
     /// How long the fault lasts.
     pub(super) fn length(&self) -> Duration {
         let breaks_cache = self.resource != "leases" && matches!(&*self.verb, "list" | "watch" | ANY);
-        if breaks_cache || self.fault == Fault::Delay { LONG } else { SHORT }
+        if breaks_cache || self.fault == Fault::Delay { LONG_FAULT } else { SHORT_FAULT }
     }
 }
 

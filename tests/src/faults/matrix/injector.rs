@@ -1,6 +1,7 @@
 //! A plain-HTTP proxy that injects the fault of one cell, and counts and logs the requests of one controller manager.
 //!
-//! It also confines that manager to one namespace, so that many can share a kube-apiserver without seeing each other.
+//! The proxy also confines that controller manager to one namespace, so that many managers can share a kube-apiserver without seeing each
+//! other's objects.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -30,7 +31,7 @@ use crate::servers::permissions::RequestAttributes;
 
 /// The label that assigns a ServiceCIDR to a namespace.
 pub(super) const OWNER: &str = "matrix-namespace";
-/// The length of [`Fault::Delay`]. Two such round trips fit into the Lease's renew deadline, but three do not.
+/// The length of [`Fault::Delay`]. Two delayed requests fit into the Lease's renew deadline, but three do not.
 const DELAY: Duration = Duration::from_secs(4);
 
 type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
@@ -56,9 +57,9 @@ struct Shared {
     namespace: String,
     began: CancellationToken,
     ended: CancellationToken,
-    /// The requests since the fault began.
+    /// The number of requests since the fault began.
     requests: AtomicUsize,
-    /// The requests and open watches that the fault has affected.
+    /// The number of requests and open watches that the fault has affected.
     affected: AtomicUsize,
     log: File,
     created: Instant,
@@ -176,7 +177,7 @@ impl Shared {
         if fault == Some(Fault::Lost) { Err(Closed::Injected) } else { Ok(response) }
     }
 
-    /// Passes the events of a watch on, each at the time that [`Self::read_watch`] gives it.
+    /// Forwards the events of a watch to the client. Each event is sent at the time that [`Self::read_watch`] has set for it.
     fn relay_watch(self: Arc<Self>, response: Response<Incoming>, resource: &str) -> Response<Body> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (parts, body) = response.into_parts();
@@ -222,8 +223,8 @@ impl Shared {
         }
     }
 
-    /// Waits until the fault closes a watch of its resource that was already open. Returns whether that watch expires,
-    /// which makes the client relist.
+    /// Waits until the fault closes a watch that was open before the fault began and that is for the cell's resource. Returns whether that
+    /// watch should end with an "expired" error, which makes the client relist.
     async fn interruption(&self) -> bool {
         self.began.cancelled().await;
         match &*self.cell.verb {

@@ -6,7 +6,8 @@
 //! upstream --> injector --+
 //! ```
 //!
-//! Each side of a cell has its own process, proxy, namespace and Lease, so cells can run concurrently on one server.
+//! A *cell* is one fault of one kind of request. It has two *sides*: our controllers and kube-controller-manager. Each side has its own
+//! process, proxy, namespace and Lease, so cells can run concurrently on one server.
 
 mod cell;
 mod injector;
@@ -33,11 +34,13 @@ use crate::servers::process::ProcessError;
 
 /// The Node of all pods.
 const NODE: &str = "node";
-/// Lets the start-up end before the fault. client-go treats a watch that closes within a second as a failure.
+/// The wait before the fault begins, which lets both programs finish starting. client-go treats a watch that closes within a second as a
+/// failure.
 const WARM_UP: Duration = Duration::from_secs(3);
-/// The time from the start of the fault to the changes.
+/// The time from the start of the fault until the benchmark changes the pods and Services.
 const LEAD: Duration = Duration::from_secs(1);
-/// How long requests and exits still count after the recovery. A leader that has missed its deadline exits by then.
+/// How long requests and process exits are still counted after both sides have recovered. A leader that has missed its renew deadline exits
+/// within this time.
 const TAIL: Duration = Duration::from_secs(4);
 
 /// A failure of the benchmark itself, rather than a result.
@@ -74,7 +77,7 @@ pub struct Matrix {
     ours: Program,
     upstream: Program,
     logs: PathBuf,
-    /// The number of cells that have started. They start one at a time, because only that takes much CPU.
+    /// The number of cells that have started. Cells start one at a time, because the start is the only part that takes much CPU.
     started: Mutex<usize>,
 }
 

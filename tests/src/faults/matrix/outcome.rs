@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::cell::Cell;
 
-/// How much later than upstream we may publish a change.
+/// How much later than kube-controller-manager our controllers may publish a change.
 const TOLERANCE: Duration = Duration::from_secs(1);
 
 /// The header of the Markdown table whose rows are [`Outcome`]s.
@@ -13,8 +13,10 @@ pub const HEADER: &str = "\
 | Cell | Side | Unready pod: slice, Endpoints | Added pod: slice, Endpoints | Deleted slice | Requests (affected) | Exits | Missed |
 | --- | --- | --- | --- | --- | --- | --- | --- |";
 
-/// The time until the unready pod left the slice and the Endpoints, until the added pod was in each, and until the mirror of
-/// the deleted Endpoints was gone. `None` means that it did not happen.
+/// The time until each change was published, or `None` if it never was.
+///
+/// In order, the changes are: the unready pod leaves the slice, it leaves the Endpoints, the added pod appears in a slice, it appears in
+/// the Endpoints, and the slice that mirrors the deleted Endpoints is removed.
 pub type Delays = [Option<Duration>; 5];
 
 /// What one controller manager did, from the start of the fault until both sides had recovered.
@@ -22,11 +24,11 @@ pub type Delays = [Option<Duration>; 5];
 pub struct Measurement {
     /// The time until each change was published.
     pub delays: Delays,
-    /// All of its requests, including those for the Lease.
+    /// The number of requests that the controller manager sent, including the requests for its Lease.
     pub requests: usize,
-    /// The requests and open watches that the fault affected.
+    /// The number of requests and open watches that the fault affected.
     pub affected: usize,
-    /// How often its process exited.
+    /// How often the controller manager's process exited.
     pub exits: usize,
 }
 
@@ -35,13 +37,13 @@ pub struct Measurement {
 pub enum Miss {
     /// We published a change over a second later than upstream.
     Time,
-    /// We sent over 1.5 times as many requests.
+    /// We sent over 1.5 times as many requests as upstream.
     Requests,
-    /// Our leader exited more often.
+    /// Our leader exited more often than upstream's leader.
     Exits,
 }
 
-/// Both sides of a cell.
+/// The measurements of our controllers and of kube-controller-manager in one cell.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The cell.
@@ -53,12 +55,12 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Whether either side sent a request that the fault affects. Otherwise the cell shows nothing.
+    /// Whether either side sent a request that the fault affects. If neither did, the cell's result is meaningless.
     pub const fn is_exercised(&self) -> bool {
         self.ours.affected + self.upstream.affected > 0
     }
 
-    /// The parts of the goal that it misses.
+    /// Returns the parts of the goal that our controllers miss in this cell.
     pub fn misses(&self) -> Vec<Miss> {
         let Self { ours, upstream, .. } = self;
         let is_late = ours.delays.into_iter().zip(upstream.delays).any(|(ours, upstream)| {

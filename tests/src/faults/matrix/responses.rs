@@ -23,7 +23,8 @@ fn response(code: u16, content_type: &'static str, body: Bytes) -> Response<Byte
     response
 }
 
-/// A rejected request. API Priority and Fairness sends plain text, and the delay only in a header.
+/// Returns the response to a rejected request. A 429 imitates API Priority and Fairness, which sends a plain-text body and puts the retry
+/// delay only in a header.
 pub(super) fn rejection(code: u16) -> Response<Bytes> {
     if code != 429 {
         return response(code, JSON, status(code).to_string().into());
@@ -33,12 +34,12 @@ pub(super) fn rejection(code: u16) -> Response<Bytes> {
     response
 }
 
-/// A new watch whose version has expired. It is accepted, and its only event is the error.
+/// Returns the response to a new watch whose resource version has expired. The status is 200, and the only event is the error.
 pub(super) fn expired_watch() -> Response<Bytes> {
     response(200, JSON, expired_event(JSON))
 }
 
-/// The last event of an expired watch that has this content type.
+/// Returns the error event that ends an expired watch, encoded in the given content type.
 pub(super) fn expired_event(content_type: &str) -> Bytes {
     if !content_type.contains("protobuf") {
         return format!("{}\n", json!({"type": "ERROR", "object": status(410)})).into();

@@ -21,7 +21,7 @@ use crate::servers::lab::SERVICE_CIDRS;
 use crate::servers::launch::kubeconfig_text;
 use crate::servers::process::Process;
 
-/// Both programs get the same controllers and rate limit. The rest are their defaults.
+/// Both programs get the same controllers and rate limit. Their other settings keep the defaults.
 const FLAGS: [&str; 6] = [
     "--controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller,service-cidr-controller",
     "--kube-api-qps=1000",
@@ -30,7 +30,7 @@ const FLAGS: [&str; 6] = [
     "--secure-port=0",
     "--leader-elect-resource-name=leader",
 ];
-/// The pod that stays ready, the one that becomes unready and the one that is added.
+/// The addresses of the pod that stays ready, the pod that becomes unready and the pod that is added.
 const STAYING: &str = "10.1.0.1";
 const LEAVING: &str = "10.1.0.2";
 const ADDED: &str = "10.1.0.3";
@@ -47,7 +47,7 @@ pub(super) struct Side {
     pub(super) workload: Workload,
 }
 
-/// The process, which is restarted when it exits, as a kubelet would.
+/// The controller manager's process. It is restarted when it exits, as a kubelet would restart a container.
 pub(super) struct Manager {
     program: Program,
     namespace: String,
@@ -64,7 +64,7 @@ pub(super) struct Workload {
 }
 
 impl Side {
-    /// Creates the objects, starts the program with its files in `dir`, and waits until it has published them.
+    /// Creates the objects, starts the program with its files in `dir`, and waits until it has published their endpoints.
     pub(super) async fn start(
         server: &Target,
         cell: &Cell,
@@ -108,7 +108,7 @@ fn spawn(program: &Program, namespace: &str, dir: &Path, exits: usize) -> Result
 }
 
 impl Manager {
-    /// Counts the exits of the process and restarts it. Returns only if that fails.
+    /// Counts the exits of the process and restarts it. Returns only if a restart fails.
     pub(super) async fn supervise(&mut self) -> Result<Infallible, MatrixError> {
         loop {
             sleep(SUPERVISION).await;
@@ -146,7 +146,7 @@ impl Workload {
         Ok(this)
     }
 
-    /// Makes one pod unready, adds another with a Service of its own, and deletes the mirrored Endpoints.
+    /// Makes one pod unready, adds another pod with its own Service, and deletes the mirrored Endpoints.
     pub(super) async fn change(&mut self, cell: &Cell) -> Result<Delays, MatrixError> {
         self.provoke_other_requests(cell).await?;
         self.add_pod("added", "new", ADDED).await?;
@@ -173,8 +173,8 @@ impl Workload {
         Ok(delays.into())
     }
 
-    /// Causes the requests that a change of pods does not need: the delete of Endpoints, patches, and those of a leader that finds its
-    /// Lease changed or gone.
+    /// Makes the controller manager send the kinds of request that pod changes alone do not cause: a delete of an Endpoints object,
+    /// patches, and the requests of a leader whose Lease was changed or deleted.
     async fn provoke_other_requests(&mut self, cell: &Cell) -> Result<(), MatrixError> {
         self.send(Method::DELETE, "services/obsolete", &json!({})).await?;
         let metadata = json!({"name": self.namespace, "labels": {OWNER: self.namespace}});
@@ -211,7 +211,7 @@ impl Workload {
     }
 }
 
-/// A headless Service, so that no IPAddress reaches the other cells.
+/// A headless Service, so that it gets no IPAddress, which the controller managers of all other cells would see.
 fn service(name: &str) -> Value {
     json!({"metadata": {"name": name}, "spec": {"clusterIP": "None", "selector": {"app": name}, "ports": [{"port": 80}]}})
 }

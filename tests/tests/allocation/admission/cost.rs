@@ -15,7 +15,7 @@ use super::*;
 
 const CLIENTS: usize = 32;
 
-/// Creates `count` Services from concurrent clients. Returns how long each took.
+/// Creates `count` Services from concurrent clients. Returns how long each create took.
 async fn timed(server: &Target, namespace: &str, clients: usize, count: usize) -> Vec<Duration> {
     let body = json!({"metadata": {"generateName": "s"}, "spec": {"ports": [{"port": 80}]}});
     let all = (0..clients).map(async |_| {
@@ -36,7 +36,8 @@ fn median(mut times: Vec<Duration>) -> Duration {
     times[times.len() / 2]
 }
 
-/// Allocates every other address of the /16. Both allocators go by IPAddresses, which are much cheaper to create than Services.
+/// Allocates every other address of the /16. kube-apiserver and the webhook both learn which addresses are in use from IPAddresses, which
+/// are much cheaper to create than Services.
 async fn prefill(server: &Target) {
     let parent = json!({"group": "example.com", "resource": "gateways", "name": "prefill"});
     join_all((0..CLIENTS).map(async |index| {
@@ -50,8 +51,8 @@ async fn prefill(server: &Target) {
     .await;
 }
 
-/// Starts a server without our components. For the namespace `no-op` alone, it calls a mutating and a validating webhook that
-/// admit everything.
+/// Starts a server without our components. Only for the namespace `no-op`, the server calls a mutating and a validating webhook that admit
+/// everything.
 async fn start_control() -> RealServer {
     let assets = require::variable("KUBEBUILDER_ASSETS");
     let server = RealServer::start(Path::new(&assets), &server_options(CIDRS)).await.unwrap();
@@ -67,7 +68,8 @@ async fn start_control() -> RealServer {
     server
 }
 
-/// Prints the median times of a create. The sides alternate, so that a change in the machine's load affects them alike.
+/// Prints the median times of a create. The three setups are measured alternately, so that a change in the machine's load affects them
+/// alike.
 async fn compare(case: &str, control: &Target, ours: &Target, namespace: &str) {
     let sides = [(control, "default"), (control, "no-op"), (ours, namespace)];
     for (clients, count) in [(1, 10), (CLIENTS, 2 * CLIENTS)] {
@@ -113,7 +115,8 @@ async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
     }
 }
 
-/// How often the server has served a read of the kinds that a decision depends on. That includes a few of its own.
+/// Returns how many reads the server has served for the resources that the webhook's decisions depend on. The count includes a few reads by
+/// kube-apiserver itself.
 async fn reads(cluster: &Cluster) -> u32 {
     let metrics = succeed(&cluster.server.client, "GET", "/metrics", &Value::Null).await;
     let has = |line: &str, label: &str, values: &[&str]| {

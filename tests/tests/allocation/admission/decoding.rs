@@ -1,4 +1,4 @@
-//! Objects that kube-apiserver stores although k8s-openapi's types reject them. Every component must treat them like any other.
+//! Objects that kube-apiserver stores although k8s-openapi's types reject them. Every component must treat them like any other object.
 
 use service_tests::servers::lab::SERVICE_CIDRS;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const NAMESPACE: &str = "odd";
 
-/// The name of a Service, and the subresource and merge patch that make it unusual.
+/// Returns the unusual Services. Each entry has the name of a Service, and the subresource and merge patch that make it unusual.
 fn oddities() -> Vec<(&'static str, &'static str, Value)> {
     let deep = (0..200).fold(json!({}), |inner, _| json!({"f:a": inner}));
     let entry = json!({"manager": "deep", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": deep});

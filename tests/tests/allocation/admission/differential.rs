@@ -1,11 +1,12 @@
 //! Checks that the lab and kube-apiserver with the webhook apply the same policy. `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
 //!
-//! Each request is a dry run on the lab and a real request on kube-apiserver. The verdicts must agree, and so must the cause of a rejection
-//! and the pool and band of each value. The lab then has to accept exactly the values that kube-apiserver stored, so both stay in the same
-//! state.
+//! Each request is a dry run on the lab and a real request on kube-apiserver. Both servers must accept the request, or both must reject it
+//! for the same cause. Each allocated value (a cluster IP or a node port) must come from the same pool and band. The lab then has to accept
+//! exactly the values that kube-apiserver stored, so that both servers stay in the same state.
 //!
-//! A round mostly waits for claims to expire, so rounds run concurrently, each with its own names and values. The first rounds run alone:
-//! only there can a pool have no selector, and a non-member get one of its values by chance.
+//! A *round* is a series of operations on one set of pools and ranges. It spends most of its time waiting for the webhook's claims to
+//! expire, so rounds run concurrently, each with its own names and values. The first rounds run one at a time. Only in those rounds can a
+//! pool have no selector, and can a Service that is not a member get one of a pool's values by chance.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,19 +25,21 @@ use super::*;
 const TEAMS: [&str; 3] = ["red", "green", "blue"];
 /// The number of operations on one set of pools and ranges.
 const ROUND: usize = 75;
-/// Blocks of 32 values of each kind. There are more than concurrent rounds, so that a block's claims expire before its reuse.
+/// The number of slots. A slot is a block of 32 values of each kind, which one round uses at a time. There are more slots than concurrent
+/// rounds, so that the claims in a slot expire before another round reuses it.
 const SLOTS: u16 = 49;
 const CONCURRENT: usize = 36;
-/// So large that a round practically never gets another's address by chance.
+/// These CIDRs are so large that a round practically never gets an address of another round by chance.
 const WIDE_CIDRS: [&str; 2] = ["10.0.0.0/8", "fd00:96::/80"];
 const FIRST_PORT: u16 = 30_096;
 /// Pauses that add up to more than the lifetime of a claim.
 const PAUSES_MS: [u64; 5] = [1100, 4000, 1000, 2000, 4000];
-/// How long the webhook prefers the lower band to the values of a request whose end it has not seen.
+/// If the webhook has not seen how a request ended, it avoids that request's values for this long, even if it then has to use the lower
+/// band.
 const OVERDUE: Duration = Duration::from_secs(70);
-/// At most one in this many operations may fail because kube-apiserver leaked a value. A default run tolerates one.
+/// At most one in this many operations may fail because kube-apiserver leaked a value. A default run tolerates one such failure.
 const OPERATIONS_PER_LEAK: usize = 2000;
-/// A phrase of each rejection that the operations can provoke. The two servers have different codes for some.
+/// A phrase of each rejection that the operations can provoke. The two servers have different status codes for some of these rejections.
 const CAUSES: [&str; 10] = [
     "already exists",
     "but is still allocated",
@@ -72,7 +75,7 @@ impl Cause {
 /// Two responses that differ.
 struct Disagreement {
     report: String,
-    /// The value that kube-apiserver rejected as already allocated, if it did.
+    /// The value that kube-apiserver rejected as already allocated, if any.
     allocated: Option<pools::Value>,
 }
 
@@ -85,7 +88,8 @@ enum Origin {
     Elsewhere,
 }
 
-/// One set of pools and ranges. Each pool has an aligned block of 8 values of a kind, of which the first 3 are its lower band.
+/// One set of pools and ranges. Each pool has an aligned block of 8 values of a kind, and the first 3 values of the block are the pool's
+/// lower band.
 struct Round {
     real: Client,
     lab: Client,
@@ -204,7 +208,8 @@ impl Round {
         Ok(values(service).into_iter().map(origin).collect())
     }
 
-    /// After an abandoned request, the webhook may use the lower band while the lab still uses the upper one.
+    /// Whether the outcomes on both servers agree. After kube-apiserver has rejected a request that the webhook had admitted, the webhook
+    /// may use the lower band while the lab still uses the upper band.
     fn agree(&self, real: &Outcome, lab: &Outcome) -> bool {
         let (Ok(real), Ok(lab)) = (real, lab) else {
             return real == lab && matches!(real, Err(Cause::Known(_)));
@@ -221,7 +226,8 @@ impl Round {
             })
     }
 
-    /// Whether a create has the fault that kube-apiserver's response names. The servers report different ones of several faults.
+    /// Whether a create really has the fault that kube-apiserver's response names. If a request has several faults, the two servers may
+    /// each report a different fault.
     async fn has_fault(&self, path: &str, body: &Value, on_real: &Value) -> bool {
         let Err(Cause::Known(cause)) = self.outcome(path, on_real) else { return false };
         let requested = pools::values_of(&serde_json::from_value(body.clone()).unwrap()).pop();
@@ -246,7 +252,7 @@ impl Round {
         }
         let dry_run = format!("{}?dryRun=All", path.rsplit_once('/').unwrap().0);
         let shortage = self.outcome(path, &self.lab.call("POST", &dry_run, &plain).await.unwrap().1).err();
-        // The lab applies the rules to a requested value only if it is free and the addresses could be planned.
+        // The lab applies the rules to a requested value only if that value is free and the lab has found addresses for the Service.
         let is_about_request =
             requested.is_some_and(|value| on_real["message"].to_string().contains(&format!(" {value} ")));
         shortage == Some(Cause::Known(cause)) || (is_about_request && (is_held || shortage.is_some()))
@@ -276,7 +282,8 @@ impl Round {
 
     async fn delete(&mut self, path: &str) {
         self.stored.remove(path);
-        // Once kube-apiserver has freed a value, another round may copy it to the lab.
+        // Once kube-apiserver has freed a value, another round may get that value and copy it to the lab. So the lab has to free the value
+        // first.
         remove(&self.lab, path).await;
         remove(&self.real, path).await;
     }
@@ -298,7 +305,8 @@ impl Round {
         let dry_run = format!("{target}?dryRun=All");
         let (_, on_lab) = self.lab.call(method, &dry_run, &body).await.unwrap();
         let expected = self.outcome(&path, &on_lab);
-        // The webhook uses the lower band rather than wait for a value that an earlier request may still hold, so let those settle.
+        // The webhook uses the lower band rather than wait for a value that an earlier request may still hold, so wait until such claims
+        // have ended.
         let may_be_held =
             |origin: &Origin| matches!(origin, Origin::Pool { upper_band: true, .. } | Origin::Previous);
         if expected.iter().flatten().any(may_be_held) {
@@ -341,7 +349,7 @@ impl Round {
     /// Whether kube-apiserver keeps a value allocated although no Service has it. Until its repair loop frees the value, the two
     /// servers are not in the same state.
     async fn is_leaked(&self, value: pools::Value) -> bool {
-        // Requests that are being rolled back do not count.
+        // Wait first, so that the values of requests that are still being rolled back do not count as leaked.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let all = succeed(&self.real, "GET", "/api/v1/services", &Value::Null).await;
         let allocated = all["items"]
@@ -405,7 +413,7 @@ struct Tally {
     accepted: usize,
     rejected: usize,
     disagreements: usize,
-    /// Requests that the lab accepts and that failed on kube-apiserver. They are not agreements.
+    /// Requests that the lab accepts and that failed on kube-apiserver. The cause was a leaked value, and they do not count as agreements.
     failed_on_leaks: usize,
 }
 
@@ -480,7 +488,7 @@ async fn the_lab_and_kube_apiserver_agree() {
     for number in 0..alone {
         play(number).await;
     }
-    // With every block in a lower band, no round gets another's ports by chance.
+    // With every block in a lower band, no round gets the ports of another round by chance.
     let blocks = with(span(FIRST_PORT, FIRST_PORT + 32 * SLOTS - 1), &json!({"lowerBand": 32 * SLOTS}));
     for client in [real, lab] {
         define(client, "NodePortRange", "blocks", blocks.clone()).await;

@@ -1,5 +1,7 @@
-//! The webhook next to other webhooks, racing clients, API Priority and Fairness and a lagging cache. The scenarios share one
-//! server, which is slow to start. Small pools of ports are in its lower band, where it gives none to other Services by chance.
+//! Tests the webhook together with other webhooks, racing clients, API Priority and Fairness, and a lagging cache.
+//!
+//! The scenarios share one server, because a server is slow to start. Small pools of ports lie in the lower band of the server's node port
+//! range, so that the server does not allocate their ports to other Services by chance.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -69,7 +71,7 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
     let internal = [("/spec/type", "ClusterIP"), ("/spec/externalTrafficPolicy", "")];
     let internal = json!({"patch": internal.map(|(path, value)| set(path, value)["patch"][0].take())});
     let local = with(with(plain.clone(), &balancer), &json!({"externalTrafficPolicy": "Local"}));
-    // The request, the other webhook's change, and how the address and the node port begin.
+    // Each case has the requested spec, the other webhook's change, and the expected prefixes of the address and of the node port.
     let cases = [
         (node_port(0), internal.clone(), "10.96.50.", "null"),
         (plain.clone(), set("/spec/ipFamilies", ["IPv6"]), "fd00:96::50", "null"),
@@ -78,7 +80,7 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
         (with(plain.clone(), &balancer), no_ports.clone(), "10.96.50.", "null"),
         (plain.clone(), set("/spec/type", "NodePort"), "10.96.50.", "310"),
         (local, set("/spec/externalTrafficPolicy", "Cluster"), "10.96.50.", "310"),
-        // Values that the user or the other webhook chose stay.
+        // Values that the user or the other webhook chose are kept.
         (with(node_port(31001), &balancer), no_ports, "10.96.50.", "31001"),
         (plain.clone(), set("/spec/clusterIP", "10.96.50.2"), "10.96.50.2", "null"),
     ];
@@ -99,7 +101,7 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
         }
     }
 
-    // The last value of a pool is chosen again, although the first invocation claimed it.
+    // The last value of a pool is chosen again, although the first invocation of our webhook for this request claimed it.
     let mut body = labelled(service("", &node_port(0)), "last");
     body["metadata"]["generateName"] = json!("last-");
     let body = instructing(body, LATER, &set("/metadata/labels/seen", "yes"));
@@ -123,8 +125,8 @@ async fn a_doomed_request_does_not_fill_a_pool(cluster: &Cluster, others: &Other
     assert_eq!((bad.code, address_of(&good)), (400, "10.96.53.7"));
 }
 
-/// kube-apiserver allocates between the mutating and the validating webhooks. No watch shows an address before that, or a node
-/// port before the Service is stored.
+/// kube-apiserver allocates after the mutating webhooks and before the validating webhooks. No watch shows an address until it is
+/// allocated, and no watch shows a node port until the Service is stored.
 async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, others: &OtherWebhooks) {
     cluster
         .team("slow-port", json!({"nodePorts": [span(30020, 30023)], "lowerBand": {"nodePorts": 3}}))
@@ -137,7 +139,7 @@ async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, 
         let (client, path) = (cluster.client(), services(name));
         let slow = instructing(service(name, &node_port(0)), webhook, &json!({"hold": true}));
         let next = async {
-            // A claim lasts five seconds.
+            // Wait until the slow request's claim, which lasts five seconds, has expired.
             sleep(Duration::from_millis(5200)).await;
             cluster.create(name, "next", &node_port(0)).await
         };
@@ -175,7 +177,7 @@ async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: 
         assert_eq!(slower.json()["spec"], faster.json()["spec"]);
     }
 
-    // Neither is stored when the webhook sees the second, and both are entitled to the reserved address.
+    // Neither request is stored when the webhook sees the second request, and both requests are entitled to the reserved address.
     let (client, body) = (cluster.client(), service("twin", &open));
     let path = format!("{}/twin?fieldManager=a", services("race"));
     let held = instructing(body.clone(), LATER, &json!({"hold": true}));
@@ -183,7 +185,8 @@ async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: 
     let (first, second) = others.holding("twin", send(&client, "PATCH", &path, &held), second).await;
     assert_eq!((first.code, second.code), (201, 200), "{} {}", first.json(), second.json());
 
-    // kube-apiserver leaks what it allocated for the slower requests. None of that is the pool's.
+    // kube-apiserver leaks the values that it allocated for the slower requests. None of those values belong to the pool, so a fourth
+    // Service still fits.
     cluster.create("race", "fourth", &open).await;
     let again = cluster.post("race", "fourth", &open).await;
     assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
@@ -236,7 +239,8 @@ async fn each_decision_is_logged(cluster: &Cluster) {
     }
 }
 
-/// A create keeps its seat during admission, and the webhook needs seats to claim values and to read namespaces.
+/// In API Priority and Fairness, a create keeps its seat during admission. The webhook needs seats too, to claim values and to read
+/// namespaces.
 async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster) {
     let object = |kind: &str, spec: Value| json!({"apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": kind, "metadata": {"name": "crowded"}, "spec": spec});
     let queuing = json!({"type": "Queue", "queuing": {"queues": 1, "handSize": 1, "queueLengthLimit": 100}});
@@ -292,7 +296,7 @@ async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster)
     remove(&cluster.server.client, "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas/crowded").await;
 }
 
-/// Replaces all replicas with one.
+/// Replaces all replicas of the webhook with `replica`.
 async fn switch_to(cluster: &Cluster, replica: Process) {
     while !cluster.endpoints.lock().is_empty() {
         cluster.remove_replica().kill().await.unwrap();
@@ -328,7 +332,7 @@ async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
     assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.59.7", 30040));
 }
 
-/// The certificates that the API server presents, as PEM. The last is its CA.
+/// The certificates that the API server presents, as PEM. The last certificate is the server's CA.
 async fn server_certificates(cluster: &Cluster) -> String {
     let target = &cluster.server.target;
     let (tls, tcp) = (target.tls.clone().unwrap(), TcpStream::connect(&target.authority).await.unwrap());
@@ -339,7 +343,8 @@ async fn server_certificates(cluster: &Cluster) -> String {
     stream.get_ref().1.peer_certificates().unwrap().iter().map(pem).collect()
 }
 
-/// The replica finds a service account's files where a kubelet mounts them, in a mount namespace of its own.
+/// The replica runs as it would in a pod: in its own mount namespace, with a service account's files at the path where a kubelet mounts
+/// them.
 async fn a_pod_serves_in_its_own_namespace(cluster: &Cluster) {
     let (client, target) = (&cluster.server.client, &cluster.server.target);
     cluster.team("netplane", json!({"addresses": ["10.96.60.7/32"]})).await;

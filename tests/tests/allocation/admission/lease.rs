@@ -1,4 +1,5 @@
-//! The claims that a replica finds in the Lease. These tests write them in place of a second replica, which fixes the order of events.
+//! Tests how a replica treats the claims that it finds in the Lease. The tests write the claims themselves instead of running a second
+//! replica, so that the order of events is deterministic.
 
 use jiff::Timestamp;
 use rstest::rstest;
@@ -37,7 +38,8 @@ async fn claim(client: &Client, name: &str, outcome: &str) {
     annotate(client, LEASE, &key, &line).await;
 }
 
-/// Publishes a copy of a Service's claim that is dated three seconds ahead.
+/// Writes a copy of a Service's newest claim to the Lease, dated three seconds in the future. This extends the claim's *turn*, the time for
+/// which the next request for the same Service waits.
 pub(super) async fn prolong_turn(client: &Client, service: &str) {
     let lease = succeed(client, "GET", LEASE, &Value::Null).await;
     let texts = lease["metadata"]["annotations"].as_object().unwrap().values();
@@ -80,11 +82,11 @@ async fn a_service_does_not_get_its_earlier_address_while_another_update_holds_i
             succeed(client, "PATCH", WEB, &json!({"spec": requested})).await;
             cluster.delete("gold", "web").await;
             cluster.create("gold", "web", &external).await;
-            // Nothing shows when both the cool-down and the claim of that update have ended.
+            // Wait for a fixed time, because there is no signal that both the cool-down and the claim of the update above have ended.
             tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         }
     }
-    // With this request the replica reads the claims so far, so that only the next one is new to it.
+    // This request makes the replica read all existing claims, so that only the next claim is new to the replica.
     cluster.create("default", "second", &json!({})).await;
     cluster.create("gold", "slow", &external).await;
     claim(client, "slow", "").await;

@@ -1,4 +1,4 @@
-//! Replicas share pools under concurrent load. `SCM_TEST_CREATES` and `SCM_TEST_RESTARTS` lengthen the run.
+//! Tests webhook replicas that share pools under concurrent load. `SCM_TEST_CREATES` and `SCM_TEST_RESTARTS` lengthen the run.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -34,8 +34,10 @@ async fn fill(cluster: &Cluster, numbers: std::ops::Range<usize>, with_port: boo
     join_all(clients).await.concat()
 }
 
-/// kube-apiserver's repair controller works from a cache, and can recreate the IPAddress of a Service that was just deleted.
-/// It records an Event when it does. Any other remaining address is a leak, and fails the test.
+/// kube-apiserver's repair controller works from a cache, and can recreate the IPAddress of a Service that was just deleted. It then
+/// records an Event. This function deletes those IPAddresses.
+///
+/// A remaining address without such an Event is a leak, and fails the test.
 async fn remove_addresses_that_the_server_recreated(client: &Client) {
     let addresses = succeed(client, "GET", IP_ADDRESSES, &Value::Null).await;
     for address in addresses["items"].as_array().unwrap() {
@@ -89,7 +91,7 @@ async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_v
     println!("{} creates and deletes", created.get());
     remove_addresses_that_the_server_recreated(&cluster.server.client).await;
 
-    // A leaked value of either kind would make one of these creates fail.
+    // A leaked address or node port would make one of these creates fail.
     let mut specs = fill(&cluster, 0..100, true).await;
     assert_eq!(specs.iter().map(port_of).collect::<BTreeSet<_>>().len(), 100);
     cluster.rejects("load", "more", &node_port(0), "100 used, 0 reserved, 0 cooling down").await;
@@ -103,7 +105,7 @@ async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_v
     cluster.rejects("load", "more", &json!({}), "256 used, 0 reserved, 0 cooling down").await;
 }
 
-/// kube-apiserver allocates before it calls validating webhooks, so a slow one makes it hold ports that no watch shows.
+/// kube-apiserver allocates before it calls validating webhooks, so during a slow validating webhook it holds ports that no watch shows.
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn a_request_that_outlives_its_claim_causes_no_collision() {
@@ -133,7 +135,7 @@ async fn a_request_that_outlives_its_claim_causes_no_collision() {
     slow["metadata"]["labels"] = json!({"slow": "true"});
     let others = async {
         let _held = tokio::time::timeout(Duration::from_mins(1), silent.accept()).await.unwrap().unwrap();
-        // A claim lasts five seconds.
+        // Wait until the slow request's claim, which lasts five seconds, has expired.
         tokio::time::sleep(Duration::from_millis(5200)).await;
         for number in 0..40 {
             cluster.create("red", &format!("s{number}"), &json!({"type": "NodePort"})).await;

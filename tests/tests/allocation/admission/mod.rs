@@ -1,4 +1,5 @@
-//! kube-apiserver with the shipped webhook configurations and roles, and webhook replicas behind a load balancer.
+//! Tests our admission webhook on kube-apiserver, with the shipped webhook configurations and roles, and with the webhook's replicas behind
+//! a load balancer.
 
 mod control;
 mod cost;
@@ -41,10 +42,10 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CONFIGURATION: &str = include_str!("../../../../manifests/webhook/configuration.yaml");
 const CIDRS: [&str; 2] = ["10.96.0.0/16", "fd00:96::/112"];
 const PORTS: &str = "30000-32767";
-/// The test's load balancer drops a replica immediately, so a short delay is enough.
+/// The arguments of a webhook replica. The test's load balancer drops a replica immediately, so a short shutdown delay is enough.
 const WEBHOOK: [&str; 3] = ["webhook", "--webhook-port=0", "--shutdown-delay-duration=3s"];
 
-/// A size that the environment can raise for a long run.
+/// Returns a size parameter of a test, which an environment variable can raise for a long run.
 fn scale(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
 }
@@ -67,7 +68,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the kube-apiserver in the directory that `variable` names.
+    /// Starts the kube-apiserver in the directory that the environment variable `variable` names.
     async fn start(variable: &str, replicas: usize) -> Self {
         Self::with_cidrs(variable, replicas, CIDRS).await
     }
@@ -145,7 +146,7 @@ impl Cluster {
         self.replicas.lock().push_back(process);
     }
 
-    /// Takes the oldest replica out of the load balancer. Its connections stay open.
+    /// Takes the oldest replica out of the load balancer. The replica's connections stay open.
     fn remove_replica(&self) -> Process {
         self.endpoints.lock().pop_front();
         self.replicas.lock().pop_front().unwrap()
@@ -155,14 +156,17 @@ impl Cluster {
         Client::new(self.server.target.clone())
     }
 
-    /// Creates a namespace, and a pool of the same name that selects it and by default forbids fallback.
+    /// Creates a namespace, and a pool of the same name that selects the namespace. The pool forbids fallback unless `spec` allows it.
     async fn team(&self, name: &str, spec: Value) {
         namespace(&self.server.client, name, name).await;
         let base = json!({"namespaceSelector": {"matchLabels": {"team": name}}, "fallback": "Forbidden"});
         define(&self.server.client, "ServicePool", name, with(base, &spec)).await;
     }
 
-    /// Waits until the webhook has seen all changes to pools and ranges: a watch is ordered, so a marker of each kind shows that.
+    /// Waits until the webhook has seen all changes to pools and ranges.
+    ///
+    /// It creates and deletes a marker object of each kind, and waits until the webhook reacts. A watch delivers events in order, so the
+    /// webhook has then also seen every earlier change.
     async fn synced(&self) {
         let span = json!({"firstPort": 30001, "lastPort": 30001});
         let pool = json!({"nodePorts": [span], "exclusive": true, "priority": 99, "serviceSelector": {"matchLabels": {"marker": ""}}});
@@ -186,7 +190,7 @@ impl Cluster {
         send(&self.server.client, "POST", &services(namespace), &body).await
     }
 
-    /// Returns the spec of the stored Service.
+    /// Creates a Service, and returns its spec as stored.
     async fn create(&self, namespace: &str, name: &str, spec: &Value) -> Value {
         let response = self.post(namespace, name, spec).await;
         assert_eq!(response.code, 201, "{namespace}/{name}: {}", response.json());
@@ -216,7 +220,7 @@ impl Cluster {
     }
 }
 
-/// Spreads connections, not requests, as a cluster IP does.
+/// Spreads connections over the ready replicas. Like a cluster IP, it balances whole connections and not single requests.
 async fn balance(listener: TcpListener, endpoints: Arc<Mutex<VecDeque<u16>>>) {
     for turn in 0..usize::MAX {
         let (mut front, _) = listener.accept().await.unwrap();
@@ -244,7 +248,7 @@ fn span(first: u16, last: u16) -> Value {
     json!({"firstPort": first, "lastPort": last})
 }
 
-/// The spec of a NodePort Service; 0 leaves the choice open.
+/// The spec of a NodePort Service; if `port` is 0, no specific node port is requested.
 fn node_port(port: u16) -> Value {
     json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]})
 }
@@ -257,9 +261,9 @@ fn address_of(spec: &Value) -> &str {
     spec["clusterIP"].as_str().unwrap()
 }
 
-/// Like [`Client::call`], with the response's headers. A PATCH with a `fieldManager` is a server-side apply.
+/// Like [`Client::call`], but also returns the response's headers. A PATCH with a `fieldManager` is a server-side apply.
 ///
-/// As client-go does, it retries up to ten times if the server asks for that.
+/// As client-go does, it retries up to ten times after a 429 with a `Retry-After` header.
 async fn send(client: &Client, method: &str, path: &str, body: &Value) -> HttpResponse {
     let content_type = match method {
         "PATCH" if path.contains("fieldManager") => "application/apply-patch+yaml",

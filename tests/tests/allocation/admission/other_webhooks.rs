@@ -1,7 +1,9 @@
-//! Third-party admission webhooks: a mutating one before ours, a mutating one after it, and a validating one.
+//! Simulates third-party admission webhooks: a mutating webhook that runs before ours, a mutating webhook that runs after ours, and a
+//! validating webhook.
 //!
-//! Each follows the instructions in the Service's annotation of its name: `{"patch": [...]}`, `{"hold": true}` or `{"deny": true}`. `hold`
-//! applies to creates. `{"holdUpdate": 2}` holds the first two attempts to update the Service.
+//! Each webhook follows the instructions in the Service annotation whose key is the webhook's name: `{"patch": [...]}`, `{"hold": true}` or
+//! `{"deny": true}`. To *hold* a request is to delay the response until the test releases it. `hold` applies only to creates.
+//! `{"holdUpdate": 2}` holds the first two attempts to update the Service.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::*;
 
-/// Configurations run in order of name, and ours is `service-control-plane`.
+/// Webhook configurations run in the order of their names, and our configuration is named `service-control-plane`.
 pub(super) const EARLIER: &str = "a-policy";
 pub(super) const LATER: &str = "team-policy";
 pub(super) const VALIDATING: &str = "check-policy";
@@ -52,7 +54,8 @@ impl OtherWebhooks {
         outcome
     }
 
-    /// Releases the Service `name` while `request` waits for its outcome, later than the webhook waits for its watches.
+    /// Runs `request`, and releases the held request for the Service `name` while `request` is waiting for its outcome. The release comes
+    /// after one second, which is longer than our webhook waits for its watches to catch up.
     pub(super) async fn release_during<T>(&self, name: &str, request: impl Future<Output = T>) -> T {
         let release = async {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
@@ -61,7 +64,7 @@ impl OtherWebhooks {
         tokio::join!(request, release).0
     }
 
-    /// The AdmissionReview of the Service `name` that is being held.
+    /// The AdmissionReview of the held request for the Service `name`.
     pub(super) fn held_review(&self, name: &str) -> Value {
         json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": self.held.lock()[name]})
     }

@@ -1,4 +1,4 @@
-//! The ledger and the webhook after etcd was restored with a revision bump, as etcd recommends for Kubernetes.
+//! Tests the ledger and the webhook after etcd was restored with a revision bump, as etcd recommends for Kubernetes.
 
 use super::*;
 

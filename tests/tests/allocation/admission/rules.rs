@@ -1,4 +1,4 @@
-//! The rules of pools and ranges on kube-apiserver. The scenarios share one server, which is slow to start.
+//! Tests the rules of pools and ranges on kube-apiserver. The scenarios share one server, because a server is slow to start.
 
 use rstest::rstest;
 use service_tests::servers::lab::{IP_ADDRESSES, Lab, SERVICE_CIDRS};
@@ -96,7 +96,8 @@ async fn a_reservation_survives_edits(client: &Client) {
     let web = service("web", &json!({"type": "NodePort", "ports": [tcp(80)]}));
     succeed(client, "POST", &services("edit"), &web).await;
     let path = format!("{}/web", services("edit"));
-    // Each patch, the node ports after it with the health check's last, and whether the client gets a warning.
+    // Each entry has a patch, the node ports that are expected after the patch (with the health check node port last), and whether the
+    // client gets a warning.
     let edits = [
         (json!({"ports": [tcp(443)]}), vec![RESERVED], false),
         (json!({"ports": [tcp(90), tcp(443)]}), vec![SPARE, RESERVED], false),
@@ -246,14 +247,15 @@ async fn rejected_creates_use_nothing(cluster: &Cluster) {
         let again = cluster.post("tiny", name, &json!({})).await;
         assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
     }
-    // No apply can have lost a race against a terminating Service, so the webhook returns the conflict itself.
+    // The existing Service is terminating, so this request cannot be an apply that lost a race to create it. The webhook therefore returns
+    // the conflict itself.
     let finalizer = json!({"metadata": {"finalizers": ["example.com/hold"]}});
     succeed(&cluster.server.client, "PATCH", &format!("{}/b", services("tiny")), &finalizer).await;
     cluster.delete("tiny", "b").await;
     cluster.rejects("tiny", "b", &json!({}), "denied the request: services \"b\" already exists").await;
     cluster.rejects("tiny", "c", &json!({}), "(2 in total: 2 used, 0 reserved, 0 cooling down)").await;
 
-    // Without an address, no watch shows that the create failed: the next request waits for the claim to expire.
+    // This create allocates no address, so no watch shows that it failed. The next request has to wait until the create's claim expires.
     cluster.team("port", json!({"nodePorts": [span(32300, 32300)], "coolDownSeconds": 600})).await;
     cluster.synced().await;
     cluster
@@ -311,7 +313,7 @@ async fn team_pools_nest_in_a_cluster_pool(cluster: &Cluster) {
 
 async fn the_api_server_service_is_admitted(cluster: &Cluster) {
     cluster.delete("default", "kubernetes").await;
-    // The API server recreates it too, but only every 10 s.
+    // The API server also recreates this Service itself, but only every 10 s.
     eventually("default/kubernetes", async || {
         let response = cluster.post("default", "kubernetes", &json!({"clusterIP": "10.96.0.1"})).await;
         assert!(!response.json().to_string().contains("webhook"), "{}", response.json());
@@ -352,7 +354,8 @@ async fn violations_are_reported(cluster: &Cluster, ledger: &Process) {
     cluster.condition("servicepools/tiny", "NoViolations").await;
 }
 
-/// With `Fail` and no replica, a request succeeds only if the default configuration skips the call.
+/// With `failurePolicy: Fail` and no running replica, a request succeeds only if the default configuration does not call the webhook for
+/// it.
 async fn system_services_and_metadata_do_not_wait_for_the_webhook(cluster: &Cluster) {
     cluster.configure(&json!({"failurePolicy": "Fail"})).await;
     eventually("the failure policy", async || {
@@ -419,7 +422,7 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
         .until("the NodePort", &format!("{OWN}/nodeports/31000"), |seen| seen["kind"] == "NodePort")
         .await
         .unwrap();
-    // Any Event about an address would be due before this one.
+    // Cause an Event about a port as a marker. Any Event about an address would have been emitted before this Event.
     define(
         &cluster.server.client,
         "NodePortRange",
@@ -444,7 +447,7 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
     }
     assert!(!report.contains("Outside every range"), "{report}");
 
-    // The CEL of older servers evaluates the match conditions too.
+    // Check that the match conditions also work with the CEL version of older servers.
     cluster.remove_replica().kill().await.unwrap();
     cluster.create("default", "anyone", &json!({})).await;
     system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;

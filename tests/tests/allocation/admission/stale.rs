@@ -1,4 +1,4 @@
-//! A webhook whose watch is failing while the API server otherwise works.
+//! Tests a webhook whose watch is failing while the API server otherwise works.
 
 use super::*;
 
@@ -17,7 +17,7 @@ async fn a_pool_whose_deletion_the_webhook_cannot_see_rejects_nothing() {
 
     let mut binding = succeed(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
     remove(client, &format!("{BINDINGS}/service-webhook")).await;
-    // An open watch outlives its permission, but not a change of the CRD.
+    // An open watch continues after its permission is revoked, so change the CRD, which closes the watch.
     succeed(client, "PATCH", POOL_CRD, &json!({"spec": {"names": {"shortNames": ["renamed"]}}})).await;
     let logged = |text: &str| cluster.replicas.lock()[0].output().contains(text).then_some(());
     eventually("the failure of the watch", async || logged("missing RBAC permission")).await;

@@ -1,4 +1,6 @@
-//! Updates that conflict, fail or are slow, and settings of the API server that the webhook can only guess.
+//! Tests updates that conflict, fail or are slow, and settings of the API server that the webhook can only guess.
+//!
+//! An update is *overtaken* if another write to the same Service is stored while the update is in admission.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -83,7 +85,7 @@ async fn patch(cluster: &Cluster, namespace: &str, name: &str, body: &Value) -> 
     send(&cluster.client(), "PATCH", &format!("{}/{name}", services(namespace)), body).await
 }
 
-/// A patch of the spec whose first attempt `webhook` holds.
+/// Returns a patch of the spec, with an instruction for `webhook` to hold the first attempt to apply the patch.
 fn held(webhook: &str, spec: &Value) -> Value {
     instructing(json!({"spec": spec}), webhook, &json!({"holdUpdate": 1}))
 }
@@ -101,7 +103,8 @@ async fn conflicting_update(
 }
 
 async fn annotate_after_validation(cluster: &Cluster, namespace: &str, name: &str) {
-    // Validating webhooks run concurrently. Ours would see a write that came before its timeout, and prevent the leak.
+    // Validating webhooks run concurrently, so wait until our webhook has responded. If the write came before our webhook's timeout, our
+    // webhook would see the write and prevent the leak.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let annotation = json!({"metadata": {"annotations": {"written": jiff::Timestamp::now().to_string()}}});
     let annotated = patch(cluster, namespace, name, &annotation).await;
@@ -117,7 +120,7 @@ async fn a_conflict_spares_a_reserved_port_or_is_explained(cluster: &Cluster, ot
     let middle = conflicting_update(cluster, others, LATER, ("reserved", "middle")).await.json();
     assert_eq!(middle["spec"]["ports"][0]["nodePort"], 31112, "{middle}");
 
-    // Here the server has already allocated the port when the other write arrives, and nothing but its repair loop can free it.
+    // Here the server has already allocated the port when the other write arrives, and only the server's repair loop can free the port.
     cluster.create("reserved", "late", &json!({})).await;
     let late = conflicting_update(cluster, others, VALIDATING, ("reserved", "late")).await;
     assert_eq!(late.code, 422);
@@ -158,7 +161,7 @@ async fn an_overtaken_update_outside_the_pools_needs_no_retry(cluster: &Cluster,
     assert_eq!(updated["spec"]["type"], "NodePort");
 }
 
-/// The corrected update is stored while the denied one still has its claim, which must not look like a conflict.
+/// The corrected update is stored while the denied update still has its claim. The webhook must not mistake that for a conflict.
 async fn a_corrected_update_leaves_the_denied_values_usable(cluster: &Cluster) {
     let (namespace, name) = ("corrected", "mistaken");
     cluster.create(namespace, name, &json!({"type": "ExternalName", "externalName": "example.com"})).await;
@@ -169,7 +172,8 @@ async fn a_corrected_update_leaves_the_denied_values_usable(cluster: &Cluster) {
     assert_eq!((other.code, other.warnings()), (201, Vec::new()), "a fallback has a warning");
 }
 
-/// A controller's update of the Service `looping` is denied, and it records each failure in the Service.
+/// Simulates a controller whose updates of the Service `looping` are denied, and which records each failure in an annotation of that
+/// Service.
 async fn deny_between_other_writes(cluster: &Cluster, namespace: &str) {
     cluster.create(namespace, "looping", &json!({})).await;
     let denied = instructing(json!({"spec": {"type": "NodePort"}}), VALIDATING, &json!({"deny": true}));
@@ -180,7 +184,8 @@ async fn deny_between_other_writes(cluster: &Cluster, namespace: &str) {
     }
 }
 
-/// One request takes all ports. Once a Service has one of the denied ports, the others can look like leaks again.
+/// A single request takes all ports of the pool, because once a Service has one of the denied updates' ports, the remaining ports can look
+/// leaked again.
 async fn denials_do_not_fill_the_pool(cluster: &Cluster) {
     deny_between_other_writes(cluster, "loop").await;
     let spec = cluster.create("loop", "other", &balancer(4)).await;
@@ -234,7 +239,7 @@ async fn falls_back_from_a_leak(cluster: &Cluster, name: &str) {
 async fn a_leaked_previous_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
     let previous = port_of(&cluster.create("cool", "cooled", &node_port(0)).await);
     assert_eq!(patch(cluster, "cool", "cooled", &json!({"spec": {"type": "ClusterIP"}})).await.code, 200);
-    // From an outdated cache, the server's or a replica's, the held attempt would not allocate the previous port.
+    // If the cache of the server or of a replica were outdated, the held attempt would not allocate the previous port.
     until_cooling(cluster, "cool", previous.try_into().unwrap()).await;
     let updated = conflicting_update(cluster, others, VALIDATING, ("cool", "cooled")).await.json();
     assert_eq!(updated["spec"]["ports"][0]["nodePort"], 31300 + 31301 - previous, "{updated}");
@@ -278,7 +283,7 @@ async fn concurrent_updates_leak_no_port_of_the_pool(cluster: &Cluster, others: 
     let bodies = [held(VALIDATING, &spec), json!({"spec": spec})];
     let [first, second] = bodies.each_ref().map(|body| patch(cluster, "twins", "twin", body));
     let second = async {
-        // On a busy machine, the first update could otherwise outlast its turn.
+        // On a busy machine, the first update could outlast its turn (the time for which the second update waits), so extend that turn.
         lease::prolong_turn(&cluster.client(), "twins/twin").await;
         Box::pin(others.release_during("twin", second)).await
     };
@@ -287,7 +292,8 @@ async fn concurrent_updates_leak_no_port_of_the_pool(cluster: &Cluster, others: 
     cluster.create("twins", "other", &node_port(0)).await;
 }
 
-/// The server's repair loop deletes the IPAddress of an update in flight. Outside the default ServiceCIDR, nothing else records it.
+/// The server's repair loop deletes the IPAddress of an update in flight. Outside the default ServiceCIDR, nothing else records that the
+/// address is allocated.
 #[tokio::test]
 #[ignore = "needs KUBE_BIN_1_33"]
 async fn the_address_of_a_slow_update_is_not_allocated_to_a_second_service() {
@@ -305,7 +311,7 @@ async fn the_address_of_a_slow_update_is_not_allocated_to_a_second_service() {
         let address = format!("{IP_ADDRESSES}/10.97.160.1");
         eventually("the deletion", async || (client.get(&address).await.unwrap().0 == 404).then_some(()))
             .await;
-        // The create waits for the address until after the five seconds that an ordinary claim lasts.
+        // After this delay, the create's wait for the address ends later than the five seconds that an ordinary claim lasts.
         tokio::time::sleep(Duration::from_millis(500)).await;
         cluster.create("slow", "second", &json!({})).await
     };
@@ -333,7 +339,7 @@ async fn the_server_chooses_what_no_rule_restricts() {
         assert_eq!(chosen, [true, false], "{stored}");
     }
 
-    // Now the webhook has to choose the port, and the retry names the flag.
+    // Now the webhook has to choose the port, and the warning on the retried request names the flag `--service-node-port-range`.
     define(client, "NodePortRange", "most", excluded(30100, 32767)).await;
     cluster.synced().await;
     cluster.rejects("default", "web", &spec, "not in the valid range").await;

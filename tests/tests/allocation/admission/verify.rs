@@ -1,4 +1,4 @@
-//! `verify` on kube-apiserver, without kubelets or kube-controller-manager.
+//! Tests the `verify` subcommand on kube-apiserver, without kubelets or kube-controller-manager.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -26,7 +26,7 @@ fn readiness(is_ready: bool) -> Value {
 }
 
 impl Cluster {
-    /// Gives the user the manual's role.
+    /// Binds `USER` to the role that `docs/verify.md` documents.
     async fn authorize_verifier(&self) {
         let yaml = MANUAL.split_once("```yaml\n").unwrap().1.split_once("```").unwrap().0;
         let role = account::documents(yaml).unwrap().remove(0);
@@ -64,7 +64,8 @@ impl Cluster {
         has(&text, parts);
     }
 
-    /// Does kube-controller-manager's work for scratch namespaces: adds the ServiceAccount and completes the deletion.
+    /// Does kube-controller-manager's work for the temporary namespaces of `verify`: adds the default ServiceAccount, and completes the
+    /// deletion of a terminating namespace.
     async fn control_namespaces(&self) {
         let client = self.client();
         loop {
@@ -133,7 +134,8 @@ impl Cluster {
         succeed(&self.server.client, "PATCH", &format!("{path}/status"), &json!({"status": status})).await;
     }
 
-    /// Applies a workload with a pod on the nodes `idle`, `second` and `off`. Returns the paths of all four.
+    /// Applies a workload with one pod on each of the nodes `idle`, `second` and `off`. Returns the paths of the workload and its three
+    /// pods.
     async fn add_workload(&self, workload: &Value) -> Vec<String> {
         let mut paths = vec![self.server.apply(workload).await.unwrap()];
         for node in ["idle", "second", "off"] {
@@ -150,7 +152,7 @@ impl Cluster {
         paths
     }
 
-    /// Makes only the first `ready` pods of such a workload ready.
+    /// Makes only the first `ready` pods of a workload from `add_workload` ready.
     async fn set_ready_pods(&self, paths: &[String], ready: usize) {
         let status = if paths[0].contains("/daemonsets/") {
             json!({"desiredNumberScheduled": 3, "currentNumberScheduled": 3, "updatedNumberScheduled": 2, "numberReady": ready})
@@ -239,7 +241,7 @@ async fn a_default_of_dual_stack_passes_and_a_webhook_without_its_lease_fails() 
     cluster.assert_command(None, "verify --steps=pool --pools", 1, &[CLAIM_NOT_WRITTEN]).await;
 }
 
-/// A pod that times out has passed admission.
+/// No pod can start without a kubelet, so the test expects timeouts. A timeout shows that the pod has passed admission.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
 async fn pods_are_admitted_under_restricted_pod_security_and_a_limit_on_the_ratio() {

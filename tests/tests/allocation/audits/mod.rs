@@ -1,4 +1,4 @@
-//! The audits, on a lab that allocates nothing: a finding is reported once, and repaired if that is safe.
+//! Tests the audit controllers on a lab that allocates nothing. Each finding must be reported once, and repaired if a repair is safe.
 
 mod own_deletion;
 mod reports;
@@ -53,7 +53,8 @@ fn open_lab() -> Portless {
     crate::lab(&["10.96.0.0/24"], NODE_PORTS)
 }
 
-/// A lab with the Service `a`, whose values may be outside the ranges. It was created while 10.97.0.0/24 and 31000 were ranges too.
+/// Returns a lab with a Service `a` whose address or node port may be outside the current ranges. The Service is created while additional
+/// ranges for 10.97.0.0/24 and port 31000 exist, and those ranges are then deleted.
 async fn lab_with_stray_service(spec: Value) -> Portless {
     let lab = open_lab();
     let client = crate::client(&lab);
@@ -168,7 +169,8 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
     assert!((1..=2).contains(&of_a), "{events:?}");
 }
 
-/// This lab releases nothing, like a kube-apiserver whose slow update released the address before the repair.
+/// This lab does not release the address when the update is stored. That imitates a kube-apiserver whose slow update had already released
+/// the address before the audit recreated the IPAddress.
 #[tokio::test]
 async fn a_repaired_record_is_released_without_an_event_once_the_update_is_stored() {
     let cluster = cluster(&[Controller::Addresses], Repair::Safe);
@@ -182,7 +184,8 @@ async fn a_repaired_record_is_released_without_an_event_once_the_update_is_store
     assert!(events.iter().all(|(reason, _)| reason == "ClusterIPNotAllocated"), "{events:?}");
 }
 
-/// Repeatedly deletes the IPAddress of a Service and creates one for another object. Returns how often that create succeeded.
+/// Repeatedly deletes the IPAddress of a Service and creates an IPAddress of the same name for another object. Returns how often that
+/// create succeeded.
 async fn race(cluster: &Cluster, tries: usize) -> usize {
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     let theirs = json!({"metadata": {"name": "10.96.0.5"},

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use super::*;
 use crate::{client, lab, service};
 
-/// Serves a lab, and holds its DELETE requests.
+/// Serves a lab, and blocks every DELETE request until `open` is cancelled.
 struct Gate {
     url: String,
     reached: CancellationToken,
@@ -39,7 +39,8 @@ impl Gate {
     }
 }
 
-/// This lab allocates nothing, and the ledger deletes no NodePort object of a Service that still lacks its cluster IP.
+/// Returns a spec with this node port and an explicit cluster IP. This lab allocates nothing, and the ledger does not delete the NodePort
+/// objects of a Service that still lacks its cluster IP.
 fn requesting(port: u16) -> Value {
     let address = format!("10.96.0.{}", port - 30000);
     json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]})
@@ -71,12 +72,12 @@ async fn a_node_port_that_the_ledger_deleted_is_recreated_without_an_event() {
     update(json!({"type": "ClusterIP"})).await;
     eventually("the deletion", async || gate.reached.is_cancelled().then_some(())).await;
     update(requesting(30005)).await;
-    // A watch is ordered, so the marker's NodePort shows that the ledger has seen the update.
+    // A watch delivers events in order, so the marker's NodePort shows that the ledger has seen the update.
     create("marker", 30006).await;
     gate.open.cancel();
     eventually("a new NodePort", async || uid_of(30005).await.filter(|uid| *uid != first)).await;
 
-    // Another client's deletion is still reported, and later than an Event about `web` would be.
+    // A deletion by another client is still reported. Any Event about `web` would have been emitted before the Event about this deletion.
     ports.delete("30006", &DeleteParams::default()).await.unwrap();
     let events: Api<Event> = Api::all(client(&lab));
     let reported = eventually("the marker's Event", async || {

@@ -1,4 +1,5 @@
-//! How the audits report: in Events, in gauges or not at all, depending on `--repair`, and after a change of the ranges.
+//! Tests how the audits report findings: in Events, in gauges or not at all, depending on `--repair`. Also tests what they report after the
+//! ranges change.
 
 #![allow(clippy::default_trait_access, reason = "the registry's crate is none of this one's dependencies")]
 
@@ -111,7 +112,8 @@ async fn deleting_a_range_reports_the_services_left_outside() {
     assert!(message.contains("--service-node-port-range"), "{message}");
 }
 
-/// service-allocation-controller finds the problem immediately, but leaves it to the audit, which confirms it first.
+/// service-allocation-controller finds the problem immediately, but does not report it. The audit controller confirms the problem and then
+/// reports it.
 #[tokio::test]
 async fn a_problem_that_two_controllers_find_gets_one_event() {
     let controllers = [Controller::Allocation, Controller::Addresses];

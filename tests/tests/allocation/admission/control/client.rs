@@ -25,9 +25,9 @@ pub(super) struct Record<'a> {
     pub(super) code: u16,
     /// Whether a webhook warned. kube-apiserver's own warnings start with a field path.
     pub(super) has_warning: bool,
-    /// The rejection and the warnings.
+    /// The message of the rejection, if any, followed by the warnings.
     message: String,
-    /// The revision that it stored, if any.
+    /// The resource version of the request's write, if it wrote anything.
     pub(super) revision: Option<u64>,
     pub(super) before: Values,
     pub(super) after: Values,
@@ -43,19 +43,22 @@ impl Record<'_> {
         std::ptr::eq(self.sequence, sequence)
     }
 
-    /// Whether kube-apiserver rejected it because this value was allocated.
+    /// Whether kube-apiserver rejected the request because this value was allocated.
     pub(super) fn was_invalid_for(&self, value: Value) -> bool {
         self.code == 422 && self.message.contains(&format!(" {value}: provided "))
     }
 
-    /// Whether it failed for a reason other than its twist and the existence of the Service.
+    /// Whether the request failed unexpectedly. A failure is expected if the request's `Twist` causes it, if the Service is missing, or if
+    /// the Service already exists.
     fn was_rejected(&self) -> bool {
         let is_doomed = matches!(self.step.twist, Twist::Invalid | Twist::Denied);
         !self.succeeded() && !is_doomed && !matches!(self.code, 404 | 409)
     }
 
-    /// The attempts that kube-apiserver committed and then could not store. It does not undo them. Besides a twist, its own
-    /// cache causes them, by starting an update from an outdated Service.
+    /// Returns the *lost attempts*: attempts whose allocations kube-apiserver committed, but whose Service it then failed to store.
+    ///
+    /// kube-apiserver does not undo those allocations. A `Twist` can cause a lost attempt. So can kube-apiserver's own cache, if an update
+    /// starts from an outdated Service.
     pub(super) fn lost_attempts(&self) -> &[Attempt] {
         let attempts = &self.observation.attempts;
         match self.step.twist {
@@ -86,8 +89,10 @@ impl fmt::Display for Record<'_> {
 pub(super) struct Clients<'a, 'b> {
     pub(super) witness: Witness,
     pub(super) started: Instant,
-    /// In the control run, the records of the run with our components. A request that was rejected there is a dry run here. That shows
-    /// whether the bare server accepts it, and keeps the Services of both runs alike.
+    /// In the run on the bare server, the records of the earlier run with our components. Empty in that earlier run.
+    ///
+    /// A request that was rejected with our components is sent to the bare server as a dry run. The dry run shows whether the bare server
+    /// accepts the request, and it keeps the Services of both runs alike.
     pub(super) mirrored: &'b [Record<'a>],
 }
 
@@ -142,7 +147,7 @@ impl<'a> Clients<'a, '_> {
         let time = start..self.started.elapsed();
         let mut observation = self.witness.end(&path);
         if rejected.is_some_and(|other| other.observation.deleted_at.is_some()) {
-            // A dry run does not trigger the other client's delete, so it is sent here.
+            // A dry run does not trigger the other client's delete, so that delete is sent here.
             observation.deleted_at = revision_of(&send(client, "DELETE", &path, &json!({})).await.json());
         }
 

@@ -1,17 +1,18 @@
-//! Counts the differences from a bare server that the oracle accepts, so that a regression cannot hide among them.
+//! Counts the *exemptions*: differences from a bare kube-apiserver that the module `oracle` accepts. Their number is limited, so that a
+//! regression cannot hide among them.
 
 /// Why a request may fail although the bare server accepts it, or get a value on the wrong side of a pool's boundary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
-    /// The pool could be full, and forbids fallback.
+    /// The pool may have been full, and it forbids fallback.
     RejectedByFullPool,
-    /// The pool could be full, and allows fallback.
+    /// The pool may have been full, and it allows fallback.
     FallbackFromFullPool,
     /// kube-apiserver had leaked the Service's reserved value.
     LostReservation,
-    /// A replica was killed, and the validating call rejected kube-apiserver's own choice.
+    /// A replica was killed, so kube-apiserver chose the value itself, and our validating webhook rejected that value.
     RejectedInOutage,
-    /// A replica was killed, and kube-apiserver's own choice was stored.
+    /// A replica was killed, so kube-apiserver chose the value itself, and that value was stored.
     MisplacedInOutage,
     /// kube-apiserver took over a second to free one of the pool's last ports.
     SlowRelease,
@@ -21,8 +22,10 @@ pub(super) enum Exemption {
     LostChoice,
 }
 
-/// How many requests may need each exemption in 100 seeds. The counts vary with the timing, so the first five ceilings are
-/// about twice the measured counts. The last three exemptions are faults of the webhook, which a run rarely meets.
+/// How many requests may need each exemption in 100 seeds.
+///
+/// The counts vary with the timing, so the first five ceilings are about twice the measured counts. The last three exemptions are faults of
+/// the webhook that rarely occur in a run.
 const CEILINGS: [(Exemption, usize); 8] = [
     (Exemption::RejectedByFullPool, 30),
     (Exemption::FallbackFromFullPool, 100),
@@ -34,7 +37,7 @@ const CEILINGS: [(Exemption, usize); 8] = [
     (Exemption::LostChoice, 2),
 ];
 
-/// Prints how often each exemption was used, and returns a fault for each that exceeds its ceiling.
+/// Prints how often each exemption was used, and returns a fault for each exemption that exceeds its ceiling.
 pub(super) fn report(used: &[Exemption], seeds: usize) -> Vec<String> {
     let mut faults = Vec::new();
     for (exemption, per_hundred) in CEILINGS {

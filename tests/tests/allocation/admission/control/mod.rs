@@ -1,4 +1,5 @@
-//! A control experiment: the same concurrent requests on kube-apiserver with our components, and on a bare one.
+//! A control experiment. It sends the same concurrent requests to a kube-apiserver with our webhook and ledger, and to a *bare*
+//! kube-apiserver without them.
 //!
 //! ```text
 //! script (a seed) --> client --> kube-apiserver --> witness (a second webhook)
@@ -6,11 +7,13 @@
 //!                       +-------- remains -------------+--> oracle
 //! ```
 //!
-//! `CONTROL_SEEDS` is a count or a range. A seed fixes the requests and their conflicts, but not the timing between Services.
+//! `CONTROL_SEEDS` selects the random seeds, as a count or a range. A seed fixes the requests and their conflicts, but not the timing
+//! between Services.
 //!
-//! The test fails on a value that two Services hold, a leak that kube-apiserver did not cause, or an unfounded warning of the
-//! ledger. It also fails on a status code that differs from the bare server's, and on a value on the wrong side of a pool's
-//! boundary. Those two have exemptions, such as a full pool or a killed replica, which the test counts and limits.
+//! A *value* is a cluster IP or a node port. The test fails if two Services hold the same value, if a value leaks and kube-apiserver did
+//! not cause the leak, or if the ledger emits an unfounded warning. It also fails if a status code differs from the bare server's code, or
+//! if a value is on the wrong side of a pool's boundary. These last two checks have exemptions, such as a full pool or a killed replica,
+//! which the test counts and limits.
 
 mod client;
 mod exemptions;
@@ -34,13 +37,13 @@ use self::script::{ADDED_CIDR, SEEDS_PER_SERVER, Script};
 use self::witness::Witness;
 use super::*;
 
-/// One seed of each theme.
+/// The default number of seeds, which is enough for one seed of each theme in the module `script`.
 const DEFAULT_SEEDS: u64 = 4;
 const CONCURRENT_SEEDS: usize = 4;
 /// How long kube-apiserver may take to notice that a connection to a replica is closed.
 const RECONNECT: Duration = Duration::from_millis(500);
 
-/// Creates what both runs have in common.
+/// Creates the ServiceCIDR, the namespaces and the second webhook, which both runs need.
 async fn prepare<'a, 'b>(
     server: &ApiServer,
     scripts: &[Script],
@@ -69,7 +72,7 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
         let (records, outages) = tokio::join!(requests, kill_replicas(&cluster, wave, clients.started));
         run.records.extend(records.into_iter().flatten());
         run.outages.extend(outages);
-        // Nothing shows that the ledger has no more repairs or Events to come.
+        // Wait for a fixed time, because there is no signal that the ledger has finished its repairs and emitted all its Events.
         sleep(SETTLE + Duration::from_secs(1)).await;
         let is_empty = |list: &Value| list["items"] == json!([]);
         cluster
@@ -87,7 +90,8 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
     run
 }
 
-/// Kills and replaces the oldest replica for each seed that specifies it. Returns the periods in which requests may have been affected.
+/// Kills and replaces the oldest replica of the webhook for each script that sets `kill_after`. Returns the periods in which requests may
+/// have been affected.
 async fn kill_replicas(cluster: &Cluster, scripts: &[Script], started: Instant) -> Vec<Range<Duration>> {
     let mut outages = Vec::new();
     for delay in scripts.iter().filter_map(|script| script.kill_after) {
@@ -147,7 +151,8 @@ async fn our_components_differ_from_a_bare_server_only_by_counted_exemptions(#[c
         let bare = Box::pin(run_bare(variable, scripts, &ours.records)).await;
         faults.extend(ours.faults_beyond(&bare));
         used_exemptions.extend(ours.exemptions(&bare));
-        // The control also tests the oracle, which must account for all that kube-apiserver leaks alone.
+        // The run on the bare server also tests the oracle, which must explain every value that kube-apiserver leaks without our
+        // components.
         faults.extend(bare.unexplained_leaks().iter().map(|leak| format!("on the bare server, {leak}")));
         print_traces(&ours, scripts, &faults);
         println!("with our components: {}\nbare: {}", ours.summary(), bare.summary());

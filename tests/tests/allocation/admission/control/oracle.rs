@@ -1,4 +1,5 @@
-//! Judges a run. It relies on the requests, the second webhook and kube-apiserver's Events, never on the product's reasons.
+//! Decides whether a run had faults. It relies on the recorded requests, the second webhook's observations and kube-apiserver's Events, and
+//! never on the reasons that our own components give.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,10 +13,11 @@ use super::remains::{Leak, Warning};
 use super::script::{Pool, Sequence, Twist, Verb};
 use super::witness::Values;
 
-/// The manual lets a failed request hold its values for this long.
-const CLAIM: Duration = Duration::from_secs(5);
-/// It also keeps a released value unused for this long. Cool-downs count whole seconds, which adds as much again.
-const RELEASE: Duration = Duration::from_secs(1);
+/// According to the manual, a failed request may keep its values claimed for this long.
+const CLAIM_LIFETIME: Duration = Duration::from_secs(5);
+/// According to the manual, a released value stays unused for this long. Cool-downs are counted in whole seconds, so a cool-down can add
+/// the same time again.
+const RELEASE_DELAY: Duration = Duration::from_secs(1);
 /// The ledger reports an inconsistency that has lasted this long.
 pub(super) const SETTLE: Duration = Duration::from_secs(2);
 const KINDS: [Kind; 3] = [Kind::V4, Kind::V6, Kind::Port];
@@ -23,11 +25,11 @@ const KINDS: [Kind; 3] = [Kind::V4, Kind::V6, Kind::Port];
 /// Everything that was observed on one server.
 #[derive(Default)]
 pub(super) struct Run<'a> {
-    /// The order is the same in every run of the same seeds.
+    /// The requests and their outcomes. Their order is the same in every run of the same seeds.
     pub(super) records: Vec<Record<'a>>,
     pub(super) leaks: BTreeSet<Leak>,
     pub(super) warnings: Vec<Warning>,
-    /// When kube-apiserver may have called a replica that was killed.
+    /// The periods in which kube-apiserver may have called a replica that was killed.
     pub(super) outages: Vec<Range<Duration>>,
 }
 
@@ -36,7 +38,7 @@ fn overlap(a: &Range<Duration>, b: &Range<Duration>) -> bool {
 }
 
 impl<'a> Run<'a> {
-    /// The faults that this run has and `bare` does not explain.
+    /// Returns the faults of this run, except those that `bare`, the run on the bare server, explains.
     pub(super) fn faults_beyond(&self, bare: &Self) -> Vec<String> {
         [
             self.duplicates(),
@@ -48,14 +50,15 @@ impl<'a> Run<'a> {
         .concat()
     }
 
-    /// One exemption for each request that would be a fault without it.
+    /// Returns an exemption for each request that would count as a fault if it were not exempt.
     pub(super) fn exemptions(&self, bare: &Self) -> Vec<Exemption> {
         let outcomes = self.differing(bare).filter_map(|(ours, _)| self.exemption_for_outcome(ours));
         let placements = self.misplacing().filter_map(|record| self.exemption_for_placement(record));
         outcomes.chain(placements).collect()
     }
 
-    /// Replays the writes in the order of their revisions, so that even a brief duplicate is found.
+    /// Finds values that two Services held at the same time. It replays the writes in the order of their revisions, so that even a brief
+    /// duplicate is found.
     pub(super) fn duplicates(&self) -> Vec<String> {
         let nothing = Values::new();
         let mut writes = BTreeMap::new();
@@ -76,7 +79,8 @@ impl<'a> Run<'a> {
         faults
     }
 
-    /// kube-apiserver leaks the values of a lost attempt, and those that its repair loop restores from an outdated cache.
+    /// Returns the leaks that kube-apiserver did not cause. kube-apiserver itself leaks the values of a lost attempt, and the values that
+    /// its repair loop allocates again because its cache is outdated.
     pub(super) fn unexplained_leaks(&self) -> Vec<String> {
         let by_server = self.leaked_by_server(Duration::MAX);
         let unexplained = self.leaks.iter().filter(|leak| leak.is_ours || !by_server.contains(&leak.value));
@@ -89,8 +93,10 @@ impl<'a> Run<'a> {
         lost.copied().chain(self.repaired_by_server(&["ClusterIPNotAllocated", "PortNotAllocated"])).collect()
     }
 
-    /// The values of kube-apiserver's Events with these reasons. It merges the Events about one revision of a Service, so each
-    /// stands for all of its addresses or all of its ports.
+    /// Returns the values that kube-apiserver's Events with these reasons refer to.
+    ///
+    /// kube-apiserver merges the Events about one revision of a Service. So an Event that names one address stands for all addresses of
+    /// that revision, and an Event that names one port stands for all of its ports.
     fn repaired_by_server(&self, reasons: &[&str]) -> Values {
         let is_port = |value: &Value| value.kind() == Kind::Port;
         let mut repaired = Values::new();
@@ -134,7 +140,7 @@ impl<'a> Run<'a> {
         !candidates.is_disjoint(&warning.values())
     }
 
-    /// The values that kube-apiserver may have freed under a Service for longer than an update normally does.
+    /// Returns the values that kube-apiserver may have freed while a Service still had them, for longer than is normal during an update.
     fn unprotected(&self) -> Values {
         let mut values = self.repaired_by_server(&["IPAddressWrongReference"]);
         for record in &self.records {
@@ -146,14 +152,14 @@ impl<'a> Run<'a> {
         values
     }
 
-    /// Whether the demand for a pool ever reached 80% of it.
+    /// Whether the demand for a pool ever reached 80% of the pool's size.
     fn was_filling(&self, name: &str) -> bool {
         self.records.iter().filter(|record| record.script.namespace == name).any(|record| {
             KINDS.into_iter().any(|kind| 5 * self.demand(record, kind) >= 4 * record.script.pool.size(kind))
         })
     }
 
-    /// The requests that ended differently on the bare server, with their counterparts there.
+    /// The requests that ended differently on the bare server, each paired with the bare server's record of the same request.
     fn differing<'r>(&'r self, bare: &'r Self) -> impl Iterator<Item = (&'r Record<'a>, &'r Record<'a>)> {
         self.records.iter().zip(&bare.records).filter(|(ours, bare)| ours.code != bare.code)
     }
@@ -169,9 +175,11 @@ impl<'a> Run<'a> {
         let pool = &record.script.pool;
         let is_confined = record.sequence.is_member && !pool.allows_fallback;
         let is_full = is_confined && KINDS.into_iter().any(|kind| self.is_short(record, kind));
-        // The webhook cannot know whether a value has leaked, so it may try one and warn, and leave the rejection to the server.
+        // The webhook cannot know whether a value has leaked, so it may choose such a value, add a warning, and leave the rejection to
+        // kube-apiserver.
         let gives_reason = record.code == 403 || (!record.succeeded() && record.has_warning);
-        // Without the mutating call, kube-apiserver chooses values that the validating call may have to reject.
+        // If the call to our mutating webhook fails, kube-apiserver chooses the values itself, and our validating webhook may have to
+        // reject them.
         let was_allocated = !record.observation.attempts.is_empty() || record.step.twist == Twist::DryRun;
         if gives_reason && self.lost_its_reservation(record) {
             Some(Exemption::LostReservation)
@@ -190,7 +198,7 @@ impl<'a> Run<'a> {
     fn met_slow_release(&self, request: &Record<'_>) -> bool {
         let is_pool_port = |value: &Value| value.kind() == Kind::Port && request.script.pool.contains(*value);
         let is_slow_release = |other: &Record<'_>| {
-            other.time.start + RELEASE < other.time.end
+            other.time.start + RELEASE_DELAY < other.time.end
                 && overlap(&other.time, &request.time)
                 && other.before.difference(&other.after).any(is_pool_port)
         };
@@ -199,8 +207,8 @@ impl<'a> Run<'a> {
             && self.records.iter().any(is_slow_release)
     }
 
-    /// A documented limit: if a replica dies while it rejects an update, the values leak although the Lease calls them free.
-    /// Only in a pool may the webhook choose such a value again.
+    /// A documented limit: if a replica dies while it rejects an update, the values leak although the webhook's Lease records them as free.
+    /// The webhook may choose such a value again only if it is in a pool.
     fn met_lost_rejection(&self, request: &Record<'_>) -> bool {
         let pool = &request.script.pool;
         let interrupted = self
@@ -211,7 +219,8 @@ impl<'a> Run<'a> {
         leaked.any(|value| pool.contains(*value) && request.was_invalid_for(*value))
     }
 
-    /// A Service whose reserved value is taken is rejected rather than given another.
+    /// Whether kube-apiserver had leaked a value that is reserved for the request's Service. Such a Service is rejected instead of getting
+    /// another value.
     fn lost_its_reservation(&self, record: &Record<'_>) -> bool {
         let leaked = self.leaked_by_server(record.time.end);
         let is_lost = |value: &Value| leaked.contains(value) && record.step.needs(value.kind()) > 0;
@@ -248,8 +257,10 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// A documented limit: if a replica dies between claiming values for an update and responding, they look leaked. kube-apiserver
-    /// then chooses other values, so this counts those that it gave to the pool's members.
+    /// Counts the values outside the pool that its members got in earlier updates while a replica was down.
+    ///
+    /// This is a documented limit. If a replica dies after it has claimed values for an update but before it responds, the claimed values
+    /// look leaked, and kube-apiserver chooses other values. So each of those other values stands for one value that looks leaked.
     fn lost_choices(&self, request: &Record<'_>, kind: Kind) -> usize {
         let interrupted = self.records.iter().filter(|other| {
             other.script.namespace == request.script.namespace
@@ -266,15 +277,15 @@ impl<'a> Run<'a> {
         record.step.needs(kind) > 0 && self.demand(record, kind) > record.script.pool.size(kind)
     }
 
-    /// An upper bound of the pool's values that were needed or unavailable during a request. A Service counts once, however many
-    /// requests it sent.
+    /// An upper bound on the number of the pool's values that were needed or unavailable during a request. A Service counts once, however
+    /// many requests it sent.
     fn demand(&self, request: &Record<'_>, kind: Kind) -> usize {
         let pool = &request.script.pool;
         let mut unavailable = self.leaked_by_server(request.time.end);
         unavailable.extend(&pool.reserved);
-        let rest = if pool.cool_down.is_zero() { RELEASE } else { pool.cool_down + 2 * RELEASE };
+        let rest = if pool.cool_down.is_zero() { RELEASE_DELAY } else { pool.cool_down + 2 * RELEASE_DELAY };
         for record in &self.records {
-            // A request waits for released values, but not for a cool-down.
+            // A request waits until a recently released value is usable, but it does not wait for a cool-down to end.
             let resting = record.time.start..record.time.end + rest;
             if resting.contains(&request.time.end) {
                 unavailable.extend(&record.before - &record.after);
@@ -285,7 +296,7 @@ impl<'a> Run<'a> {
         unavailable.len() + members.map(|member| self.most_needed(member, request, kind)).sum::<usize>()
     }
 
-    /// The most values that a Service held or requested during `request`.
+    /// The largest number of values that a Service held or requested during `request`.
     fn most_needed(&self, member: &Sequence, request: &Record<'_>, kind: Kind) -> usize {
         let own = || self.records.iter().filter(|record| record.is_for(member));
         let previous = own().rfind(|record| record.time.end < request.time.start);
@@ -293,7 +304,7 @@ impl<'a> Run<'a> {
             previous.map_or(0, |record| record.after.iter().filter(|value| value.kind() == kind).count());
         let concurrent = own().filter(|record| {
             let lingers = !record.succeeded() && record.step.twist != Twist::DryRun;
-            let end = if lingers { record.time.end + CLAIM } else { record.time.end };
+            let end = if lingers { record.time.end + CLAIM_LIFETIME } else { record.time.end };
             overlap(&(record.time.start..end), &request.time)
         });
         concurrent.map(|record| record.step.needs(kind)).fold(held, usize::max)
@@ -310,7 +321,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The values that a request allocated to a member outside the pool, or to another Service inside it.
+/// Returns the values that a request placed wrongly: outside the pool for a Service that is a member of the pool, or inside the pool for
+/// any other Service.
 fn misplaced(record: &Record<'_>) -> Values {
     let added = record.after.difference(&record.before).copied();
     added.filter(|value| record.script.pool.contains(*value) != record.sequence.is_member).collect()

@@ -30,13 +30,14 @@ pub(super) struct Warning {
 }
 
 impl Warning {
-    /// The values that the message names. An Event has no field for them.
+    /// The values that the message names. An Event has no structured field for values.
     pub(super) fn values(&self) -> Values {
         self.message.split([' ', ',', ';']).filter_map(Value::parse).collect()
     }
 }
 
-/// The ledger uses kube-apiserver's component names and labels, so only the field manager tells their objects apart.
+/// Whether our ledger, and not kube-apiserver, created an object. The ledger uses kube-apiserver's component names and labels, so only the
+/// field manager tells their objects apart.
 fn is_ours(object: &Json) -> bool {
     object["metadata"]["managedFields"][0]["manager"] != "kube-apiserver"
 }
@@ -81,7 +82,7 @@ struct RangeAllocation {
     bitmap: Vec<u8>,
 }
 
-/// No API serves kube-apiserver's record of node ports, so it is read from the test's etcd.
+/// No API serves kube-apiserver's record of node ports, so this function reads that record from the test's etcd.
 async fn allocated_ports(server: &mut ApiServer) -> Vec<u16> {
     let url = format!("http://{}", server.real_server().unwrap().etcd_address().unwrap());
     let etcd = Client::new(Target::new(&url, tls::trusting_any_server().unwrap(), None).unwrap());

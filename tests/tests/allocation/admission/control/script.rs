@@ -11,7 +11,8 @@ use service_allocators::pools::{Kind, Value};
 
 use crate::admission::span;
 
-/// Kubernetes 1.33 also records the default ServiceCIDR's addresses in a bitmap, so an added one behaves differently.
+/// A second ServiceCIDR. Kubernetes 1.33 records the addresses of the default ServiceCIDR in a bitmap as well as in IPAddresses, so an
+/// added ServiceCIDR behaves differently.
 pub(super) const ADDED_CIDR: &str = "10.97.0.0/16";
 /// This many consecutive seeds have disjoint pools.
 pub(super) const SEEDS_PER_SERVER: u16 = 56;
@@ -32,11 +33,11 @@ pub(super) enum Verb {
 pub(super) enum Twist {
     Plain,
     DryRun,
-    /// kube-apiserver rejects it after it has allocated.
+    /// kube-apiserver rejects the request as invalid after it has allocated the values.
     Invalid,
-    /// The second webhook rejects it.
+    /// The second webhook rejects the request.
     Denied,
-    /// The second webhook delays it.
+    /// The second webhook delays the request.
     Slow,
     /// Another client annotates the Service before the first attempt is stored.
     MeetsPatch,
@@ -103,14 +104,15 @@ impl Step {
     }
 }
 
-/// An exclusive ServicePool. Any other is documented to collide with kube-apiserver's own choices.
+/// An exclusive ServicePool. Other pools are not tested, because the manual says that their values can collide with the values that
+/// kube-apiserver chooses itself.
 #[derive(Debug)]
 pub(super) struct Pool {
     networks: [IpNet; 2],
     ports: Range<u16>,
     pub(super) allows_fallback: bool,
     pub(super) cool_down: Duration,
-    /// Reserved for the Service [`Self::OWNER`].
+    /// The values that are reserved for the Service [`Self::OWNER`].
     pub(super) reserved: Vec<Value>,
 }
 
@@ -164,7 +166,7 @@ struct Theme {
     address_bits: u8,
     ports: u16,
     fewest_service_ports: usize,
-    /// The type of new Services, if they are to get their values by updates.
+    /// If set, every Service is created with this type, so that it gets its values from a later update and not from the create.
     initial_type: Option<Type>,
     types: &'static [Type],
     twists: &'static [Twist],
@@ -202,7 +204,7 @@ const THEMES: [Theme; 4] = [
         twists: &[Twist::Plain, Twist::MeetsPatch, Twist::MeetsPatch],
         ..MIXED
     },
-    // A client that retries an invalid update, in a pool that has just enough ports for all.
+    // A client that retries an invalid update, in a pool that has just enough ports for all its members.
     Theme {
         members: 1,
         ports: 6,
@@ -269,7 +271,8 @@ impl Theme {
                 dual_stack: rng.random_bool(0.3),
             };
             steps.push(step);
-            // Whether a Service outlives the other client's delete depends on the verb, so it is deleted again.
+            // Whether a Service outlives the other client's delete depends on the verb, so the script deletes the Service again to reach a
+            // known state.
             if step.twist == Twist::MeetsDelete || rng.random_bool(0.1) {
                 steps.push(Step::DELETE);
                 stored_type = None;
@@ -281,7 +284,7 @@ impl Theme {
     }
 }
 
-/// Retries for longer than a request can wait for a value.
+/// A client that keeps retrying an invalid update, for longer than another request can wait for a value.
 fn retrying_client() -> Sequence {
     let create = Step { verb: Verb::Create, service_type: Type::ClusterIP, ports: 1, ..Step::DELETE };
     let retry = Step {
@@ -295,14 +298,14 @@ fn retrying_client() -> Sequence {
     Sequence { name: "retrying".to_owned(), is_member: true, steps }
 }
 
-/// One seed. Its sequences run concurrently.
+/// The pool and the requests that one seed generates. The sequences run concurrently.
 #[derive(Debug)]
 pub(super) struct Script {
-    /// Also the name of the pool.
+    /// The namespace of the Services, which is also the name of the pool.
     pub(super) namespace: String,
     pub(super) pool: Pool,
     pub(super) sequences: Vec<Sequence>,
-    /// When a replica of the webhook is killed.
+    /// How long to wait before a replica of the webhook is killed, or `None` to kill no replica.
     pub(super) kill_after: Option<Duration>,
 }
 

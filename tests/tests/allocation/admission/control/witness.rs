@@ -1,5 +1,6 @@
-//! The second webhook. It validates, so it runs after kube-apiserver has allocated and before the Service is stored. There it
-//! records the values of every attempt, and delays it, rejects it or makes it conflict.
+//! A second webhook, next to ours, that records the values of every attempt. It can also delay the attempt, reject it or cause a conflict.
+//!
+//! It is a validating webhook, so it runs after kube-apiserver has allocated the values and before the Service is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,7 +66,7 @@ impl Witness {
         witness
     }
 
-    /// Announces a request for the Service at `path`.
+    /// Starts to observe a request for the Service at `path`.
     pub(super) fn begin(&self, path: &str, twist: Twist) {
         let observation = Observation { twist, attempts: Vec::new(), deleted_at: None };
         self.requests.lock().insert(path.to_owned(), observation);
