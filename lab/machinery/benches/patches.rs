@@ -1,5 +1,5 @@
-//! Benchmarks the work on a write before it reaches the store: decoding, field ownership and patches. Each benchmark's name includes the
-//! object size.
+//! Benchmarks the work that the API server does before it stores a write: decoding, field ownership and patches. Each benchmark's name
+//! includes the object size.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::hint::black_box;

@@ -1,6 +1,6 @@
 //! An emulation of `agnhost` for commands that run in pods. It implements the documented subcommands that run to completion.
 //!
-//! The lab itself runs the servers of an `agnhost` pod, so they do not go through this module.
+//! The lab itself runs the servers of an `agnhost` pod, so the server subcommands do not go through this module.
 
 use std::{
     fmt::Write as _,
@@ -18,17 +18,17 @@ pub const NAME: &str = "agnhost";
 /// The default connection timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The subcommands that run to completion.
-const KNOWN: [&str; 5] = ["connect", "dns-suffix", "dns-server-list", "entrypoint-tester", "etc-hosts"];
+const SUPPORTED_SUBCOMMANDS: [&str; 5] =
+    ["connect", "dns-suffix", "dns-server-list", "entrypoint-tester", "etc-hosts"];
 
 /// Returns whether a subcommand runs to completion, as opposed to being a server.
 pub(crate) fn runs_to_completion(subcommand: &str) -> bool {
-    KNOWN.contains(&subcommand)
+    SUPPORTED_SUBCOMMANDS.contains(&subcommand)
 }
 
 /// Runs the command with these arguments and returns its output.
 ///
-/// # Errors
-/// Returns the error output. For `connect`, it starts with the keyword from agnhost's documentation, such as `TIMEOUT`.
+/// # Errors Returns the error output. For `connect`, the output starts with the keyword from agnhost's documentation, such as `TIMEOUT`.
 pub fn run(words: &[String]) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).map_err(|error| format!("{path}: {error}\n"));
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
@@ -38,7 +38,7 @@ pub fn run(words: &[String]) -> Result<String, String> {
         Some(("etc-hosts", _)) => read("/etc/hosts"),
         Some(("entrypoint-tester", rest)) => Ok(format!("{}\n", rest.join(" "))),
         other => {
-            let known = KNOWN.join(", ");
+            let known = SUPPORTED_SUBCOMMANDS.join(", ");
             Err(format!("unsupported command {:?}; available: {known}\n", other.map(|(first, _)| first)))
         }
     }

@@ -17,7 +17,7 @@ pub(crate) enum Workload {
     Command,
     /// The built-in servers.
     Servers,
-    /// Neither, so the container never has output.
+    /// Neither a command nor a server, so the container never has output.
     Nothing,
 }
 
@@ -30,13 +30,13 @@ pub(crate) struct Container {
     /// The paths at which a cluster would mount non-empty volumes.
     mount_paths: Vec<String>,
     pub workload: Workload,
-    /// Whether it exists for one attached session, as with `kubectl run -i`.
+    /// Whether the container exists only for one attached session, as with `kubectl run -i`.
     pub stdin_once: bool,
     pub sandbox: Arc<Sandbox>,
 }
 
 impl Container {
-    /// The container's own variables override those in `service_links`.
+    /// Creates a container from its spec. The container's own environment variables override the variables in `service_links`.
     pub(crate) fn new(pod: &Value, spec: &Value, service_links: &[(String, String)]) -> Self {
         let workload = match program(pod, spec) {
             Some(_) => Workload::Command,
@@ -54,7 +54,8 @@ impl Container {
         }
     }
 
-    /// Returns the hint to print if a command with this argument fails, provided that the argument refers to a volume.
+    /// If a command's argument refers to a volume, returns a hint that the lab does not mount volumes. The hint is printed if the command
+    /// fails.
     pub(crate) fn volume_hint(&self, argument: &str) -> Option<String> {
         let path = self.mount_paths.iter().find(|path| argument.contains(path.as_str()))?;
         Some(format!(
@@ -62,7 +63,7 @@ impl Container {
         ))
     }
 
-    /// Discards the processes and files of a run that has terminated.
+    /// Discards the processes and files of the container after it has terminated, so that a restart begins with a new sandbox.
     pub(crate) fn reset(&mut self) {
         std::mem::take(&mut self.sandbox).stop();
     }

@@ -12,7 +12,7 @@ pub enum NetworkError {
         "--network requires root (CAP_SYS_ADMIN and CAP_NET_ADMIN) to create network namespaces; run it with sudo"
     )]
     NotRoot,
-    /// Too many nodes.
+    /// More nodes were requested than the network supports.
     #[error("--network supports at most {most} nodes, but {asked} were requested")]
     TooManyNodes {
         /// The requested number of nodes.
@@ -20,7 +20,7 @@ pub enum NetworkError {
         /// The maximum number of nodes.
         most: usize,
     },
-    /// No nodes.
+    /// The lab has no nodes.
     #[error("--network requires --nodes or --demo")]
     NoNodes,
     /// The host already uses addresses that the lab needs.

@@ -1,4 +1,4 @@
-//! The lab's namespaces and the links between them.
+//! The lab's network namespaces and the links between them.
 
 use std::{
     collections::HashMap,
@@ -27,7 +27,8 @@ pub struct Settings {
     pub service_ranges: Vec<IpNet>,
 }
 
-/// The network of one lab: a bridge on the host, and a network namespace for each node and pod. [`Fabric::remove`] removes all of it.
+/// The network of one lab: a bridge on the host, and a network namespace for each node and pod. [`Fabric::remove`] removes the whole
+/// network.
 #[derive(Debug)]
 pub struct Fabric {
     id: String,
@@ -55,7 +56,7 @@ pub(crate) struct PodLink {
 }
 
 impl Fabric {
-    /// Creates the nodes' namespaces and connects them. It first removes the networks that killed labs left behind.
+    /// Creates the nodes' namespaces and connects them. First removes any networks left behind by labs that were killed.
     pub async fn make(settings: Settings) -> Result<Self, NetworkError> {
         layout::check(&settings.nodes)?;
         if !nix::unistd::geteuid().is_root() {
@@ -186,7 +187,8 @@ impl Fabric {
 
     /// Removes a pod's namespace.
     pub(crate) async fn remove_pod(&self, pod: &PodLink) {
-        // Deleting this end removes the veth pair immediately. The kernel would clean up a removed namespace only asynchronously.
+        // Deleting the node's end of the link removes the veth pair immediately. The kernel would clean up a removed namespace only
+        // asynchronously.
         let _ = self.nodes[pod.node].links.delete(&pod.link).await;
         if let Err(error) = pod.namespace.remove() {
             tracing::warn!(%error, "failed to remove pod network");
@@ -229,7 +231,7 @@ fn prepare(namespace: &Namespace, node: bool) -> Result<(), NetworkError> {
     if node {
         settings.push(("net/ipv4/ip_forward", "1"));
     }
-    // A kernel without IPv6 has none of these.
+    // A kernel without IPv6 has none of these sysctls.
     if Path::new("/proc/sys/net/ipv6").exists() {
         settings.extend([
             ("net/ipv6/conf/all/accept_dad", "0"),

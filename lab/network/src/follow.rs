@@ -1,4 +1,5 @@
-//! Watches pods. Each pod has a network namespace and its servers from when it gets its addresses until it terminates or is deleted.
+//! Watches pods. When a pod gets its IP addresses, this module creates the pod's network namespace and starts its servers. It removes both
+//! when the pod terminates or is deleted.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -42,7 +43,7 @@ use crate::{
     upload::Uploads,
 };
 
-/// How long a request waits for the network of a running pod, which may have failed to start.
+/// How long a request waits for the network of a running pod. The wait is limited because setting up the network may have failed.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Namespace and name of a pod.
@@ -64,17 +65,17 @@ struct ConnectedPod {
     ending: Arc<AtomicBool>,
     /// The running containers, by name.
     running: HashMap<String, Running>,
-    /// All containers, the main ones first.
+    /// All containers. The main containers come before the init containers.
     containers: Vec<Container>,
     /// The files that were uploaded to the pod.
     uploads: Uploads,
     labels: Value,
-    /// The spec of its [`serving::default_server`].
+    /// The spec of the container that is the pod's [`serving::default_server`], if there is such a container.
     default_server: Option<Value>,
 }
 
 impl ConnectedPod {
-    /// Opens the ports that its probes and these Services need, if the pod declares none.
+    /// If the pod declares no ports, opens the ports that the pod's probes and these Services need.
     fn open_undeclared_ports(&mut self, services: &[Value]) {
         if let Some(spec) = &self.default_server
             && let Some(running) = self.running.get_mut(text(spec, "/name"))
@@ -83,7 +84,7 @@ impl ConnectedPod {
         }
     }
 
-    /// The container with this name, or the first one if the name is empty.
+    /// The container with this name, or the first container if the name is empty.
     fn container(&self, name: &str) -> Option<&Container> {
         self.containers.iter().find(|container| name.is_empty() || container.name == name)
     }
@@ -99,11 +100,11 @@ struct Running {
 }
 
 impl Running {
-    /// Starts a container's own command, or else its servers.
+    /// Starts the container's own command if the lab can run it, and otherwise starts the built-in servers for the container.
     fn start(served: Served, pod: &Value, restarts: u64) -> Self {
         let spec = containers(pod).find(|spec| spec["name"] == *served.container).unwrap_or(&Value::Null);
         let mut running = Self { restarts, served, sockets: HashSet::new(), tasks: Vec::new() };
-        // Init containers complete after a delay instead.
+        // The command of an init container does not run. Instead, the init container completes after a delay.
         let is_main = pod["spec"]["containers"].as_array().is_some_and(|all| all.contains(spec));
         if let Some(program) = program(pod, spec).filter(|_| is_main) {
             running.tasks.push([process::run(running.served.clone(), program)].into_iter().collect());
@@ -113,7 +114,7 @@ impl Running {
         running
     }
 
-    /// Opens those of the ports that are not open yet.
+    /// Opens each of `ports` that is not open yet.
     fn listen(&mut self, mut ports: Vec<Listen>) {
         ports.retain(|port| self.sockets.insert(port.socket()));
         if !ports.is_empty() {
@@ -182,12 +183,12 @@ impl Pods {
         })?
     }
 
-    /// Whether the pod runs, and has no container with this name.
+    /// Returns whether the pod is connected to the network but has no container with this name.
     pub(crate) fn lacks_container(&self, namespace: &str, name: &str, container: &str) -> bool {
         self.of(namespace, name, |pod| pod.container(container).is_none()).unwrap_or_default()
     }
 
-    /// Calls `read` with a pod's container, or with its first one if the name is empty.
+    /// Calls `read` with a pod's container, or with the pod's first container if the name is empty.
     pub(crate) fn with_container<T>(
         &self,
         (namespace, name): (&str, &str),
@@ -353,7 +354,8 @@ impl Follower<'_> {
         }
     }
 
-    /// The variables for the API server's Service and, unless the pod disables them, for those of its namespace.
+    /// Returns the environment variables that describe Services to a pod. They cover the `kubernetes` Service and, unless the pod sets
+    /// `enableServiceLinks` to false, the Services in the pod's namespace.
     fn service_links(&self, pod: &Value) -> Vec<(String, String)> {
         let local = self.pods.local();
         let mut services = Vec::from_iter(local.get(SERVICES, "default", "kubernetes"));
@@ -432,7 +434,7 @@ impl Follower<'_> {
         }))
     }
 
-    /// Starts the containers that the pod's status shows as running, and stops those that have terminated or restarted.
+    /// Starts the containers that the pod's status shows as running, and stops the containers that have terminated or restarted.
     fn run(&self, key: &Key, pod: &Value) {
         let runs: HashMap<String, u64> = statuses(pod).filter_map(running).collect();
         let services = match serving::default_server(pod) {
@@ -509,7 +511,7 @@ fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
     lists.into_iter().filter_map(|list| pod.pointer(list)?.as_array()).flatten()
 }
 
-/// Returns all containers. The main containers come first, because the first one is the default container.
+/// Returns all containers. The main containers come first, because the first main container is the default container.
 fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     let lists = ["/spec/containers", "/spec/initContainers"];
     lists.into_iter().filter_map(|list| pod.pointer(list)?.as_array()).flatten()

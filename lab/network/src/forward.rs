@@ -1,8 +1,8 @@
 //! `kubectl port-forward`: tunnels connections to a pod's ports through the connection to the API server.
 //!
 //! kubectl uses SPDY. Since 1.30, it tunnels SPDY through a WebSocket (`SPDY/3.1+portforward.k8s.io`). Older versions use SPDY directly,
-//! and so do newer ones if a proxy on the path does not support WebSockets. Each forwarded connection has two streams with the same request
-//! ID: one for data and one for errors. Other clients use WebSocket channels, two for each port that the request lists
+//! and so do newer versions if a proxy on the path does not support WebSockets. Each forwarded connection has two streams with the same
+//! request ID: one for data and one for errors. Other clients use WebSocket channels, two for each port that the request lists
 //! (`v4.channel.k8s.io`).
 
 use std::{
@@ -128,7 +128,7 @@ async fn tunnel(socket: WebSocket, stream: DuplexStream) {
         }
         let _ = to.send(Message::Close(None)).await;
     };
-    // The session ends when the client disconnects. Wait for both directions, so that its remaining output is sent.
+    // The session ends when the client disconnects. Wait for both directions, so that the session's remaining output is sent.
     tokio::join!(to_pod, back);
 }
 
@@ -255,7 +255,8 @@ impl Sink for Channel {
     }
 }
 
-/// Forwards the ports over WebSocket channels. Each port has a data and an error channel, and the first message on both is the port.
+/// Forwards the ports over WebSocket channels. Each port has a data and an error channel, and the first message on each channel is the port
+/// number.
 async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
     let (mut to, mut from) = socket.split();
     let (out, mut queue) = mpsc::channel::<Message>(CHANNEL_CAPACITY);

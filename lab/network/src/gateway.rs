@@ -1,5 +1,5 @@
-//! Exposes the API server in each node's network namespace, on the loopback address and port of the kubeconfig. Programs that run there can
-//! therefore use the same kubeconfig.
+//! Exposes the API server in each node's network namespace, on the loopback address and port of the kubeconfig. Programs that run on a node
+//! can therefore use the same kubeconfig as programs on the host.
 
 use std::{
     io,

@@ -1,4 +1,4 @@
-//! The names, addresses and routes of the lab's network. Pure.
+//! The names, addresses and routes of the lab's network. The module does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -12,9 +12,9 @@ const MACHINE_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 
 /// The prefix length of the node network.
 const NODES_V4: u8 = 24;
 const NODES_V6: u8 = 64;
-/// With more nodes, their addresses would collide with the host's.
+/// The maximum number of nodes. With more nodes, a node's address would collide with the host's address.
 const MAX_NODES: usize = 30;
-/// The maximum length of a namespace's name. It leaves some room below the limit for a file name.
+/// The maximum length of a namespace's name. The name is used as a file name, so it stays well below the length limit for file names.
 const MAX_NAME_LENGTH: usize = 200;
 
 /// A node and its addresses.

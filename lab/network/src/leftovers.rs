@@ -1,7 +1,7 @@
 //! Lock files that mark running labs, and the cleanup after labs that were killed.
 //!
-//! Each lab holds a lock on a file that is named after its ID. An unlocked file belongs to a lab that has died, so that lab's namespaces,
-//! its bridge and the file are removed.
+//! Each lab holds a lock on a file that is named after the lab's ID. An unlocked file belongs to a lab that has died, so that lab's
+//! namespaces, its bridge and the file are removed.
 
 use std::{
     fs::{self, File},

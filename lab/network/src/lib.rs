@@ -1,7 +1,8 @@
 //! Network namespaces for the lab's nodes and pods. Linux only.
 //!
-//! Owns a lab's namespaces and links, its DNS server and the servers in its pods. It watches pods through
-//! [`service_lab_apiserver::local`]. Service rules are left to the proxy that the caller runs in each node's namespace.
+//! This crate manages a lab's network namespaces and links, the lab's DNS server and the servers in the lab's pods. It watches pods through
+//! [`service_lab_apiserver::local`]. It does not program the packet rules for Services. The Service proxy does that, and the caller runs
+//! the proxy in each node's namespace.
 //!
 //! ```text
 //! machine (192.168.10.50) -- bridge -- node (192.168.10.20) -- veth -- pod (10.244.1.2)

@@ -1,4 +1,4 @@
-//! Links, addresses and routes of one namespace.
+//! Links, addresses and routes of one network namespace.
 
 use std::{io, net::IpAddr};
 
@@ -34,7 +34,7 @@ fn failed(what: impl Into<String>) -> impl FnOnce(rtnetlink::Error) -> NetworkEr
 }
 
 impl Links {
-    /// Opens a connection in the calling thread's namespace, which is normally the host's.
+    /// Opens a connection in the calling thread's namespace, which is normally the host's namespace.
     pub(crate) fn of_machine() -> io::Result<Self> {
         let (connection, handle, _) = new_connection()?;
         Ok(Self { handle, connection: tokio::spawn(connection).abort_handle() })

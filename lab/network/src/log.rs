@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The number of lines that a log keeps.
-const LINES: usize = 10_000;
+const MAX_LINES: usize = 10_000;
 
 /// The lines that a pod has written.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Log {
     written: watch::Sender<Written>,
 }
 
-/// The progress of a log.
+/// How many lines have been written to a log, and whether more can follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Written {
     /// The number of the last line.
@@ -37,7 +37,7 @@ impl Log {
         let mut lines = self.lines.lock();
         let number = self.written.borrow().last + 1;
         lines.push_back((number, Timestamp::now(), line));
-        if lines.len() > LINES {
+        if lines.len() > MAX_LINES {
             lines.pop_front();
         }
         self.written.send_modify(|written| written.last = number);

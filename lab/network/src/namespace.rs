@@ -17,7 +17,7 @@ use nix::{
 use crate::error::NetworkError;
 
 /// The directory of named network namespaces.
-const NAMES: &str = "/run/netns";
+const NETNS_DIRECTORY: &str = "/run/netns";
 
 /// A network namespace. It is removed by [`Namespace::remove`], not by being dropped.
 #[derive(Debug, Clone)]
@@ -31,7 +31,7 @@ impl Namespace {
     pub(crate) fn make(name: &str) -> Result<Self, NetworkError> {
         let failed = |source| NetworkError::Namespace { name: name.to_owned(), source };
         let path = path_of(name);
-        fs::create_dir_all(NAMES).map_err(failed)?;
+        fs::create_dir_all(NETNS_DIRECTORY).map_err(failed)?;
         File::create_new(&path).map_err(failed)?;
         // Use a separate thread, so that all other threads stay in their namespace.
         let created = thread::scope(|scope| {
@@ -78,7 +78,7 @@ impl Namespace {
         })
     }
 
-    /// Removes the name. The kernel destroys the namespace when its last user is gone.
+    /// Removes the namespace's name from `/run/netns`. The kernel destroys the namespace when its last user is gone.
     pub(crate) fn remove(&self) -> Result<(), NetworkError> {
         remove(&path_of(&self.name))
             .map_err(|source| NetworkError::Namespace { name: self.name.to_string(), source })
@@ -90,7 +90,7 @@ fn join<T>(thread: thread::ScopedJoinHandle<'_, io::Result<T>>) -> io::Result<T>
 }
 
 fn path_of(name: &str) -> PathBuf {
-    Path::new(NAMES).join(name)
+    Path::new(NETNS_DIRECTORY).join(name)
 }
 
 fn remove(path: &Path) -> io::Result<()> {
@@ -99,9 +99,9 @@ fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// Removes all namespaces whose names start with `prefix`, and returns their number.
+/// Removes all namespaces whose names start with `prefix`, and returns how many were removed.
 pub(crate) fn remove_all(prefix: &str) -> usize {
-    let entries = fs::read_dir(NAMES).into_iter().flatten().flatten();
+    let entries = fs::read_dir(NETNS_DIRECTORY).into_iter().flatten().flatten();
     let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
     named.filter(|entry| remove(&entry.path()).is_ok()).count()
 }

@@ -1,4 +1,5 @@
-//! A small `nslookup` for commands in pods, because the host may have none. It queries the pod's resolver and prints in busybox's format.
+//! A small `nslookup` for commands in pods, because the host may not have that program. It queries the pod's resolver and prints in
+//! busybox's format.
 
 use std::{
     fs, io,

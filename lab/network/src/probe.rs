@@ -1,6 +1,6 @@
 //! Runs pod probes. HTTP, TCP and gRPC probes connect from the pod's node, and exec probes run inside the pod.
 //!
-//! Failure messages match those in the kubelet's Events. The caller decides when to probe and what to do with the result.
+//! Failure messages match the messages in the kubelet's Events. The caller decides when to probe and what to do with the result.
 
 use std::{
     io,
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The maximum number of bytes read from a command's output or a server's response.
-const OUTPUT: usize = 10 * 1024;
+const MAX_OUTPUT_BYTES: usize = 10 * 1024;
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-probe/1.36");
 /// The state `SERVING` of gRPC's health protocol.
 const SERVING: u8 = 1;
@@ -179,12 +179,12 @@ async fn health(node: &Namespace, to: SocketAddr, service: &str, time_limit: Dur
         .body(Full::<bytes::Bytes>::from(health_request(service)))
         .map_err(|error| error.to_string())?;
     let response = sender.send_request(request).await.map_err(failed)?;
-    let read = Limited::new(response.into_body(), OUTPUT).collect().await;
+    let read = Limited::new(response.into_body(), MAX_OUTPUT_BYTES).collect().await;
     let read = read.map_err(|error| format!("error: health rpc failed: {error}"))?.to_bytes();
     Ok(health_response(&read))
 }
 
-/// Encodes a gRPC message, prefixed with a flag and its length, whose field 1 is the service name.
+/// Encodes a gRPC health check request: a compression flag, the length of the message, and a message whose field 1 is the service name.
 fn health_request(service: &str) -> Vec<u8> {
     let name: Vec<u8> = service.bytes().take(127).collect();
     let length = |bytes: &[u8]| u8::try_from(bytes.len()).unwrap_or(u8::MAX);
@@ -193,7 +193,7 @@ fn health_request(service: &str) -> Vec<u8> {
     [&[0, 0, 0, 0, length(&message)], message.as_slice()].concat()
 }
 
-/// Returns the status in field 1 of a response, or 0 if it has none.
+/// Returns the status in field 1 of a response, or 0 if the response has no status.
 fn health_response(bytes: &[u8]) -> u8 {
     match bytes {
         [0, _, _, _, _, 0x08, state, ..] => *state,
@@ -221,7 +221,7 @@ async fn execute(place: Place, command: &[&str], time_limit: Duration) -> Result
         Ok(Ok(output)) if output.status.success() => Ok(()),
         Ok(Ok(output)) => {
             let mut text = [output.stdout, output.stderr].concat();
-            text.truncate(OUTPUT);
+            text.truncate(MAX_OUTPUT_BYTES);
             Err(String::from_utf8_lossy(&text).into_owned())
         }
     }

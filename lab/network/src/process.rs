@@ -1,4 +1,4 @@
-//! Runs a container's own command. Its output is the pod's log, and the container terminates when it exits.
+//! Runs a container's own command. The command's output is the pod's log, and the container terminates when the command exits.
 
 use std::{process::Stdio, time::Duration};
 
@@ -43,12 +43,12 @@ pub(crate) async fn run(of: Served, program: Program) {
     of.report_termination(ended);
 }
 
-/// Writes the command's output to the log until it exits, and returns its exit code.
+/// Writes the command's output to the log until the command exits, and returns the exit code.
 async fn log_until_exit(mut child: Child, sandbox: &Sandbox, log: &Log) -> i64 {
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let exited = async {
         let status = child.wait().await;
-        // Background processes would keep the pipes open.
+        // Kill the command's background processes, which would otherwise keep the output pipes open.
         sandbox.stop();
         status
     };
@@ -65,7 +65,7 @@ async fn log_output(from: Option<impl AsyncRead + Unpin>, log: &Log) {
     lines.end().into_iter().for_each(|line| log.write(line));
 }
 
-/// Splits a byte stream into lines. A very long line is split into several.
+/// Splits a byte stream into lines. A very long line is split into several lines.
 #[derive(Debug, Default)]
 struct Lines(Vec<u8>);
 

@@ -1,4 +1,4 @@
-//! Decides whether a container's command really runs. Pure.
+//! Decides whether a container's command really runs. The module does no I/O.
 //!
 //! The host does not have the programs of most images, so their commands do not run. The exceptions are `busybox` and `agnhost`, whose
 //! programs come from the host or from this binary. A pod can also declare with an annotation that its commands exist on the host.
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::agnhost;
 
 /// The annotation that makes a pod's commands run regardless of its images.
-const RUN: &str = "/metadata/annotations/lab.service-controller-manager.io~1run-commands";
+const RUN_COMMANDS_ANNOTATION: &str = "/metadata/annotations/lab.service-controller-manager.io~1run-commands";
 
 /// A command to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,13 +61,14 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
         }
         "busybox" => {}
         _ => {
-            let runs = pod.pointer(RUN).and_then(Value::as_str) == Some("true");
+            let runs = pod.pointer(RUN_COMMANDS_ANNOTATION).and_then(Value::as_str) == Some("true");
             if !runs || !has_command {
                 return None;
             }
         }
     }
-    // On a cluster, such a shell waits for input. Here it would get none and exit without an explanation.
+    // On a cluster, a shell with `stdin: true` and no arguments waits for input. In the lab it would get no input and exit without an
+    // explanation, so the lab does not start it.
     if let [shell] = &words[..]
         && matches!(shell.rsplit('/').next(), Some("sh" | "ash" | "bash"))
         && container["stdin"] == true
@@ -84,7 +85,7 @@ pub(crate) fn name_of_image(image: &str) -> &str {
     name.split([':', '@']).next().unwrap_or_default()
 }
 
-/// The variables of a container that have literal values.
+/// The environment variables of a container that have literal values.
 pub(crate) fn environment(container: &Value) -> Vec<(String, String)> {
     let all = container.get("env").and_then(Value::as_array).into_iter().flatten();
     all.filter_map(|one| Some((one["name"].as_str()?.to_owned(), one["value"].as_str()?.to_owned())))

@@ -24,8 +24,8 @@ use crate::{parameters::error_response, tls};
 
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 /// The timeout for connecting to a pod.
-const CONNECT: Duration = Duration::from_secs(30);
-/// The hop-by-hop headers (RFC 9110, section 7.6.1), and those that are meant for the API server.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The headers that are not forwarded: the hop-by-hop headers (RFC 9110, section 7.6.1), and the headers that are meant for the API server.
 const DROPPED_HEADERS: [HeaderName; 8] = [
     header::AUTHORIZATION,
     header::CONNECTION,
@@ -158,10 +158,10 @@ async fn exchange(
     rest: &str,
 ) -> Result<Response, Box<dyn std::error::Error + Send + Sync>> {
     let host = std::net::SocketAddr::from((ip, port)).to_string();
-    let connected = timeout(CONNECT, TcpStream::connect((ip, port))).await;
+    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((ip, port))).await;
     let stream = connected.map_err(|_| format!("dial tcp {host}: i/o timeout"))?;
     let stream = stream.map_err(|error| format!("dial tcp {host}: connect: {}", describe_error(&error)))?;
-    let stream = timeout(CONNECT, tls::connection(stream, ip, secure)).await;
+    let stream = timeout(CONNECT_TIMEOUT, tls::connection(stream, ip, secure)).await;
     let stream = stream.map_err(|_| format!("dial tcp {host}: TLS handshake timeout"))??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(async move {
@@ -205,7 +205,7 @@ fn forwarded_request(parts: Parts, body: Body, host: &str, rest: &str) -> Result
     Ok(request)
 }
 
-/// Prefixes a redirect to an absolute path with the proxy's path, so that it still leads to the pod.
+/// If the response redirects to an absolute path, prepends the proxy's path `base`, so that the redirect still leads to the pod.
 fn relocate(headers: &mut HeaderMap, base: &str) {
     let to =
         headers.get(header::LOCATION).and_then(|to| to.to_str().ok()).and_then(|to| to.parse::<Uri>().ok());

@@ -40,7 +40,8 @@ impl Pods {
                 Workload::Servers if container.stdin_once => CANNOT_ATTACH,
                 Workload::Command | Workload::Servers => tty.then_some(NO_TERMINAL)?,
             };
-            // After a failed attach, `kubectl run -i` prints the log and waits for the container to terminate.
+            // After a failed attach, `kubectl run -i` prints the log and waits for the container to terminate. The reason is therefore
+            // written to the log, and the container is reported as terminated.
             if container.stdin_once {
                 log.write(reason.to_owned());
                 self.report_not_started(pod, &container.name);
@@ -151,7 +152,7 @@ impl Choice {
 }
 
 fn lines(log: &Arc<Log>, choice: Choice) -> Response {
-    // Subscribe before reading the lines, so that none is missed.
+    // Subscribe before reading the lines, so that no line is missed.
     let watched = log.watch();
     let (existing, written) = log.after(0);
     let first = choice.text(&existing);

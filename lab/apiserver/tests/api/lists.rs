@@ -86,7 +86,7 @@ async fn an_expired_continue_token_returns_a_new_one() {
     let client = with_maps(&["a", "b", "c"]).await;
     let first = client.get(&format!("{CONFIG_MAPS}?limit=1")).await.expect(200);
     let token = first["metadata"]["continue"].as_str().unwrap().to_owned();
-    // More events than the log keeps.
+    // Write more events than the store's event log keeps, so that the token's revision expires.
     for round in 0..8200 {
         let patch = json!({"data": {"round": round.to_string()}});
         client.merge(&path(CONFIG_MAPS, "a"), &patch).await.expect(200);

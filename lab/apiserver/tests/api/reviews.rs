@@ -1,4 +1,4 @@
-//! Tests reviews and impersonation.
+//! Tests the review APIs (such as `SubjectAccessReview` and `TokenReview`) and impersonation.
 
 use axum::body::Body;
 use http::Request;
@@ -18,7 +18,7 @@ fn list_services() -> Value {
     json!({"verb": "list", "resource": "services", "namespace": "shop"})
 }
 
-/// Sends a request with the token and the given impersonation headers.
+/// Sends a request with the bearer token `secret` and the given impersonation headers.
 async fn send_as(
     client: &Client,
     method: &str,

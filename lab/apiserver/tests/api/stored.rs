@@ -1,4 +1,4 @@
-//! Kinds that the lab only stores: built-in ones and custom resources.
+//! Tests the kinds that the lab stores but does not act on: some built-in kinds, and custom resources.
 
 use serde_json::{Value, json};
 
@@ -84,7 +84,7 @@ async fn custom_resources_survive_a_restart() {
     let mut config = config("10.96.0.0/12");
     config.data_dir = Some(directory.path().join("data"));
     let client = client_of(&config);
-    // A restart loads the definitions in the opposite order.
+    // A restart loads these definitions in the opposite order from the order in which they are created here.
     for kind in ["Widget", "Gadget"] {
         client.post(CRDS, &definition(kind)).await.expect(201);
     }

@@ -1,4 +1,4 @@
-//! A lab in this process and a client for its router: no port, no TLS, no tasks.
+//! An in-process lab API server, and a client that calls its router directly. The server has no port, no TLS and no background tasks.
 
 use std::sync::Arc;
 
@@ -62,10 +62,10 @@ impl Client {
         Arc::clone(&self.api)
     }
 
-    /// Returns the store's revision. If it is unchanged, nothing was written.
+    /// Returns the store's revision. If the revision is unchanged, nothing was written.
     pub fn revision(&self) -> u64 {
         #[allow(clippy::redundant_closure_for_method_calls)]
-        // The method's lifetime is too narrow for `read`.
+        // The closure is needed: passed directly, the `revision` method has too narrow a lifetime for `read`.
         self.api.store.read(|view| view.revision())
     }
 

@@ -1,4 +1,4 @@
-//! Tests error messages, dry runs, and that a value in use cannot be allocated again.
+//! Tests error messages, dry runs, and that an IP address or node port that is in use cannot be allocated again.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -75,7 +75,8 @@ async fn a_full_range_does_not_hide_validation_errors() {
     client.merge(&path, &change).await.expect(422);
 }
 
-/// A dry run returns values that could be allocated, fails like the real request, and allocates nothing.
+/// A dry run returns a cluster IP and node ports that could be allocated, fails whenever the real request would fail, and allocates
+/// nothing.
 #[rstest]
 #[case::free(json!({"type": "NodePort"}), 201)]
 #[case::taken(json!({"clusterIP": "10.96.0.77"}), 422)]
@@ -178,7 +179,8 @@ async fn invalid_resource_versions_are_rejected() {
     assert_eq!(rejected["details"]["causes"][0]["field"], json!("metadata.resourceVersion"));
 }
 
-/// A lab that starts with other ranges than the stored ones keeps those, and reports that in its readiness check and in warnings.
+/// If `--service-cluster-ip-range` differs from the stored ranges, the lab keeps the stored ranges. It reports the difference in its
+/// readiness check and in warnings.
 #[tokio::test]
 async fn a_range_flag_that_differs_from_the_store_is_reported() {
     let dir = tempfile::tempdir().unwrap();

@@ -29,7 +29,7 @@ async fn an_object_enters_and_leaves_a_selection() {
     assert_eq!(summarize(&events), [("ADDED", "a"), ("DELETED", "a"), ("ADDED", "a"), ("DELETED", "a")]);
     let versions: Vec<u64> = events.iter().map(|e| version(&e["object"]).parse().unwrap()).collect();
     assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
-    // An object that stops matching is sent in its last matching version.
+    // When an object stops matching the selector, the `DELETED` event carries the last version of the object that matched.
     assert_eq!(events[1]["object"]["metadata"]["labels"]["x"], "1");
 }
 

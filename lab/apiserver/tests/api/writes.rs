@@ -1,4 +1,4 @@
-//! Tests creates, updates and patches: their validation, the fields that they keep, and that a rejected one writes nothing.
+//! Tests creates, updates and patches: their validation, the fields that they keep, and that a rejected request writes nothing.
 
 use super::support::*;
 use axum::body::Body;
@@ -343,7 +343,7 @@ async fn a_dropped_deletion_timestamp_has_no_field_manager() {
     assert_eq!(owned.get("f:metadata"), None, "{owned}");
 }
 
-/// A manager that applies the existing values becomes their owner, but its entry has no time, because nothing changed.
+/// A manager that applies the existing values becomes their owner, but its `managedFields` entry has no timestamp, because nothing changed.
 #[tokio::test]
 async fn an_apply_that_changes_nothing_has_no_time() {
     let client = client();
@@ -398,7 +398,7 @@ async fn events_v1_is_validated_strictly() {
         .expect(201);
 }
 
-/// Managed fields entries for a version that the kind does not have are dropped.
+/// The server drops a `managedFields` entry if the kind does not exist in the entry's API version.
 #[tokio::test]
 async fn managers_of_an_unknown_version_are_dropped() {
     let client = client();
@@ -420,7 +420,7 @@ async fn managers_of_an_unknown_version_are_dropped() {
     assert_eq!(left["metadata"].get("managedFields"), None);
 }
 
-/// Without this limit, a 3 MB body of `{}` takes 2 GB of memory.
+/// Without the limit on the number of objects and lists, a 3 MB body that repeats `{}` takes 2 GB of memory.
 #[rstest]
 #[case::create("POST", SERVICES, "application/json", 400)]
 #[case::yaml("POST", SERVICES, "application/yaml", 400)]

@@ -1,12 +1,12 @@
-//! Generates request bodies: small ones of every shape, and large repetitive ones, which expose excessive resource use.
+//! Generates request bodies: small bodies of every shape, and large repetitive bodies, which expose excessive resource use.
 
 use std::fmt::Write as _;
 
 use rand::prelude::*;
 use rand::rngs::StdRng;
 
-/// The maximum number of repetitions in a large input. It is higher in long runs.
-static MANY: std::sync::LazyLock<usize> =
+/// The maximum number of repetitions in a large input. It is higher in the long runs that `hack/fuzz.sh` starts.
+static MAX_REPETITIONS: std::sync::LazyLock<usize> =
     std::sync::LazyLock::new(|| if crate::long_run().is_some() { 20_000 } else { 1_000 });
 
 const NAMES: [&str; 26] = [
@@ -58,7 +58,7 @@ fn scalar(rng: &mut StdRng) -> String {
     }
 }
 
-/// Any JSON value.
+/// Generates an arbitrary JSON value that is nested at most `depth` levels deep.
 fn value(rng: &mut StdRng, depth: usize) -> String {
     let count = rng.random_range(0..4);
     match rng.random_range(0..if depth == 0 { 1 } else { 4 }) {
@@ -78,7 +78,7 @@ fn value(rng: &mut StdRng, depth: usize) -> String {
 /// Repeats `item` many times, and replaces each `@` with the index of the repetition.
 pub(crate) fn repeated(rng: &mut StdRng, item: &str) -> String {
     // The server rejects bodies above 3 MiB, so much longer inputs are pointless.
-    let count = rng.random_range(1..*MANY).min(1 + 4_000_000 / (1 + item.len()));
+    let count = rng.random_range(1..*MAX_REPETITIONS).min(1 + 4_000_000 / (1 + item.len()));
     let items: Vec<String> = (0..count).map(|at| item.replace('@', &at.to_string())).collect();
     items.join(",")
 }
@@ -169,7 +169,7 @@ pub(crate) fn json_body(rng: &mut StdRng) -> Vec<u8> {
 pub(crate) fn yaml_body(rng: &mut StdRng) -> Vec<u8> {
     let text = match rng.random_range(0..6) {
         0 => object(rng),
-        // Each alias expands to ten copies of the previous one.
+        // Each alias expands to ten copies of the previous alias.
         1 => {
             let mut text = "a0: &a0 x\n".to_owned();
             for at in 1..rng.random_range(2..12) {
@@ -225,7 +225,7 @@ fn message(rng: &mut StdRng, depth: usize) -> Vec<u8> {
 pub(crate) fn protobuf_body(rng: &mut StdRng) -> Vec<u8> {
     let meta = [field(1, b"v1"), field(2, pick(rng, &["Service", "ConfigMap", "Pod"]).as_bytes())].concat();
     let raw = match rng.random_range(0..4) {
-        0 => field(2, &field(1, b"").repeat(rng.random_range(1..*MANY))),
+        0 => field(2, &field(1, b"").repeat(rng.random_range(1..*MAX_REPETITIONS))),
         1 => (0..rng.random_range(1..200)).fold(Vec::new(), |inner, _| field(1, &inner)),
         _ => message(rng, 6),
     };

@@ -1,6 +1,6 @@
-//! Fuzzes every request decoder. None may panic, or use more memory than a fixed multiple of its input size.
+//! Fuzzes every request decoder. No decoder may panic, or use more memory than a fixed multiple of its input size.
 //!
-//! A few cases of each target run with the other tests. `hack/fuzz.sh MINUTES` runs them for longer, with other seeds and larger
+//! A few cases of each target run with the other tests. `hack/fuzz.sh MINUTES` runs the targets for longer, with other seeds and larger
 //! inputs, and also reports slow inputs.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
@@ -21,14 +21,14 @@ use crate::targets::{Target, targets};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// The memory that a request may use, as a multiple of its size plus that of the object that it changes.
-const FACTOR: usize = 256;
+/// The bytes of memory that a request may use for each byte of its input and of the object that it changes.
+const MEMORY_PER_BYTE: usize = 256;
 /// The additional memory allowed for each object or list. A `{}` takes three bytes in a list, but becomes a whole defaulted object.
-const CONTAINER: usize = 2048;
-/// Cases of each target in a test run.
+const MEMORY_PER_CONTAINER: usize = 2048;
+/// The number of cases that each target runs in an ordinary test run.
 const CASES: u64 = 60;
 /// In long runs, an input that takes more CPU time than this is a failure.
-const SLOW: Duration = Duration::from_secs(2);
+const MAX_CPU_TIME: Duration = Duration::from_secs(2);
 
 /// Runs one case, and returns an error if it exceeds a limit.
 fn run(target: &Target, seed: u64) -> Result<(), String> {
@@ -37,8 +37,8 @@ fn run(target: &Target, seed: u64) -> Result<(), String> {
     // In YAML, a hyphen can start a list item.
     let containers = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b'-')).count();
     let allowed = target.base
-        + FACTOR * (body.len() + target.extra_bytes)
-        + CONTAINER * containers.min(service_lab_machinery::decode::scan::MAX_CONTAINERS);
+        + MEMORY_PER_BYTE * (body.len() + target.extra_bytes)
+        + MEMORY_PER_CONTAINER * containers.min(service_lab_machinery::decode::scan::MAX_CONTAINERS);
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
     let begun = processor_time();
@@ -48,7 +48,7 @@ fn run(target: &Target, seed: u64) -> Result<(), String> {
     if taken > allowed {
         return Err(format!("{} bytes take {taken}, more than {allowed}", body.len()));
     }
-    if long_run().is_some() && time > SLOW {
+    if long_run().is_some() && time > MAX_CPU_TIME {
         return Err(format!("{} bytes take {time:?}", body.len()));
     }
     Ok(())
@@ -59,13 +59,13 @@ fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-/// Returns the duration for each target if `hack/fuzz.sh` started this run.
+/// Returns how long to fuzz each target if this is a long run, which `hack/fuzz.sh` starts. Returns `None` in an ordinary test run.
 fn long_run() -> Option<Duration> {
     let minutes = std::env::var("FUZZ_MINUTES").ok()?.parse::<f64>().ok()?;
     Some(Duration::from_secs_f64(minutes * 60.0))
 }
 
-/// Runs all cases of a target, and appends its failures.
+/// Runs all cases of a target, and appends the failed cases to `failures`.
 fn run_all(target: &Target, failures: &mut Vec<String>) {
     let begun = Instant::now();
     let first = long_run().map_or(0, |_| rand::random::<u64>() >> 1);

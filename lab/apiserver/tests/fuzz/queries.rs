@@ -7,11 +7,11 @@ use rand::rngs::StdRng;
 
 use crate::bodies::{damaged, pick, repeated};
 
-/// The server accepts no longer request line than this.
-const LONGEST: usize = 60_000;
+/// Generated queries and headers are truncated to this length, because the server does not accept a longer request line.
+const MAX_INPUT_BYTES: usize = 60_000;
 
 fn cut(mut bytes: Vec<u8>) -> Vec<u8> {
-    bytes.truncate(LONGEST);
+    bytes.truncate(MAX_INPUT_BYTES);
     bytes
 }
 
@@ -138,7 +138,7 @@ fn escaped(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().flat_map(one).collect()
 }
 
-/// Returns the bytes unencoded, without those that cannot appear in a query value.
+/// Drops the bytes that cannot appear in a query value, and returns the remaining bytes without percent-encoding.
 fn plain(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().copied().filter(|byte| byte.is_ascii_graphic() && *byte != b'#' && *byte != b'&').collect()
 }

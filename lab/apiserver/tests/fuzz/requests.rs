@@ -14,8 +14,8 @@ use tower::ServiceExt as _;
 
 use crate::targets::live;
 
-/// The maximum length of a response. The server holds only a few objects.
-const LONGEST: usize = 1 << 20;
+/// The maximum length of a response. The server holds only a few objects, so a longer response indicates a bug.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 struct Server {
     router: Router,
@@ -72,8 +72,9 @@ impl Server {
             while let Some(frame) = futures::FutureExt::now_or_never(frames.next()).flatten() {
                 response_body.extend(frame.unwrap());
             }
-            // The OpenAPI document has a fixed size, which grows with the number of kinds.
-            let limit = if path.starts_with("/openapi/") { 2 * LONGEST } else { LONGEST };
+            // The OpenAPI document gets a higher limit. Its size depends on the number of kinds, not on the request.
+            let limit =
+                if path.starts_with("/openapi/") { 2 * MAX_RESPONSE_BYTES } else { MAX_RESPONSE_BYTES };
             assert!(response_body.len() < limit, "a response of {} bytes", response_body.len());
             // An invalid resource version is the only client error that gets a 500, as upstream.
             let is_reported =

@@ -1,4 +1,4 @@
-//! The fuzz targets. Each has an input generator and a function that consumes the input.
+//! The fuzz targets. Each target has an input generator and a function that consumes the input.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,14 +12,14 @@ use service_lab_machinery::schema::{self, KindSchema};
 
 use crate::{bodies, queries, requests};
 
-/// One decoder.
+/// A fuzz target, which exercises one decoder or one type of request.
 pub(crate) struct Target {
     pub(crate) name: &'static str,
     pub(crate) input: fn(&mut StdRng) -> Vec<u8>,
     pub(crate) run: fn(&[u8]),
     /// The memory that an empty request may use.
     pub(crate) base: usize,
-    /// The size of the object that is changed.
+    /// The size of the existing object that the request changes.
     pub(crate) extra_bytes: usize,
 }
 

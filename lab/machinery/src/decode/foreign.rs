@@ -2,7 +2,7 @@
 
 use crate::schema::{self, KindSchema};
 
-/// The group, version and kind of a body. Missing parts default to those of the resource.
+/// The group, version and kind of a body. A part that the body omits is taken from the requested resource.
 #[derive(Debug)]
 pub(super) struct DeclaredKind {
     group: String,
@@ -29,7 +29,7 @@ pub(super) enum KindMismatch {
 }
 
 /// Kinds that upstream has registered. A body of such a kind gets a conversion error, not an unknown-kind error, even if the lab has no
-/// schema for it.
+/// schema for the kind.
 const OTHER_KINDS: &[(&str, &str, &str)] = &[
     (
         "",
@@ -60,7 +60,7 @@ const OLDER_VERSIONS: &[(&str, &str, &str)] = &[
     ("", "v1", "Event"),
 ];
 
-/// Older versions that have the same fields as the served version and are accepted in its place.
+/// Older versions that have the same fields as the served version and are accepted in place of the served version.
 const COMPATIBLE_VERSIONS: &[(&str, &str, &str)] = &[("policy", "v1beta1", "Eviction")];
 
 /// Fills in a missing `apiVersion` or `kind` from the expected schema.
@@ -118,7 +118,7 @@ pub(crate) fn is_version_of(kind: &KindSchema, api_version: &str) -> bool {
         || (!gone && OLDER_VERSIONS.iter().any(older))
 }
 
-/// The Go package of the internal type.
+/// Returns the Go package of the kind's internal (unversioned) type in upstream, for use in error messages.
 fn internal_package(kind: &KindSchema) -> &'static str {
     match kind.group {
         "apps" => "apps",

@@ -60,7 +60,7 @@ pub struct Decoded {
 
 /// Decodes a body into an object of `kind`.
 ///
-/// The body may omit `apiVersion` and `kind`. The result always has those of `kind`.
+/// The body may omit `apiVersion` and `kind`. In the result, both fields are always set from the schema `kind`.
 ///
 /// # Errors
 /// Returns the API server's 400 `Status` if the body is not an object of this kind.
@@ -84,7 +84,8 @@ pub fn decode(
     let named = foreign::named(kind, &api_version, &sent_kind);
     let cannot_handle = |error: &dyn std::fmt::Display| cannot_handle(&named, kind, error);
     foreign::check(kind, &named).map_err(|e| match e {
-        // A body of another kind is first decoded as the kind that it declares.
+        // A body of another kind is first decoded as the kind that it declares, so that a type error is reported before the mismatch of
+        // kinds.
         foreign::KindMismatch::Kind(message) => {
             match named.schema().map(|other| typed::read(other.root(), text)) {
                 Some(Err(fault)) => cannot_handle(&fault),
@@ -165,7 +166,7 @@ pub fn normalise(kind: &'static KindSchema, object: &Value) -> Result<Value, Str
     Ok(with_type_meta(kind, map))
 }
 
-/// The maximum nesting depth of a patch. It ensures that parsing uses only a part of a thread's stack.
+/// The maximum nesting depth of a patch. The limit ensures that parsing cannot exhaust a thread's stack.
 const MAX_VALUE_DEPTH: usize = 127;
 
 /// Parses any JSON value. As in Go, invalid UTF-8 is replaced.

@@ -21,7 +21,7 @@ const BINARY: [(&str, u32); 6] = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40)
 
 /// Returns the canonical form of `text`, or Go's error.
 ///
-/// A value whose nano units overflow a 128-bit integer is returned as it was written.
+/// If the value overflows a 128-bit integer when it is expressed in nano units, it is returned as it was written.
 pub(super) fn canonical(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let (sign, body) = match text.as_bytes().first() {
@@ -86,7 +86,7 @@ fn decimal(whole: &str, fraction: &str, exponent: i32, scientific: bool) -> Opti
 fn binary(whole: &str, fraction: &str, bits: u32) -> Option<String> {
     let base = nanos(whole, fraction, 0)?.checked_mul(1_i128.checked_shl(bits)?)?;
     if base % 1_000_000_000 != 0 {
-        // Go prints a binary quantity with a fraction of a unit in the decimal form.
+        // If a quantity with a binary suffix is not a whole number, Go prints it with a decimal suffix.
         return decimal(&base.to_string(), "", -9, false);
     }
     let mut value = base / 1_000_000_000;

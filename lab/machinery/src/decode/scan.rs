@@ -1,11 +1,12 @@
 //! Checks JSON syntax and reports errors with the messages of Go's `encoding/json`.
 //!
-//! The check is a single pass without recursion, so a body of a million brackets costs a few bytes for each and no stack.
+//! The check is a single pass without recursion, so a body of a million brackets costs only a few bytes of memory per bracket, and cannot
+//! overflow the stack.
 
 /// Go's maximum nesting depth for JSON.
 const MAX_DEPTH: usize = 10_000;
-/// The maximum number of objects and arrays in a document. Each takes only three bytes of input, but about 2 KiB of memory while the
-/// request is processed. The largest object that upstream stores (1.5 MiB) has fewer.
+/// The maximum number of objects and arrays in a document. Each object or array takes only three bytes of input, but about 2 KiB of memory
+/// while the request is processed. Even the largest object that upstream stores (1.5 MiB) stays below this limit.
 pub const MAX_CONTAINERS: usize = 1 << 17;
 
 /// A JSON syntax error, with Go's message.
@@ -25,7 +26,7 @@ pub enum SyntaxError {
     Containers,
 }
 
-/// Go's `quoteChar`.
+/// Quotes a byte for an error message, like Go's `quoteChar`.
 fn quote(c: u8) -> String {
     match c {
         b'\'' => r"'\''".to_owned(),
@@ -273,7 +274,8 @@ mod tests {
         #[test]
         fn agrees_with_serde(text in r#"[\[\]{}",:0-9a-e.\\truefalsn -]{0,12}"#) {
             let theirs = serde_json::from_str::<serde::de::IgnoredAny>(&text);
-            // serde rejects numbers too large for a float and lone surrogates. This pattern can generate neither.
+            // When serde builds a value, it also rejects lone surrogates and numbers that are too large for a float. `IgnoredAny` builds no
+            // value, so serde checks only the syntax here.
             prop_assert_eq!(check(text.as_bytes()).is_ok(), theirs.is_ok(), "{}", text);
         }
     }

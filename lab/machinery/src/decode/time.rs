@@ -21,13 +21,13 @@ pub(crate) fn micros(time: Timestamp) -> String {
 }
 
 /// One numeric component of a time: its number of digits, its part of Go's layout, and the separator that follows it. A component with a
-/// fixed range also has that range and its name.
+/// fixed range also has that range, and a name for the "out of range" error.
 type Part = (usize, &'static str, &'static str, Option<(RangeInclusive<u32>, &'static str)>);
 
 const PARTS: [Part; 6] = [
     (4, "2006", "-", None),
     (2, "01", "-", Some((1..=12, "month"))),
-    // Whether the day exists is checked last.
+    // The day has no fixed range. `parse_as` checks at the end whether the day exists in that month.
     (2, "02", "T", None),
     (2, "15", ":", Some((0..=23, "hour"))),
     (2, "04", ":", Some((0..=59, "minute"))),

@@ -10,9 +10,9 @@ use super::cursor::Cursor;
 use super::{quantity, time};
 use crate::schema::{Field, ListType, MapType, Omit, Scalar, StructType, Type};
 
-/// Go keeps at most this many strict errors.
+/// Go keeps at most this many strict decoding errors (unknown and duplicate fields).
 const MAX_STRICT_ERRORS: usize = 100;
-/// A longer path is truncated in errors, because a body can cause one error for each of its keys.
+/// The maximum length of a field path in an error. Longer paths are truncated, because a body can cause one error for each of its keys.
 const MAX_PATH: usize = 512;
 /// The maximum nesting depth of untyped values (`fieldsV1`). The schema limits the depth of typed values.
 const MAX_UNTYPED_DEPTH: usize = 200;
@@ -20,12 +20,12 @@ const MAX_UNTYPED_DEPTH: usize = 200;
 /// A value that does not fit its Go type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TypeError {
-    /// A JSON value of another type.
+    /// The JSON value has a different type than the Go field.
     #[error("json: cannot unmarshal {value} into Go {} of type {go}", place(.strukt, .path))]
     Mismatch {
         /// Go's description of the value that was sent, such as `string` or `number 80.5`.
         value: String,
-        /// The innermost Go struct. It is empty at the top level.
+        /// The name of the innermost Go struct that contains the value. It is empty at the top level.
         strukt: &'static str,
         /// JSON names of the fields down to the value, joined by dots.
         path: String,
@@ -83,7 +83,7 @@ pub(crate) struct Findings {
     pub(crate) strict: Vec<String>,
 }
 
-/// Reads `text`, which must be valid JSON, as a `strukt`.
+/// Reads `text`, which must be valid JSON, as an instance of the Go struct `strukt`.
 pub(crate) fn read(
     strukt: &'static StructType,
     text: &[u8],
@@ -145,7 +145,7 @@ pub(crate) fn type_meta(text: &[u8]) -> Result<(String, String), TypeError> {
 pub(crate) fn duplicates(text: &[u8]) -> Vec<String> {
     let mut reader =
         Reader { cursor: Cursor::new(text), path: Vec::new(), strukt: "", findings: Findings::default() };
-    // The search for duplicates stops at the depth limit, so that error is ignored.
+    // The only possible error is that the depth limit was reached. It is ignored, and the duplicates found until then are returned.
     let _ = reader.any(0);
     reader.findings.strict
 }
@@ -433,7 +433,7 @@ fn put(map: &mut Map<String, Value>, field: &Field, value: Option<Value>, again:
         && let (Some(Value::Object(old)), Value::Object(new)) = (map.get_mut(field.name), &mut value)
         && matches!(field.ty, Type::Struct(_) | Type::Map(_))
     {
-        // Go decodes the second object into the first.
+        // If a key appears twice, Go merges the second object into the first.
         merge(old, std::mem::take(new));
         return;
     }
@@ -479,7 +479,8 @@ fn zero(ty: &Type) -> Value {
 pub fn base64_fault(error: &base64::DecodeError, text: &str) -> String {
     let at = match error {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => *at,
-        // For truncated input, Go reports the start of the last group of four, or the end if the input ends with padding.
+        // For truncated input, Go reports the start of the last group of four characters, or the end of the input if the input ends with
+        // padding.
         base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding
             if text.ends_with('=') =>
         {

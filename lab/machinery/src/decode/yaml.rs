@@ -7,7 +7,7 @@ use serde_saphyr::{DuplicateKeyPolicy, Error};
 /// The number of bytes that aliases may add, in addition to an allowance that grows with the document's length.
 const ALIAS_EXTRA_BYTES: usize = 64 << 10;
 /// The number of values that aliases may add, in addition to an allowance that grows with the document's length.
-const ALIAS_EXTRA_EVENTS: usize = 10_000;
+const ALIAS_EXTRA_VALUES: usize = 10_000;
 
 /// The maximum nesting depth of a document. The parser recurses for each level, and a thread has a stack of 2 MiB.
 const MAX_DEPTH: usize = 64;
@@ -51,7 +51,7 @@ pub(crate) fn warning(finding: String) -> String {
     }
 }
 
-/// Describes a parse error. Errors about limits and aliases use Go's messages. The others use the parser's, with line and column.
+/// Describes a parse error. Errors about limits and aliases use Go's messages. Other errors use the parser's message, with line and column.
 fn words(error: &Error) -> String {
     match error.without_snippet() {
         Error::AliasError { error, .. } => words(error),
@@ -118,7 +118,7 @@ fn parse(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, Error>
             max_total_scalar_bytes: 4 * length + ALIAS_EXTRA_BYTES,
             max_recorded_anchor_bytes: 4 * length + ALIAS_EXTRA_BYTES,
         },
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: length + ALIAS_EXTRA_EVENTS },
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: length + ALIAS_EXTRA_VALUES },
     };
     serde_saphyr::from_str_with_options(text, options)
 }

@@ -42,7 +42,8 @@ pub(crate) fn is_unowned(name: &str) -> bool {
     UNOWNED.contains(&name)
 }
 
-/// Returns the paths that a write through `subresource` resets before the object is stored. The write's manager does not own them.
+/// Returns the paths that a write through `subresource` resets before the object is stored. The manager of the write does not become the
+/// owner of these paths.
 pub(crate) fn reset_paths(
     kind: &KindSchema,
     subresource: Option<&str>,
@@ -58,7 +59,8 @@ pub(crate) fn reset_paths(
     }
 }
 
-/// Compares two objects of a kind. It ignores `kind`, `apiVersion`, unowned metadata and the fields that the write resets.
+/// Compares two objects of a kind. The comparison ignores `kind`, `apiVersion`, the metadata that the server controls, and the fields that
+/// the write resets.
 pub(crate) fn compare(
     kind: &'static KindSchema,
     old: &Value,
@@ -101,12 +103,12 @@ fn metadata(field: &Field, old: Option<&Value>, new: Option<&Value>, changes: &m
     Node { member: false, children: inner.removed }.put(&mut changes.removed, "f:metadata");
 }
 
-/// A path element. It is converted to a string only if something below it differs.
+/// A path element. It is converted to a string only if the value at that element differs between the two objects.
 #[derive(Clone, Copy)]
 enum Element<'a> {
     /// The name of a field, or a map key.
     Field(&'a str),
-    /// The element of a list item.
+    /// The path element that identifies a list item, such as `k:{"port":80}`.
     Item(&'a str),
 }
 
@@ -143,7 +145,7 @@ fn member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Changes) {
 fn leaf(pair: Pair<'_>) -> (Node, Node) {
     match pair {
         (Some(_), None) => (Node::default(), Node::leaf()),
-        // This is never called with equal values.
+        // The value was added or modified, because this function is never called with equal values.
         _ => (Node::leaf(), Node::default()),
     }
 }
@@ -241,7 +243,7 @@ fn lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Changes) {
 pub(crate) struct Keyed<'a> {
     /// Each path element with the items that have it.
     pub(crate) items: Vec<(String, SmallVec<[&'a Value; 1]>)>,
-    /// The position of each element in `items`. It is only built for lists that are too long for a linear search.
+    /// The position of each element in `items`. The index is only built for lists that are too long for a linear search.
     index: HashMap<String, usize>,
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum Operation {
     Update,
 }
 
-/// One manager's fields.
+/// An entry of `metadata.managedFields`: a manager and the fields that it owns.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ManagedFieldsEntry {
     pub(crate) manager: String,
@@ -156,7 +156,7 @@ fn write_one(entry: ManagedFieldsEntry) -> Value {
     Value::Object(map)
 }
 
-/// Adds `entry`. If its manager already has an entry, the fields of both are merged.
+/// Adds `entry`. If its manager already has an entry, the fields of the two entries are merged.
 pub(crate) fn add(entries: &mut Vec<ManagedFieldsEntry>, entry: ManagedFieldsEntry) {
     match entries.iter_mut().find(|e| e.same_manager(&entry)) {
         Some(same) => {
@@ -167,7 +167,7 @@ pub(crate) fn add(entries: &mut Vec<ManagedFieldsEntry>, entry: ManagedFieldsEnt
     }
 }
 
-/// Merges the oldest `Update` entries of each API version into `ancient-changes` until their number is within the limit.
+/// Merges the oldest `Update` entries of each API version into `ancient-changes` until the number of `Update` entries is within the limit.
 pub(crate) fn cap(entries: &mut Vec<ManagedFieldsEntry>) {
     let mut updaters = entries.iter().filter(|e| e.operation == Operation::Update).count();
     if updaters <= MAX_UPDATERS {
@@ -192,7 +192,8 @@ pub(crate) fn cap(entries: &mut Vec<ManagedFieldsEntry>) {
             first_of.insert(entry.api_version, at);
             continue;
         };
-        // The oldest entry of a version becomes the bucket when a second entry is merged into it.
+        // The oldest entry of an API version is the bucket that collects newer entries. It is renamed to `ancient-changes` only when
+        // another entry is merged into it.
         if let Some(bucket) = entries.get_mut(*bucket) {
             ANCIENT.clone_into(&mut bucket.manager);
             bucket.subresource.clear();
@@ -236,7 +237,7 @@ mod tests {
             Value::Object(ancient.fields.clone()),
             json!({"f:metadata": {"f:labels": {"f:m00": {}, "f:m01": {}}}})
         );
-        // The next oldest entry is merged into the bucket, which is now the oldest entry of its version.
+        // The next oldest entry is merged into `ancient-changes`, which is now the oldest entry of its version.
         entries.push(entry("m11", 11));
         cap(&mut entries);
         assert_eq!(entries.len(), 10);

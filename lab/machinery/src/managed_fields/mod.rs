@@ -25,15 +25,15 @@ pub struct UpdateContext<'a> {
     pub manager: &'a str,
     /// The subresource the request addresses (`"status"`), if any.
     pub subresource: Option<&'a str>,
-    /// The time that a changed entry gets.
+    /// The timestamp for a `managedFields` entry that the write changes.
     pub now: Timestamp,
 }
 
 /// Computes `new`'s `managedFields` after a create (`old` is `None`), update or patch.
 ///
-/// Call it on the decoded and defaulted object before allocation, as upstream does, so that the fields that the server fills in
-/// later have no owner. `new` may have the `managedFields` that the client sent: `[{}]` removes all managers, valid entries
-/// replace the stored ones, and anything else is ignored.
+/// Call it on the decoded and defaulted object before cluster IPs and node ports are allocated, as upstream does, so that the fields that
+/// the server fills in later have no owner. `new` may have the `managedFields` that the client sent: `[{}]` removes all managers, valid
+/// entries replace the stored entries, and anything else is ignored.
 pub fn track_update(
     kind: &'static KindSchema,
     old: Option<&Value>,
@@ -44,10 +44,10 @@ pub fn track_update(
     let stored = old.and_then(|o| o["metadata"].get("managedFields"));
     let reset = ctx.subresource.is_none() && sent.as_ref().is_some_and(entries::is_reset);
     let sent = sent.filter(|_| ctx.subresource.is_none() && !reset);
-    // Most clients send back the stored entries, or none.
+    // Most clients either send back the stored entries or omit `managedFields`.
     let as_stored = !reset && (sent.is_none() || sent.as_ref() == stored);
     if as_stored && old.is_some() && stored.is_none() {
-        // Tracking starts again with the next apply.
+        // The stored object has no `managedFields`, so its fields are not tracked until the next server-side apply.
         return;
     }
     let changes = compare::compare(kind, old.unwrap_or(kind.zero()), new, ctx.subresource);
@@ -74,7 +74,7 @@ pub fn track_update(
     put_managed(new, managed);
 }
 
-/// Removes the entries of `manager`, so that it no longer owns any field. Returns whether it had any.
+/// Removes the entries of `manager`, so that it no longer owns any field. Returns whether the manager had any entries.
 pub fn remove_manager(object: &mut Value, manager: &str) -> bool {
     let Some(entries) = object.pointer_mut("/metadata/managedFields").and_then(Value::as_array_mut) else {
         return false;
@@ -88,7 +88,7 @@ pub fn remove_manager(object: &mut Value, manager: &str) -> bool {
     removed
 }
 
-/// A copy of an object without its managers, which may be the larger part of it.
+/// Returns a copy of an object without its `managedFields`, which can make up most of the object's size.
 pub(crate) fn clone_unmanaged(object: &Value) -> Value {
     let Value::Object(object) = object else { return object.clone() };
     let copy = object.iter().map(|(name, value)| match value {
@@ -135,7 +135,7 @@ pub(crate) fn take_managed(object: &mut Value) -> Option<Value> {
     object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
 }
 
-/// Writes the entries to an object. If there are none, the field is not set.
+/// Writes the entries to an object. If there are no entries, `managedFields` is not set.
 pub(crate) fn put_managed(object: &mut Value, managed: Vec<ManagedFieldsEntry>) {
     if managed.is_empty() {
         return;
@@ -145,7 +145,7 @@ pub(crate) fn put_managed(object: &mut Value, managed: Vec<ManagedFieldsEntry>) 
     }
 }
 
-/// Restores the old `managedFields` if a write would change only their times, so that the write becomes a no-op.
+/// Restores the old `managedFields` if a write would change only the timestamps of the entries, so that the write becomes a no-op.
 pub fn settle_times(old: &Value, new: &mut Value) {
     let (Some(before), Some(after)) =
         (old["metadata"].get("managedFields"), new["metadata"].get("managedFields"))

@@ -1,8 +1,8 @@
 //! Sets of field paths in the `fieldsV1` format: nested maps whose keys are path elements.
 //!
-//! An element is `f:<name>` (a field), `k:<json>` (a list item by its keys), `v:<json>` (an item of a set) or `i:<n>` (an index). Its value
-//! holds the elements below it. The element itself is in the set if that value is empty or has the key `"."`. Operating directly on this
-//! format avoids a conversion on every write.
+//! An element is `f:<name>` (a field), `k:<json>` (a list item by its keys), `v:<json>` (an item of a set) or `i:<n>` (an index). In the
+//! map, the value of an element holds its child elements. The element itself is in the set if that value is empty or has the key `"."`.
+//! Operating directly on this format avoids a conversion on every write.
 
 use serde_json::{Map, Value};
 use service_api::cut::cut_to;
@@ -11,7 +11,8 @@ use service_api::cut::cut_to;
 pub(crate) type FieldSet = Map<String, Value>;
 
 const SELF: &str = ".";
-/// A longer element is truncated in messages, because the message for each of its descendants repeats it.
+/// The maximum length of a path element in a message. Longer elements are truncated, because the message for each descendant of an element
+/// repeats that element.
 const MAX_ELEMENT: usize = 512;
 
 /// A path element and its children, used while a set is being built.
@@ -19,7 +20,7 @@ const MAX_ELEMENT: usize = 512;
 pub(crate) struct Node {
     /// Whether the element itself is in the set.
     pub(crate) member: bool,
-    /// The elements below it.
+    /// The child elements.
     pub(crate) children: FieldSet,
 }
 
@@ -174,7 +175,8 @@ fn intersect_value(a: &Value, b: &Value) -> Node {
     Node { member: is_member(a) && is_member(b), children }
 }
 
-/// Visits the paths of all members in upstream's order: at each level, first the members and then their children.
+/// Visits the paths of all members in upstream's order: at each level, first the elements that are themselves in the set, and then the
+/// children of all elements.
 pub(crate) fn each_member<'a>(set: &'a FieldSet, visit: &mut dyn FnMut(&[&'a str])) {
     fn walk<'a>(
         path: &mut Vec<&'a str>,

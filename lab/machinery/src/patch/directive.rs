@@ -8,7 +8,7 @@ use super::{PatchFieldError, go, not_applicable, user_error};
 use crate::decode::bad_request;
 use crate::schema::KindSchema;
 
-/// The key of a directive that applies to the map that contains it.
+/// The key of the `$patch` directive, which applies to the map in which the key appears.
 pub(super) const DIRECTIVE: &str = "$patch";
 
 /// Why a patch cannot be applied.
@@ -66,12 +66,14 @@ impl PatchError {
     }
 }
 
-/// The identities of the items in the three lists of a merge.
+/// The identities of the items in the live list, the patch's list and the `$setElementOrder` list. An identity is a string that is derived
+/// from the item's merge key. Items with the same identity are merged.
 #[derive(Debug, Default)]
 pub(super) struct Identities {
     /// The identities of the live items.
     pub(super) ours: Vec<String>,
-    /// The identities of the patch's items, in order. A delete may match several.
+    /// The identities of the patch's items, in order. A delete directive may have several identities, because it may match several live
+    /// items.
     pub(super) theirs: Vec<Vec<String>>,
     /// The identities of the items of the `$setElementOrder` list.
     pub(super) order: Vec<String>,

@@ -1,4 +1,4 @@
-//! Removes a live Service port when a different port with the same name is applied.
+//! Removes a live Service port when a different port with the same name is applied. The removed port is called displaced.
 //!
 //! Server-side apply identifies ports by number and protocol. A port that is applied with a new number would therefore be added alongside
 //! the port of the same name that another manager set, and a Service cannot have two ports with the same name.
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::schema::KindSchema;
 
-/// Removes the live ports that the patch displaces from `object`. Returns a partial object that has only those ports.
+/// Removes from `object` the live ports that the patch displaces. Returns a partial object that has only those ports.
 pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut Value) -> Value {
     let Some(applied) = patch["spec"]["ports"].as_array().filter(|_| kind.kind == "Service") else {
         return Value::Null;
@@ -29,7 +29,7 @@ pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut 
     json!({"spec": {"ports": displaced}})
 }
 
-/// Returns the displaced ports, with all their fields, that `other` also has.
+/// Returns a partial object with the displaced ports whose number and protocol also occur in `other`. The ports keep all their fields.
 pub(super) fn also_in(displaced: &Value, other: &Value) -> Value {
     let ports = |object: &Value| object["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let others = ports(other);

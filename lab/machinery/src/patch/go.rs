@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// Formats a value as `%v` does: `map[a:1 b:[x y]]`.
+/// Formats a value as Go's `%v` does: `map[a:1 b:[x y]]`.
 pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".to_owned(),

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{go_kind, not_applicable, operations};
 use crate::decode::{self, FieldValidation, bad_request, failure, typed};
 
-/// Upstream rejects longer patches.
+/// The maximum number of operations in a patch, as upstream.
 const MAX_OPERATIONS: usize = 10_000;
 
 /// The members of an operation.
@@ -14,8 +14,8 @@ const MEMBERS: [&str; 4] = ["op", "path", "from", "value"];
 
 /// Applies a patch atomically to a copy of `live`. Also returns the unknown and duplicate fields of the patch.
 ///
-/// # Errors
-/// Returns 400 if the body is not a list of operations, 413 if it has too many, and 422 if an operation cannot be applied.
+/// # Errors Returns 400 if the body is not a list of operations, 413 if it has too many operations, and 422 if an operation cannot be
+/// applied.
 pub(super) fn apply(
     live: &Value,
     body: &[u8],

@@ -1,4 +1,4 @@
-//! The four patch types. Each is a pure function from the live object and the patch to the new object.
+//! The four patch types. Each type is a pure function from the live object and the patch to the new object.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Status, StatusCause, StatusDetails};
 use serde_json::Value;
@@ -44,7 +44,8 @@ pub fn patch(
     body: &[u8],
     validation: FieldValidation,
 ) -> Result<Decoded, Box<Status>> {
-    // `managedFields` can be most of the object. A patch that does not mention it cannot change it, so it is set aside.
+    // `managedFields` can make up most of the object. If the patch does not mention that field, the patch is applied to a copy without the
+    // field, and the live `managedFields` are put back afterwards.
     let named = body.windows(MANAGED.len()).any(|window| window == MANAGED.as_bytes());
     if named {
         return patch_whole(kind, live, form, body, validation);
@@ -111,8 +112,8 @@ fn outcome(
     Ok(Decoded { value: decode::with_type_meta(kind, map), warnings: strict })
 }
 
-/// Checks that the patch did not change the type. If the patch removes `kind`, the object keeps its original kind. Strategic merge patches
-/// are not checked, because upstream applies them to an object whose type is fixed.
+/// Checks that the patch did not change `apiVersion` or `kind`. If the patch removes `kind`, the object keeps its original kind. Strategic
+/// merge patches are not checked, because upstream applies them to an object whose type is fixed.
 fn same_type(kind: &KindSchema, patched: &Value) -> Result<(), Box<Status>> {
     let text = |field: &str| patched.get(field).and_then(Value::as_str).unwrap_or_default();
     let (api_version, sent) = (text("apiVersion"), text("kind"));
@@ -158,8 +159,8 @@ pub(crate) struct PatchFieldError {
     pub(crate) detail: String,
 }
 
-/// Returns a 422 with upstream's message for an error that upstream reports as an internal error (500). The user can correct these fields,
-/// and clients must not retry the same request.
+/// Returns a 422 with upstream's message for an error that upstream reports as an internal error (500). The lab uses 422 because the user
+/// can correct the fields, and clients must not retry the same request.
 pub(crate) fn user_error(
     kind: &KindSchema,
     name: &str,
@@ -183,7 +184,7 @@ pub(crate) fn user_error(
     status
 }
 
-/// Returns upstream's 422 for a patch that cannot be applied. It gives no reason.
+/// Returns upstream's 422 for a patch that cannot be applied. The message does not say why the patch failed.
 fn not_applicable() -> Box<Status> {
     Box::new(service_api::status::rejected_request())
 }

@@ -2,7 +2,7 @@
 //!
 //! `replace` accepts a missing member, a missing member equals `null`, a negative index counts from the end of a list, and anything before
 //! the first slash of a path is ignored. Each operation is translated to strict RFC 6902 for the current state of the document, and the
-//! `json_patch` crate then applies it. This module is independent of kinds.
+//! `json_patch` crate then applies the translated operation. This module is independent of kinds.
 
 use json_patch::jsonptr::PointerBuf;
 use json_patch::{AddOperation, PatchOperation, RemoveOperation, ReplaceOperation, TestOperation};
@@ -12,11 +12,11 @@ use serde_json::Value;
 const MAX_COPIED: usize = 3 << 20;
 /// The maximum depth of the document, so that recursing into it cannot overflow the stack.
 const MAX_DEPTH: usize = 256;
-/// The maximum number of values that all operations together may move or visit. Without it, each of 10,000 short operations could shift a
-/// list of a million items.
+/// The maximum number of values that all operations together may move or visit. Without this limit, each of 10,000 short operations could
+/// shift a list of a million items.
 const MAX_WORK: usize = 1 << 24;
 
-/// An operation cannot be applied. Like upstream, this gives the user no reason.
+/// An operation cannot be applied. As upstream, the error does not tell the user why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an operation does not apply")]
 pub(super) struct NotApplicable;
@@ -178,7 +178,8 @@ fn read<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, Not
     }
 }
 
-/// Converts a path to a strict JSON pointer. If the last segment is a list index, the list counts as `room` items longer.
+/// Converts a path to a strict JSON pointer. If the last segment is a list index, a negative index is resolved as if the list had `room`
+/// more items. `add` passes 1, so that the index -1 appends.
 fn pointer(document: &Value, path: &str, room: usize) -> Result<String, NotApplicable> {
     let (_, path) = path.split_once('/').ok_or(NotApplicable)?;
     let mut out = String::with_capacity(path.len() + 1);

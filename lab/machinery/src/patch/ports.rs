@@ -1,11 +1,12 @@
 //! Merges ports in strategic merge patches, treating two protocols on the same port number as two entries.
 //!
-//! Upstream merges ports by number only, so it silently loses one of them. Clients compute their patches with that merge key. The number
-//! therefore identifies a port as long as only one entry has it, and the number and protocol identify it when several do.
+//! Upstream merges ports by number only, so it silently loses one of two ports that share a number. Clients compute their patches with that
+//! merge key. The number therefore identifies a port as long as only one entry has that number. If several entries share a number, the
+//! number and the protocol together identify the port.
 //!
-//! In a patch from `kubectl apply`, the entries for ports that share a number are ambiguous or missing, so they are rebuilt from the
-//! last-applied annotation in the patch. `kubectl edit` sends no such annotation, so a change that could refer to several ports is
-//! rejected.
+//! In a patch from `kubectl apply`, the entries for ports that share a number are ambiguous or missing, so this module rebuilds those
+//! entries from the last-applied annotation in the patch. `kubectl edit` sends no such annotation, so a change that could refer to several
+//! ports is rejected.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -43,7 +44,7 @@ pub(super) fn complete(kind: &KindSchema, live: &Map<String, Value>, patch: &mut
     if shared.is_empty() || !apply.is_plain() {
         return;
     }
-    // Validation rejects a configuration with that many entries anyway.
+    // Validation rejects a configuration in which too many ports share a number, so the patch can stay as it is.
     let Some(entries) = apply.entries(&shared) else { return };
     spec.insert(ORDER.to_owned(), Value::Array(apply.order(&shared)));
     spec.insert(PORTS.to_owned(), Value::Array(entries));
@@ -62,7 +63,7 @@ struct Apply {
 }
 
 impl Apply {
-    /// Returns whether the lists contain only ports and deletes of ports.
+    /// Returns whether the lists contain only entries that have a port number, and no directive that replaces the list.
     fn is_plain(&self) -> bool {
         let mut all = self.wanted.iter().chain(&self.before).chain(&self.theirs);
         all.all(|item| item.get(NUMBER).is_some() && !is_replace(item))
@@ -79,7 +80,7 @@ impl Apply {
         shared
     }
 
-    /// Returns the desired order. An item includes the protocol only if its number is shared.
+    /// Returns the desired order. An item includes the protocol only if several ports share its number.
     fn order(&self, shared: &BTreeSet<String>) -> Vec<Value> {
         let item = |port: &Value| {
             let number = &port[NUMBER];
@@ -92,7 +93,8 @@ impl Apply {
         self.wanted.iter().map(item).collect()
     }
 
-    /// Returns the entries of the patch, with those for shared numbers rebuilt, or `None` if too many ports share a number.
+    /// Returns the entries of the patch, with the entries for shared port numbers rebuilt from the applied configuration. Returns `None` if
+    /// too many ports share a number.
     fn entries(&self, shared: &BTreeSet<String>) -> Option<Vec<Value>> {
         let is_shared = |port: &Value| shared.contains(&port[NUMBER].to_string());
         let (wanted, before) = (ByNumber::of(&self.wanted)?, ByNumber::of(&self.before)?);
@@ -187,15 +189,16 @@ fn identity(number: &Value, protocol: &str) -> String {
     format!("{number}/{protocol}")
 }
 
-/// Everything that the live list, the patch and its order list have for one port number.
+/// The entries for one port number in the live list, the patch and the patch's order list (`$setElementOrder/ports`).
 #[derive(Debug, Default)]
 struct Number<'a> {
     ours: Vec<&'a Value>,
-    /// Changed or added entries.
+    /// The patch entries that change or add a port.
     entries: Vec<&'a Value>,
     /// How often the number appears in the order list, or `None` if there is no order list.
     ordered: Option<usize>,
-    /// Whether the order list also specifies protocols. An order list that a client computed by number does not.
+    /// Whether the order list also specifies protocols. If a client computed the patch with the number as the merge key, its order list has
+    /// no protocols.
     order_has_protocols: bool,
 }
 
@@ -269,7 +272,7 @@ pub(super) fn resolve(
             several if key == NUMBER => return Err(ambiguous(&number, several)),
             _ => about.changed(&number, item, added.len()),
         };
-        // A duplicate port stays a separate entry, so that validation rejects it. Merging would lose one of the two.
+        // A duplicate port stays a separate entry, so that validation rejects it. Merging the duplicates would silently lose one of them.
         let twice = added.contains(&id) || about.adds() && out.ours.contains(&id);
         if about.adds_second_protocol() {
             id = about.turned(&number, added.len());
@@ -297,13 +300,14 @@ impl Number<'_> {
         single && !second
     }
 
-    /// Returns how often the number appears in an order list that a client computed by number.
+    /// Returns how often the number appears in the order list, if a client computed that list with the number as the merge key. Returns
+    /// `None` if there is no order list, or if it specifies protocols.
     fn computed(&self) -> Option<usize> {
         self.ordered.filter(|_| !self.order_has_protocols)
     }
 
-    /// Returns whether the user added a second protocol after the existing port. A client computes this as two entries: one turns the live
-    /// port into the new one, and the other adds a copy of the live port.
+    /// Returns whether the user added a second protocol after the existing port. A client sends this change as two entries: the first turns
+    /// the live port into the new port, and the second adds a copy of the live port.
     fn adds_second_protocol(&self) -> bool {
         match (self.ours.as_slice(), self.entries.as_slice(), self.computed()) {
             ([ours], [turned, like], Some(2)) => {
@@ -320,7 +324,8 @@ impl Number<'_> {
         if place == 0 { ours } else { format!("{ours} like") }
     }
 
-    /// Returns whether every patch entry must be an addition, because the order list has one extra item for each of them.
+    /// Returns whether every patch entry adds a port. That is the case if the order list has one item for each live port and one for each
+    /// patch entry.
     fn adds(&self) -> bool {
         self.computed() == Some(self.ours.len() + self.entries.len())
     }
@@ -329,8 +334,10 @@ impl Number<'_> {
         self.entries.iter().all(|entry| entry.get(PROTOCOL).is_none())
     }
 
-    /// Returns the live ports that an entry could change, if the order list shows that it changes one of several. A patch that is computed
-    /// from the old and new port, as by `kubectl edit`, contains no value that the port already has.
+    /// Returns the live ports that an entry could change, if the order list shows that the entry changes one of several ports.
+    ///
+    /// A client such as `kubectl edit` computes the entry as the difference between the old and the new port. A port that already has one
+    /// of the entry's values is therefore not a candidate.
     fn candidate_ports(&self, key: &str, entry: &Value) -> Vec<String> {
         let changes = self.computed() == Some(self.ours.len()) && self.entries.len() < self.ours.len();
         if !changes || !self.nameless() {
@@ -345,10 +352,11 @@ impl Number<'_> {
         self.ours.iter().filter(fits).map(|ours| identity(&ours[key], protocol(ours))).collect()
     }
 
-    /// Returns the identity that a patch entry changes or adds. `place` is its position among the entries with this number.
+    /// Returns the identity that a patch entry changes or adds. `place` is the entry's position among the entries with this number.
     ///
-    /// Several entries without a protocol refer to the same number of live ports. If they come with an order list, the client sorted them
-    /// by number with a comparison that reverses equal items.
+    /// If there are several entries and no entry has a protocol, each entry refers to a different live port, by position. If the patch has
+    /// an order list, the entries are in reverse order, because the client sorted them by number with a comparison that reverses equal
+    /// items.
     fn changed(&self, number: &Value, entry: &Value, place: usize) -> String {
         let nameless = self.entries.len() > 1 && self.nameless();
         let turned = self.computed().is_some() && self.entries.len() == self.ours.len();
@@ -364,8 +372,8 @@ impl Number<'_> {
         if entry.get(PROTOCOL).is_some() {
             return vec![identity(number, protocol(entry))];
         }
-        // The order list shows how many ports stay. A computed patch keeps the ports that its entries name by protocol, and then the last
-        // of the others.
+        // The order list shows how many ports stay. A patch that a client computed keeps the ports whose protocol one of its entries names.
+        // If more ports must stay, the last of the remaining live ports are kept.
         let named =
             |ours: &&&Value| self.entries.iter().any(|entry| entry.get(PROTOCOL) == ours.get(PROTOCOL));
         let stay = self.ordered.unwrap_or_default().saturating_sub(self.entries.len());

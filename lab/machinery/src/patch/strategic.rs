@@ -84,7 +84,7 @@ impl Fields<'static> {
 
 /// How a list field is merged.
 struct ListRule {
-    /// The merge key. `None` replaces the list, and an empty key merges it as a set of scalars.
+    /// The merge key. With `None`, the patch replaces the list. With an empty key, the list is merged as a set of scalars.
     key: Option<&'static str>,
     /// Whether items are identified by their protocol in addition to the key.
     by_protocol: bool,
@@ -219,7 +219,7 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
     Ok(())
 }
 
-/// Merges the lists that have a `$setElementOrder` directive, and removes them from the patch.
+/// Merges the lists that have a `$setElementOrder` directive, and removes those lists and their directives from the patch.
 fn ordered_lists(
     fields: &Fields<'static>,
     original: &mut Map<String, Value>,
@@ -381,8 +381,10 @@ fn check_order(plain: &[(String, Map<String, Value>)], order: &[Value], key: &st
     )))
 }
 
-/// Orders a merged list. The items that the patch names follow the patch's order, and the others follow the live order. One of the others
-/// comes first only if it preceded the patch's next item in the live list.
+/// Orders a merged list. The items that the patch names follow the patch's order, and the other items follow the live order.
+///
+/// When the two sequences are interleaved, an item that the patch does not name goes before the next named item only if it also preceded
+/// that item in the live list.
 fn arrange(items: Vec<Item>, patch_order: &[String], server_order: &[String]) -> Vec<Value> {
     let rank = |order: &[String]| {
         let mut ranks: HashMap<String, usize> = HashMap::with_capacity(order.len());
@@ -422,8 +424,8 @@ fn merge_scalars(ours: Vec<Value>, theirs: Vec<Value>, order: Option<&[Value]>) 
     arrange(items, &patch_order, &server_order)
 }
 
-/// Strips nulls and directives from a value that has no live counterpart, where they have no effect. Returns `None` if the value is
-/// deleted.
+/// Strips nulls and directives from a patch value that has no live counterpart, because they have nothing to act on. Returns `None` if the
+/// value itself is a delete directive.
 fn without_directives(value: Value) -> Option<Value> {
     match value {
         Value::Object(map) => {

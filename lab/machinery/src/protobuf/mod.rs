@@ -1,8 +1,8 @@
 //! Decodes protobuf request bodies, which kubectl's typed commands (`create service`, `create namespace`, ...) send.
 //!
-//! A body is converted to the equivalent JSON and then handled like any other. Responses are never encoded as protobuf, because every
-//! client that sends it also accepts JSON. The field numbers are in `messages.txt`, with one message on each line. `hack/protobuf-messages`
-//! generates that file.
+//! A body is converted to the equivalent JSON and then handled like a JSON body. Responses are never encoded as protobuf, because every
+//! client that sends protobuf also accepts JSON. The field numbers are in `messages.txt`, with one message on each line.
+//! `hack/protobuf-messages` generates that file.
 
 mod fault;
 mod read;
@@ -62,8 +62,8 @@ impl<'a> Envelope<'a> {
     }
 }
 
-/// Converts a protobuf body to JSON. If the body has no `apiVersion` or `kind`, the expected one is used. For a kind without a known
-/// message, the result has only those two fields.
+/// Converts a protobuf body to JSON. If the body has no `apiVersion` or `kind`, the argument of the same name is used. For a kind without a
+/// known message, the result has only those two fields.
 ///
 /// # Errors
 /// Fails if the body is malformed.

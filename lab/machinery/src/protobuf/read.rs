@@ -17,7 +17,8 @@ pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Fault> {
     std::str::from_utf8(bytes).map_err(|_| Fault::Text)
 }
 
-/// Decodes a message into the fields of an object. It merges with the existing fields, because a message may be split into parts.
+/// Decodes a message into the fields of an object. The fields are merged into the existing fields of `out`, because protobuf allows a
+/// message to be sent in several parts.
 pub(super) fn message(
     message: &Message,
     bytes: &[u8],

@@ -14,7 +14,7 @@ use crate::schema::{self as kinds, Scalar, StructType};
 use super::schema::{Field, Message, Type, named, of_kind, size};
 use super::*;
 
-/// Every kind that has a message: its group, version and kind.
+/// The group, version and kind of each protobuf message that the property tests cover.
 const WITH_PROTOBUF: &[(&str, &str, &str)] = &[
     ("", "v1", "Service"),
     ("", "v1", "Pod"),
@@ -175,7 +175,7 @@ fn any_value(ty: Type, rng: &mut StdRng) -> Value {
     }
 }
 
-/// Asserts that a field in the table has the schema's type, and recurses into messages.
+/// Asserts that a field in the message table (`messages.txt`) has the same type as in the kind's schema, and recurses into messages.
 fn same_type(ty: Type, other: &kinds::Type, path: &str) {
     let fits = match (ty, other) {
         (Type::Message(name), kinds::Type::Struct(_)) => {
@@ -252,7 +252,7 @@ fn same_fields(message: &Message, strukt: &'static StructType, path: &str) {
     for field in &strukt.fields {
         let known = fields.iter().any(|own| own.name == field.name);
         let key = format!("{}.{}", strukt.name, field.name);
-        // A kind can be nested in another, such as the options of an Eviction or a claim template.
+        // A kind can be nested in another kind, such as the options of an Eviction or a claim template.
         let is_kind = depth == 0 || matches!(strukt.name, "DeleteOptions" | "PersistentVolumeClaim");
         let is_type_meta = is_kind && matches!(field.name, "apiVersion" | "kind");
         assert!(known || is_type_meta || NEWER_FIELDS.contains(&key.as_str()), "{key} has no number");

@@ -21,7 +21,7 @@ pub(super) fn read(bytes: &[u8], micros: bool) -> Result<Value, Fault> {
     if seconds == 0 && nanos == 0 {
         return Ok(Value::Null);
     }
-    // A time in seconds drops the fraction; it does not round.
+    // Without `micros`, the fraction of a second is truncated, not rounded.
     let time = Timestamp::new(seconds, if micros { nanos } else { 0 }).map_err(|_| Fault::Time)?;
     let format = if micros { "%Y-%m-%dT%H:%M:%S.%6fZ" } else { "%Y-%m-%dT%H:%M:%SZ" };
     Ok(json!(time.strftime(format).to_string()))

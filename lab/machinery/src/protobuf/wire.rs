@@ -2,7 +2,7 @@
 
 use super::fault::Fault;
 
-/// The maximum nesting depth of groups. No message of the API uses them.
+/// The maximum nesting depth of groups. Groups are a deprecated protobuf feature that no Kubernetes message uses.
 const MAX_GROUP_DEPTH: usize = 64;
 
 /// The content of a field.

@@ -19,7 +19,7 @@ use super::{
     Field, KindSchema, ListKind, ListType, MapType, Merge, Omit, Root, Scalar, Schemas, StructType, Type,
 };
 
-/// The marks of one field or type, in the order of the table.
+/// The marks of one field or type, in the order in which they appear in the table. `markers.rs` defines the marks.
 type Marks = Vec<&'static str>;
 
 /// Marks by package, type and field. The field `@` refers to the type itself.
@@ -111,7 +111,7 @@ pub fn definitions() -> Map<String, Value> {
     definitions
 }
 
-/// Removes the fields that the served version does not have yet.
+/// Removes the fields that `k8s-openapi` has but that are newer than the Kubernetes version that the lab serves.
 fn drop_newer_fields(definitions: &mut Map<String, Value>) {
     for ((package, name, field), marks) in markers() {
         if !marks.contains(&"x") {
@@ -159,7 +159,8 @@ pub(super) fn unknown_markers() -> Vec<String> {
     unknown
 }
 
-/// `io.k8s.api.core.v1.Service` -> (`core`, `Service`); everything of apimachinery's meta package -> `meta`.
+/// Splits an OpenAPI name into its package and type: `io.k8s.api.core.v1.Service` becomes (`core`, `Service`). The types in apimachinery's
+/// meta package have the package `meta`.
 pub(crate) fn split_id(id: &str) -> (&str, &str) {
     let mut parts = id.rsplit('.');
     let name = parts.next().unwrap_or_default();
@@ -210,7 +211,8 @@ struct Builder<'a> {
     markers: &'a MarkerTable<'static>,
     structs: Vec<Option<StructType>>,
     known: HashMap<String, usize>,
-    /// The table in `markers.rs` does not list the pointers of stored kinds, so any `0` or `false` may be meaningful.
+    /// Whether `0` and `false` are kept when an object is serialized. This is set for the kinds in `stored.rs`: the table in `markers.rs`
+    /// does not say which of their fields are Go pointers, so any `0` or `false` may be meaningful.
     keeps_zeros: bool,
 }
 
@@ -376,7 +378,7 @@ fn always(
 }
 
 impl Scalar {
-    /// What Go prints for the zero value.
+    /// Returns the JSON that Go writes for the zero value of this type.
     pub fn zero(self) -> Value {
         match self {
             Scalar::String => Value::String(String::new()),

@@ -36,7 +36,7 @@ fn type_meta() -> Vec<(String, Value)> {
     ["apiVersion", "kind", "metadata"].into_iter().filter_map(of).collect()
 }
 
-/// Moves an object's schema into the definitions and returns a reference to it. Other schemas stay inline.
+/// Moves an object's schema into the definitions and returns a reference to the new definition. Schemas of other types stay inline.
 fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, Value>) -> Value {
     let Value::Object(mut schema) = schema else { return schema };
     let described = |reference: Value, schema: &Map<String, Value>| {

@@ -106,7 +106,7 @@ pub struct Field {
     pub omit: Omit,
     /// Whether it is a pointer in Go, so that an absent value differs from a zero value.
     pub pointer: bool,
-    /// The default value in a list key, if the field was not sent.
+    /// The value to assume if this field is a key of its list and an item omits the field.
     pub key_default: Option<&'static str>,
     /// How strategic merge patches treat it.
     pub merge: Merge,
@@ -115,7 +115,7 @@ pub struct Field {
 /// How strategic merge patches treat a field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Merge {
-    /// The merge key, if the field is a merged list. An empty key merges it as a set of scalars.
+    /// The merge key, if the field is a merged list. With an empty key, the list is merged as a set of scalars.
     pub key: Option<&'static str>,
     /// Whether `$retainKeys` is supported.
     pub retain_keys: bool,
@@ -124,7 +124,7 @@ pub struct Merge {
 /// The type of a field, list item or map value.
 #[derive(Debug)]
 pub enum Type {
-    /// A struct, by index.
+    /// A struct, identified by its index in the table of structs.
     Struct(usize),
     /// A list.
     List(Box<ListType>),
@@ -222,7 +222,7 @@ pub enum Scalar {
     Any,
 }
 
-/// All kinds and the structs below them.
+/// All kinds, and all structs that the kinds contain.
 #[derive(Debug)]
 struct Schemas {
     structs: Vec<StructType>,
@@ -236,7 +236,7 @@ fn schemas() -> &'static Schemas {
 }
 
 fn structs(at: usize) -> &'static StructType {
-    // Only `build` creates indices, and it also creates the table, so they are in range.
+    // Only `build` creates indices, and it also creates the table, so every index is in range.
     &schemas().structs[at]
 }
 

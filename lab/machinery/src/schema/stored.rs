@@ -9,7 +9,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-/// How a stored kind is addressed.
+/// The names under which the API serves a stored kind.
 #[derive(Debug, Clone)]
 pub struct StoredKind {
     /// API group; empty for core.
@@ -42,7 +42,7 @@ fn of<K: Resource<Scope: 'static> + JsonSchema>(short_names: &'static [&'static 
     }
 }
 
-/// All stored kinds. To serve another one, add it here and to `hack/protobuf-messages`.
+/// All stored kinds. To serve another kind, add it here and to `hack/protobuf-messages`.
 pub fn stored_kinds() -> Vec<StoredKind> {
     vec![
         of::<admissionregistration::v1::MutatingWebhookConfiguration>(&[]),

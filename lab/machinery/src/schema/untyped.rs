@@ -1,4 +1,4 @@
-//! The schema of a custom resource: typed metadata, and top-level fields that hold anything.
+//! The schema of a custom resource: typed metadata, and top-level fields that may hold any JSON value.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! A small cluster DNS server. It resolves Services and the pods of headless Services from the API server's objects, and forwards all other
 //! names to the host's resolver.
 //!
-//! It listens on the host's addresses in the node network. Pods reach it through the Service `kube-system/kube-dns`, as in any cluster. It
-//! has no cache: each query reads the current objects.
+//! It listens on the host's addresses in the node network. Pods reach the server through the Service `kube-system/kube-dns`, as in any
+//! cluster. It has no cache: each query reads the current objects.
 
 mod names;
 
@@ -42,10 +42,11 @@ const CLUSTER_IP_INDEX: usize = 9;
 /// The TTL of a record, in seconds.
 const TTL: u32 = 5;
 /// The timeout for a query to the host's resolver.
-const UPSTREAM: Duration = Duration::from_secs(3);
-/// The maximum size of a UDP message. `IDLE` is the read timeout for TCP clients.
-const DATAGRAM: usize = 4096;
-const IDLE: Duration = Duration::from_secs(10);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum size of a UDP message.
+const MAX_DATAGRAM_BYTES: usize = 4096;
+/// The read timeout for TCP clients.
+const TCP_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates the Service and EndpointSlices through which pods reach the DNS server at `addresses`. Returns the cluster IP.
 pub(crate) fn publish(
@@ -112,7 +113,7 @@ struct Resolver {
 impl Resolver {
     async fn over_udp(self: Arc<Self>, socket: UdpSocket) {
         let socket = Arc::new(socket);
-        let mut buffer = vec![0; DATAGRAM];
+        let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
         loop {
             let Ok((length, peer)) = socket.recv_from(&mut buffer).await else { continue };
             let (resolver, socket, query_bytes) =
@@ -138,9 +139,9 @@ impl Resolver {
     /// Serves one TCP connection, on which each message is prefixed with its length.
     async fn serve_connection(&self, mut stream: TcpStream) -> io::Result<()> {
         loop {
-            let length = timeout(IDLE, stream.read_u16()).await??;
+            let length = timeout(TCP_READ_TIMEOUT, stream.read_u16()).await??;
             let mut query_bytes = vec![0; length.into()];
-            timeout(IDLE, stream.read_exact(&mut query_bytes)).await??;
+            timeout(TCP_READ_TIMEOUT, stream.read_exact(&mut query_bytes)).await??;
             let Some(answer) = self.answer(&query_bytes).await else { return Ok(()) };
             let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
             stream.write_u16(length).await?;
@@ -212,8 +213,8 @@ impl Resolver {
         let socket = UdpSocket::bind((any, 0)).await.ok()?;
         socket.connect(upstream).await.ok()?;
         socket.send(query_bytes).await.ok()?;
-        let mut buffer = vec![0; DATAGRAM];
-        let length = timeout(UPSTREAM, socket.recv(&mut buffer)).await.ok()?.ok()?;
+        let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+        let length = timeout(UPSTREAM_TIMEOUT, socket.recv(&mut buffer)).await.ok()?.ok()?;
         buffer.truncate(length);
         Some(buffer)
     }

@@ -1,4 +1,4 @@
-//! Resolves cluster DNS names from Services and EndpointSlices. Pure.
+//! Resolves cluster DNS names from Services and EndpointSlices. The module does no I/O.
 
 use std::net::IpAddr;
 
@@ -28,7 +28,7 @@ pub(super) enum QueryTarget {
 /// The result of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum LookupResult {
-    /// The addresses of the name, in both IP families. There may be none.
+    /// The addresses of the name, in both IP families. The list may be empty.
     Addresses(Vec<IpAddr>),
     /// The name is an alias (CNAME) for another name.
     Alias(String),

@@ -38,7 +38,7 @@ enum Output {
 
 /// The sender for chunks of output.
 type Outputs = mpsc::Sender<(Output, Vec<u8>)>;
-/// The receiver for chunks of input. It closes when the client closes its standard input.
+/// The receiver for chunks of input. The channel closes when the client closes its standard input.
 type Input = mpsc::Receiver<Vec<u8>>;
 
 /// The command that a client requested.
@@ -150,7 +150,7 @@ async fn relay_until_exit(mut child: Child, input: Input, outputs: Outputs) -> V
     }
 }
 
-/// Writes the input to the command's standard input, and then closes it.
+/// Writes the input to the command's standard input, and then closes standard input.
 async fn write_stdin(stdin: Option<ChildStdin>, mut input: Input) {
     let Some(mut stdin) = stdin else { return };
     while let Some(bytes) = input.recv().await {

@@ -1,7 +1,8 @@
-//! Exec and attach over SPDY/3.1. kubectl uses it before 1.31, and when a proxy on the path does not support WebSockets.
+//! Exec and attach over SPDY/3.1. kubectl uses SPDY before version 1.31, and in later versions when a proxy on the path does not support
+//! WebSockets.
 //!
-//! The client opens the streams that it needs, and identifies each with the header `streamType`: `stdin`, `stdout`, `stderr` or `error`.
-//! The `error` stream carries the final status (protocol `v4.channel.k8s.io`).
+//! The client opens the streams that it needs, and identifies each stream with the header `streamType`: `stdin`, `stdout`, `stderr` or
+//! `error`. The `error` stream carries the final status (protocol `v4.channel.k8s.io`).
 
 use std::{collections::HashMap, io, time::Duration};
 
@@ -25,7 +26,7 @@ use crate::{
 
 const PROTOCOL: &str = "v4.channel.k8s.io";
 /// How long a client may take to open its streams.
-const OPENING: Duration = Duration::from_secs(30);
+const OPEN_STREAMS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns whether a request asks for an upgrade to SPDY.
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
@@ -67,7 +68,7 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
             format!("timed out waiting for streams: {}", wanted.join(", ")),
         )
     };
-    let mut streams = timeout(OPENING, open(&mut session, wanted)).await.map_err(late)??;
+    let mut streams = timeout(OPEN_STREAMS_TIMEOUT, open(&mut session, wanted)).await.map_err(late)??;
     let mut take = |name: &str| streams.remove(name);
     let Some(errors) = take("error") else { return Ok(()) };
     let input = take("stdin").map_or_else(|| mpsc::channel(1).1, |stream| stream.incoming);

@@ -54,7 +54,7 @@ async fn serve(socket: WebSocket, job: Job) {
     let _ = to.send(Message::Close(Some(normal))).await;
 }
 
-/// Sends the outputs.
+/// Sends each chunk of the command's output to the client, on the channel for standard output or standard error.
 async fn send_output(to: &mut (impl Sink<Message> + Unpin), mut outputs: mpsc::Receiver<(Output, Vec<u8>)>) {
     while let Some((output, bytes)) = outputs.recv().await {
         let channel = if output == Output::Stdout { STDOUT } else { STDERR };

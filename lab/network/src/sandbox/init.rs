@@ -1,4 +1,5 @@
-//! PID 1 of a sandbox: this program under another name. When it exits, the kernel kills the sandbox's other processes.
+//! PID 1 of a sandbox, which is this binary started under another program name. When PID 1 exits, the kernel kills the sandbox's other
+//! processes.
 
 use std::{
     io::{self, BufRead as _, BufReader, Write as _},
@@ -16,10 +17,10 @@ use tokio::process::{Child, Command};
 
 /// The program name that selects [`run`].
 pub const NAME: &str = "lab-container-init";
-/// How often a process without children checks whether it has adopted one.
+/// While PID 1 has no children, how often it checks whether it has adopted an orphaned process.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the process and waits until it has mounted `proc`. Dropping the result kills it.
+/// Starts the process and waits until it has mounted `proc`. Dropping the result kills the process.
 pub(super) fn start(proc: &Path) -> io::Result<Child> {
     let (reader, writer) = io::pipe()?;
     let child = Command::new("/proc/self/exe")
@@ -38,8 +39,8 @@ pub(super) fn start(proc: &Path) -> io::Result<Child> {
     if line == "\n" { Ok(child) } else { Err(io::Error::other(format!("{NAME} exited: {}", line.trim()))) }
 }
 
-/// Mounts the PID namespace's `/proc`, which only a member can do, and prints an empty line. Then reaps orphans until standard input
-/// closes, which also happens if the lab is killed.
+/// Mounts the PID namespace's `/proc`, which only a process in that namespace can do, and prints an empty line. Then reaps orphans until
+/// standard input closes, which also happens if the lab is killed.
 ///
 /// # Errors
 /// If the lab did not start this process, or the mount fails.
@@ -47,7 +48,7 @@ pub fn run(arguments: &[String]) -> Result<String, String> {
     let ([proc], 1) = (arguments, std::process::id()) else {
         return Err(format!("{NAME} is internal to lab --network\n"));
     };
-    // Most of /proc/sys is shared with the host.
+    // The mount is read-only, because most of /proc/sys is shared with the host.
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("proc"), proc.as_str(), Some("proc"), flags, None::<&str>)
         .map_err(|error| format!("failed to mount /proc: {error}\n"))?;

@@ -1,7 +1,8 @@
 //! The sandbox of a container, which is the only way to start a process in a pod.
 //!
 //! A container's command, its probes and `kubectl exec` share one root directory ([`root`]) and one set of mount, PID, IPC and UTS
-//! namespaces. The first command creates them. They protect the host from accidents, but are not a security boundary.
+//! namespaces. The container's first command creates the directory and the namespaces. They protect the host from accidents, but are not a
+//! security boundary.
 
 pub mod init;
 mod mounts;
@@ -29,7 +30,7 @@ use crate::{namespace::Namespace, upload::Uploads};
 const LONGEST_HOST_NAME: usize = 63;
 /// The entries of `/proc/thread-self/ns` that a command joins, in addition to its pod's network.
 const NAMESPACES: [&str; 4] = ["mnt", "pid_for_children", "ipc", "uts"];
-/// These affect only the sandbox and the pod's network. Tools such as `conntrack` need `NET_ADMIN`.
+/// The capabilities that commands keep. They affect only the sandbox and the pod's network. Tools such as `conntrack` need `NET_ADMIN`.
 const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)
@@ -48,7 +49,7 @@ pub(crate) struct Place {
     pub namespace: Namespace,
     /// The pod's host name.
     pub host: String,
-    /// The content of `/etc/resolv.conf`, or `None` to use the host's.
+    /// The content of `/etc/resolv.conf`, or `None` to use the host's file.
     pub resolver: Option<String>,
     /// The image of the container.
     pub image: String,
@@ -74,7 +75,7 @@ struct Created {
 }
 
 impl Sandbox {
-    /// Kills all processes in the sandbox, and rejects new ones.
+    /// Kills all processes in the sandbox, and prevents new processes from starting.
     pub(crate) fn stop(&self) {
         self.stopped.cancel();
     }
@@ -133,7 +134,7 @@ fn create(place: &Place) -> io::Result<Arc<Created>> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
     sethostname(&place.host[..place.host.len().min(LONGEST_HOST_NAME)])?;
     let directory = root::assemble(&place.image)?;
-    // The next child becomes PID 1, and assembling may have run busybox.
+    // The first child that starts after this call becomes PID 1. The call therefore comes after `root::assemble`, which may run busybox.
     unshare(CloneFlags::CLONE_NEWPID)?;
     let init = init::start(&directory.join("proc"))?;
     let namespaces = NAMESPACES.iter().map(|name| File::open(format!("/proc/thread-self/ns/{name}")));

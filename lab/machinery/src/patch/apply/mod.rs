@@ -13,7 +13,7 @@ use crate::managed_fields::set::{self, FieldSet};
 use crate::managed_fields::{self, UpdateContext};
 use crate::schema::KindSchema;
 
-/// The manager that gets the existing fields when an object without `managedFields` is first applied.
+/// The manager that becomes the owner of the existing fields when a client applies to an object that has no `managedFields`.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// The annotation in which client-side apply stores the applied configuration.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -161,7 +161,7 @@ struct Merged {
     /// The merged and pruned object.
     object: Value,
     managed: Vec<ManagedFieldsEntry>,
-    /// The applier's new entry. Its time is set when it is added.
+    /// The applier's new entry. `finish` sets its timestamp when it adds the entry to `managed`.
     own: ManagedFieldsEntry,
     /// The applier's previous entry.
     last: Option<ManagedFieldsEntry>,
@@ -234,7 +234,7 @@ fn prune(
     let named = |set: &FieldSet| structured::with_named_fields(kind, set);
     let (last, owned) = (named(last), named(&owned));
     let all = named(&structured::field_set(kind, &merged));
-    // First remove all previously applied fields, then restore those that any manager still owns.
+    // First remove all previously applied fields, then restore the fields that any manager still owns.
     let bare = structured::without(kind, &merged, &last);
     let mut unowned = all.clone();
     set::subtract(&mut unowned, &named(&structured::field_set(kind, &bare)));
@@ -249,7 +249,8 @@ fn prune(
 /// A manager, as formatted for the conflict message, and the paths of its conflicting fields.
 type Conflict = (String, Vec<String>);
 
-/// Returns the other managers' fields that the apply changes or displaces, grouped by manager. Fields in `client_side_fields` are excluded.
+/// Returns the other managers' fields that the apply changes, or removes with a displaced port (see `displaced.rs`), grouped by manager.
+/// Fields in `client_side_fields` are excluded.
 fn conflicts(
     managed: &[ManagedFieldsEntry],
     contested: &FieldSet,
@@ -271,7 +272,8 @@ fn conflicts(
     out
 }
 
-/// Returns the fields that `kubectl` set with client-side apply. They cause no conflict when it migrates to server-side apply.
+/// Returns the fields that `kubectl` set with client-side apply. These fields cause no conflict when `kubectl` migrates to server-side
+/// apply.
 fn client_side_fields(kind: &'static KindSchema, live: &Value, displaced: &Value, manager: &str) -> FieldSet {
     let annotation = live["metadata"]["annotations"][LAST_APPLIED].as_str().filter(|_| manager == "kubectl");
     let Some(last_applied) = annotation.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {

@@ -28,7 +28,7 @@ fn service(spec: Value) -> Vec<u8> {
         .into_bytes()
 }
 
-/// Sets the relevant defaults that the server adds between an apply and the store.
+/// Sets the defaults that these tests need. The server adds them after an apply, before it stores the object.
 fn defaulted(mut object: Value) -> Value {
     for port in object["spec"]["ports"].as_array_mut().into_iter().flatten() {
         if port.get("protocol").is_none() {
@@ -73,7 +73,7 @@ fn applying_the_same_again_changes_nothing() {
     assert_eq!(run(Some(&created), spec, &ctx("tool-a", 9)).unwrap(), created);
 }
 
-/// A Service cannot have two ports with the same name, so keeping both would make it invalid.
+/// A Service cannot have two ports with the same name, so keeping both ports would make the Service invalid.
 #[test]
 fn an_applied_port_displaces_a_port_with_the_same_name() {
     let created =
@@ -335,7 +335,7 @@ fn a_status_apply_owns_the_status() {
     assert!(entries[1]["fieldsV1"]["f:status"]["f:conditions"].get("k:{\"type\":\"Ready\"}").is_some());
 }
 
-/// Generates specs over a small alphabet.
+/// Generates Service specs from a small set of values, so that two specs often overlap.
 fn specs() -> impl Strategy<Value = Value> {
     let port = (80_u16..84, any::<bool>(), prop::option::of(1_u16..3));
     (

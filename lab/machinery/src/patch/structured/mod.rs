@@ -44,7 +44,7 @@ fn root_fields(strukt: &'static StructType) -> impl Iterator<Item = (&'static st
     strukt.fields.iter().filter(|f| !matches!(f.name, "apiVersion" | "kind")).map(|f| (f.name, &f.ty))
 }
 
-/// Returns the result of merging an applied configuration into a live object. It modifies neither.
+/// Returns the result of merging an applied configuration into a live object. Neither input is modified.
 pub(super) fn merge(kind: &'static KindSchema, live: &Value, patch: &Value) -> Value {
     let mut out = live.clone();
     let Some(map) = out.as_object_mut() else { return patch.clone() };
@@ -81,7 +81,7 @@ fn merge_value(ty: &Type, live: Option<&Value>, patch: &Value) -> Value {
 }
 
 /// Merges two lists whose items have keys. Applied items follow the applied order, and the other live items keep their positions between
-/// them.
+/// the applied items.
 fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
     let live_keys: Vec<String> = live.iter().map(|item| item_element(list, item)).collect();
     let patch_keys: Vec<String> = patch.iter().map(|item| item_element(list, item)).collect();
@@ -90,7 +90,7 @@ fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
     let merged = |key: &str, item: &Value| {
         merge_value(&list.item, live_at.get(key).and_then(|at| live.get(*at)), item)
     };
-    // The items that are in both lists, in the applied order. Live items that precede the next of these are emitted first.
+    // The items that are in both lists, in the applied order. Live items that precede the next shared item are emitted first.
     let mut shared = patch_keys.iter().filter(|key| live_at.contains_key(key.as_str())).peekable();
     let mut done: HashSet<&str> = HashSet::new();
     let mut out = Vec::with_capacity(live.len().max(patch.len()));
@@ -267,7 +267,7 @@ pub(super) fn strip_unowned(set: &mut FieldSet) {
     }
 }
 
-/// Returns the name and namespace of an object. A missing one is empty.
+/// Returns the name and namespace of an object. A missing name or namespace is returned as an empty string.
 pub(super) fn name_of(object: &Map<String, Value>) -> (&str, &str) {
     let text = |field: &str| object.get("metadata").and_then(|m| m[field].as_str()).unwrap_or_default();
     (text("name"), text("namespace"))

@@ -128,7 +128,7 @@ fn invalid_utf8_is_replaced() {
     }
 }
 
-/// Upstream reports these as internal errors. The lab names the field instead, so that clients do not retry the request.
+/// Upstream reports these mistakes as internal errors. The lab names the field instead, so that clients do not retry the request.
 #[rstest]
 #[case(json!({"spec": {"ports": [{"name": "x"}]}}), "spec.ports")]
 #[case(json!({"spec": {"ports": ["x"]}}), "spec.ports")]
@@ -283,7 +283,8 @@ proptest! {
             ports.push(json!({"$patch": "delete", "port": gone["port"], "protocol": gone["protocol"]}));
         }
         let order: Vec<Value> = list(&b).iter().map(|p| json!({"port": p["port"], "protocol": p["protocol"]})).collect();
-        // The only entry for a number may change its protocol in place, so this test excludes such cases.
+        // If a port number has only one entry, a patch with another protocol may change that entry in place instead of adding a port. This
+        // test excludes such cases.
         prop_assume!(!list(&a).iter().any(|x| list(&b).iter().any(|y| x["port"] == y["port"] && !same(x, y))));
         let body = json!({"spec": {"ports": ports, "$setElementOrder/ports": order}});
         let got = run(&a, PatchForm::Strategic, &body).unwrap();

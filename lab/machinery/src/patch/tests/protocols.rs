@@ -160,7 +160,7 @@ fn entries_that_contradict_the_order_list_are_rejected() {
     );
 }
 
-/// `kubectl` pairs the ports by number, so its patch either matches both ports or omits one.
+/// `kubectl` pairs the ports by number, so its patch either has entries that match both ports or omits one of the ports.
 #[rstest]
 #[case::changes_of_both_look_alike(
     json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
@@ -204,7 +204,7 @@ fn two_computed_changes_apply_in_reverse_order() {
     assert_eq!((&got[0]["targetPort"], &got[1]["targetPort"]), (&json!(1), &json!(2)), "{got}");
 }
 
-/// These are the patches that `kubectl edit` sends when one of two ports is removed, or a second one is added after the first.
+/// These are the patches that `kubectl edit` sends when one of two ports is removed, or a second port is added after the first.
 #[rstest]
 #[case::udp_removed(json!([udp(), tcp()]), json!([{"port": 80}]), json!([{"$patch": "delete", "port": 80}]), json!([tcp()]))]
 #[case::tcp_removed(json!([udp(), tcp()]), json!([{"port": 80}]),
