@@ -20,7 +20,7 @@ pub const SCHEDULER_ANNOTATION: &str = "service-control-plane.io/scheduler";
 const HASH_VALUES: u32 = 1 << 20;
 /// How many hash values each endpoint claims. More points spread clients more evenly, and cost more kernel memory.
 const POINTS: u64 = 16;
-/// The seed of the kernel's hash. Without one, the kernel would choose a random seed on each node.
+/// The seed of the kernel's hash. Without a fixed seed, the kernel would choose a random seed on each node.
 pub(crate) const SEED: u32 = 0x5ca1_ab1e;
 
 /// How a new connection is assigned to an endpoint.
@@ -49,7 +49,8 @@ impl Scheduler {
         Slots((0..).zip(targets).map(|(number, target)| (number..=number, target)).collect())
     }
 
-    /// The slots of a map of endpoints. Only their addresses are hashed, so a client reaches the same pod on all ports.
+    /// Assigns the slots of a map to endpoints. Only the endpoints' IP addresses are hashed, not their ports, so a client reaches the same
+    /// pod on all ports.
     pub(crate) fn endpoint_slots(self, endpoints: &[Place]) -> Slots<'_, Place> {
         self.slots(endpoints, |endpoint| endpoint.ip.to_string())
     }
@@ -79,8 +80,8 @@ impl Scheduler {
 pub(crate) struct Slots<'a, T>(pub Vec<(RangeInclusive<u32>, &'a T)>);
 
 impl<'a, T> Slots<'a, T> {
-    /// Consistent hashing: each target has points that depend only on its `identity`, and a hash value belongs to the nearest
-    /// point. Adding or removing a target therefore moves no client between the others.
+    /// Consistent hashing: each target has points that depend only on its `identity`, and a hash value belongs to the nearest point. Adding
+    /// or removing a target therefore moves no client between the other targets.
     fn hashed(targets: &'a [T], identity: impl Fn(&T) -> String) -> Self {
         let mut points = Vec::new();
         for (index, target) in targets.iter().enumerate() {
@@ -104,18 +105,18 @@ impl<'a, T> Slots<'a, T> {
         Self(slots)
     }
 
-    /// The kernel draws a number below this one.
+    /// The exclusive upper bound of the number that the kernel draws.
     pub(crate) fn modulus(&self) -> u32 {
         self.0.last().map_or(0, |(range, _)| range.end() + 1)
     }
 
-    /// Whether a slot has more than one number.
+    /// Whether any slot covers more than one number.
     pub(crate) fn has_ranges(&self) -> bool {
         self.modulus() as usize != self.0.len()
     }
 }
 
-/// Output `number` of the generator `SplitMix64`, reduced to a hash value.
+/// Returns the output with index `number` of the `SplitMix64` generator for `seed`, reduced to the range of hash values.
 const fn position(seed: u64, number: u64) -> u32 {
     let mut bits = seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -15,7 +15,7 @@ impl Switch {
         Self(fs::File::open("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal").ok())
     }
 
-    /// Reads the current value. A sysctl that the kernel lacks is off.
+    /// Reads the current value. A sysctl that the kernel lacks counts as off.
     pub(crate) fn is_on(&self) -> bool {
         let mut digit = [0];
         self.0.as_ref().is_some_and(|file| file.read_exact_at(&mut digit, 0).is_ok()) && digit != *b"0"

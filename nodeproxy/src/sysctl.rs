@@ -53,7 +53,7 @@ impl Sysctls {
         {
             tracing::warn!("{warning}");
         }
-        // The machine's CPUs count, not the container's share of them.
+        // The limit depends on all CPUs of the machine, not on the container's share of them.
         let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
         let cpus = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
         self.apply_under(Path::new("/proc/sys"), cpus.max(1) as u64)

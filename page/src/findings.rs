@@ -1,4 +1,4 @@
-//! Shares and paces the cluster-wide check, which lists every pod.
+//! Shares the cluster-wide check between viewers and limits how often it runs, because the check lists every pod.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::Refused;
 
-/// The pause after a check is this many times its duration, so that a large cluster is checked less often.
+/// The pause after a check is this many times as long as the check took, so that a large cluster is checked less often.
 const PAUSE_FACTOR: u32 = 10;
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 
@@ -23,7 +23,7 @@ struct Checked {
 pub(crate) struct Findings(Mutex<Option<Checked>>);
 
 impl Findings {
-    /// The result of a check that started no earlier than this call. Callers that wait together share one.
+    /// The result of a check that started no earlier than this call. Callers that wait together share one check.
     pub(crate) async fn fresh(
         &self,
         check: impl Future<Output = Result<Value, Refused>>,

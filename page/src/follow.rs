@@ -1,6 +1,6 @@
 //! The watches that fill the tables, one per kind.
 //!
-//! A kind that is missing or failing is marked in its table while the others carry on.
+//! If the API server does not serve a kind, or its watch fails, the kind's table shows that. The other watches continue.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,8 +24,8 @@ use crate::{
     tables::{State, Tables},
 };
 
-/// A broken connection is shown once the backoff has grown to this: the first reconnects usually succeed.
-const REPEATED: Duration = Duration::from_secs(1);
+/// A broken connection is shown only once the backoff has grown to this duration, because the first reconnects usually succeed.
+const MIN_BACKOFF_TO_REPORT: Duration = Duration::from_secs(1);
 
 /// Watches all kinds until the future is dropped. A panic in a watch stops only the web UI, whose tables then show the failure.
 pub(crate) async fn all(client: &Client, run: &Arc<Run>) {
@@ -71,7 +71,7 @@ fn apply<S: Shown>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
     }
 }
 
-/// Makes a shown kind watchable.
+/// Wraps an object that the web UI shows, so that the watch client can watch its kind.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(transparent)]
 struct Object<S>(S);
@@ -130,7 +130,7 @@ fn state_after(error: &WatchError, backoff: Duration) -> Option<State> {
         WatchError::Refused(RequestError::NotFound(_)) => Some(State::Absent),
         WatchError::Refused(RequestError::Rejected { message, .. }) => Some(State::Failing(message.clone())),
         WatchError::Refused(_) => Some(State::Failing(error.to_string())),
-        _ => (backoff >= REPEATED).then(|| State::Failing(error.to_string())),
+        _ => (backoff >= MIN_BACKOFF_TO_REPORT).then(|| State::Failing(error.to_string())),
     }
 }
 
@@ -146,6 +146,6 @@ mod tests {
         assert_eq!(rejected(forbidden), Some(State::Failing("why".to_owned())));
         let broken = WatchError::Broken("reset".to_owned());
         assert_eq!(state_after(&broken, Duration::ZERO), None);
-        assert_eq!(state_after(&broken, REPEATED), Some(State::Failing(broken.to_string())));
+        assert_eq!(state_after(&broken, MIN_BACKOFF_TO_REPORT), Some(State::Failing(broken.to_string())));
     }
 }

@@ -78,7 +78,8 @@ pub(crate) async fn timeline(
     Json(history::of_service(&namespace, &name, &excerpt, window, now)).into_response()
 }
 
-/// Streams `changes` of rows, log lines as `reconciles`, and `anew` when the viewer must reload all rows.
+/// Streams three types of server-sent event: `changes` has changed rows, `reconciles` has log lines, and `anew` tells the viewer to reload
+/// all rows.
 pub(crate) async fn events(State(shared): State<Shared>) -> Response {
     let Some(viewer) = shared.live.add_viewer() else {
         return reject(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
@@ -231,7 +232,7 @@ pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
     let Some(explainer) = shared.explainer.clone() else {
         return reject(StatusCode::NOT_FOUND, "findings are not available");
     };
-    // Use a separate task, so that a viewer who disconnects does not cancel the check and its pause.
+    // Use a separate task, so that a viewer who disconnects does not cancel the check or skip the pause that follows it.
     match tokio::spawn(async move { shared.findings.fresh(explainer.check()).await }).await {
         Ok(Ok(report)) => ([(header::CONTENT_TYPE, JSON)], report).into_response(),
         Ok(Err(rejection)) => reject(rejection.status, &rejection.message),
@@ -239,7 +240,7 @@ pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
     }
 }
 
-/// Returns the resource with this name in a path, if the web UI shows its objects.
+/// Returns the API resource for a name in a URL path, if the web UI shows objects of that resource.
 fn resource_of(name: &str) -> Option<ApiResource> {
     if name == "pods" {
         return Some(ApiResource::erase::<Pod>(&()));

@@ -1,4 +1,5 @@
-//! The history of one Service as the browser shows it: its timeline, its last lines, and what this process cannot know. Pure.
+//! Builds the history of one Service for the browser, without I/O: its timeline, its last log lines, and the reasons why the history may be
+//! incomplete.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -7,7 +8,7 @@ use tracing::Level;
 use crate::reconciles::Excerpt;
 use crate::timeline::{Builder, LogLine, Millis, Timeline};
 
-/// A timeline with more endpoints than this groups the ordinary ones.
+/// A timeline with more endpoints than this merges the rows of its ordinary endpoints into groups.
 const MAX_ROWS: usize = 16;
 /// The number of lines that are shown while no change is selected.
 const RECENT_LINES: usize = 10;
@@ -72,7 +73,8 @@ pub(crate) fn of_service(
     History { timeline, recent, dropped_before: excerpt.dropped_before, leader, now }
 }
 
-/// A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it takes over.
+/// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it
+/// takes over.
 fn other_leader(lines: &[Line]) -> Option<String> {
     let since_takeover = lines.iter().rev().take_while(|line| !line.fields.contains_key("identity"));
     since_takeover.filter_map(|line| line.fields.get("leader")).map(text_of).next()

@@ -6,7 +6,7 @@
 //!   log ----------------------------------------> reconciles --------------+  access: links, sessions, requests (pure)
 //! ```
 //!
-//! Owns the routes under `/page/` and their access control. It writes no objects, and watches only while it has viewers.
+//! This crate owns the routes under `/page/` and their access control. It writes no objects, and watches only while it has viewers.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
@@ -157,7 +157,7 @@ impl Page {
         Self::with_slice_limits(client, authority, explainer, reconciles, settings, SliceLimits::default())
     }
 
-    /// Like [`new`](Self::new), for controllers whose limits differ from the default.
+    /// Like [`new`](Self::new), for controllers whose limits of endpoints per slice differ from the default.
     pub fn with_slice_limits(
         client: Client,
         authority: Arc<dyn Authority>,

@@ -1,7 +1,7 @@
-//! Tracks the viewers, and runs the watches while there are any.
+//! Tracks the viewers, and runs the watches while there is at least one viewer.
 //!
-//! The first viewer starts the watches. Some time after the last viewer has left, they stop and their cache is dropped. All viewers read
-//! from one bounded queue, and a viewer that falls behind reloads all rows.
+//! The first viewer starts the watches. Some time after the last viewer has left, the watches stop and their cache is dropped. All viewers
+//! read from one bounded queue, and a viewer that falls behind reloads all rows.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ const BATCH_PERIOD: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent viewers.
 pub(crate) const MAX_VIEWERS: usize = 64;
 
-/// The number of viewers, the time of their last activity, and the current run.
+/// The number of viewers, the time of their last activity, and the state of the running watches.
 #[derive(Debug)]
 struct Viewers {
     count: usize,

@@ -1,6 +1,6 @@
 //! A bounded buffer of the recent log lines about reconciles, allocations and leader election.
 //!
-//! The module stores the latest lines with all their fields, and broadcasts new ones to subscribers.
+//! The module stores the latest lines with all their fields, and broadcasts new lines to subscribers.
 
 use std::{
     collections::VecDeque,
@@ -17,7 +17,8 @@ use tokio::sync::broadcast;
 
 /// The number of lines that are kept.
 pub(crate) const MAX_LINES: usize = 2000;
-/// A string field with more bytes than this is truncated. The timeline needs whole lists, and twenty endpoints with the longest names fit.
+/// A string field with more bytes than this is truncated. The timeline needs complete lists of endpoints, and a list of twenty endpoints
+/// with the longest possible names fits into this size.
 const MAX_FIELD_BYTES: usize = 16_000;
 /// The number of lines that are buffered for a slow viewer.
 const MAX_QUEUED_LINES: usize = 512;
@@ -40,16 +41,16 @@ struct Buffer {
 struct Entry {
     number: u64,
     at: i64,
-    /// The Service that the line is about, as `namespace/name`. It saves decoding the lines of other Services.
+    /// The Service that the line is about, as `namespace/name`. With this field, a query need not decode the lines of other Services.
     service: Option<String>,
     line: Line,
 }
 
-/// The lines about one Service, and those about no Service, such as the start of a controller.
+/// The lines about one Service, and the lines that name no Service, such as the start of a controller.
 #[derive(Debug)]
 pub(crate) struct Excerpt {
     pub(crate) lines: Vec<Line>,
-    /// The time of the buffer's oldest line, if it has dropped earlier ones.
+    /// The time of the buffer's oldest line, if the buffer has dropped earlier lines.
     pub(crate) dropped_before: Option<i64>,
 }
 

@@ -1,12 +1,14 @@
 //! Selects the fields of an object that a viewer may see.
 //!
-//! The UI reads with the controllers' permissions, while a viewer may have no access to the API at all. Fields are
-//! therefore allowed by name, so that one which Kubernetes adds to pods or to metadata stays hidden.
+//! The UI reads with the controllers' permissions, while a viewer may have no access to the API at all. Fields are therefore allowed by
+//! name, so that a new field that Kubernetes adds to pods or to metadata stays hidden.
 
 use serde_json::Value;
 
-/// Annotations are missing on purpose. kubectl repeats a whole manifest in one, k3s records a Node's arguments and
-/// environment in them, and monitoring agents take their credentials from those of Services.
+/// The fields that are visible for every kind.
+///
+/// Annotations are omitted on purpose. kubectl copies a whole manifest into an annotation, k3s records a Node's arguments and environment
+/// in annotations, and monitoring agents read their credentials from the annotations of Services.
 const COMMON_FIELDS: &[&str] = &[
     "apiVersion",
     "kind",
@@ -24,7 +26,7 @@ const COMMON_FIELDS: &[&str] = &[
     "metadata.uid",
 ];
 
-/// The fields of a pod that determine its endpoints. Messages are missing, because they can quote a command line.
+/// The fields of a pod that determine its endpoints. Status messages are omitted, because they can quote a command line.
 const POD_FIELDS: &[&str] = &[
     "spec.containers.name",
     "spec.containers.ports",
@@ -42,7 +44,7 @@ const POD_FIELDS: &[&str] = &[
     "status.podIPs",
 ];
 
-/// The content of the other kinds, none of which configures an application.
+/// The visible fields of all kinds except pods. These fields are shown in full, because none of these kinds configures an application.
 const OTHER_FIELDS: &[&str] = &["addressType", "endpoints", "ports", "spec", "status"];
 
 /// Returns the visible fields of an object. The caller names the resource, because an item of a list has no `kind`.

@@ -20,8 +20,8 @@ use crate::{
     rejection::reject,
 };
 
-/// The content security policy. Scripts and styles load only from this origin, no request goes to another, the page cannot be framed, and
-/// strings cannot be inserted as markup.
+/// The content security policy. Scripts and styles load only from this origin, no request goes to another origin, the page cannot be
+/// framed, and strings cannot be inserted as markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 const HEADERS: &[(&str, &str)] = &[

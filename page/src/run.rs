@@ -22,14 +22,14 @@ pub(crate) enum Push {
     Reload,
 }
 
-/// The state that lasts from the first viewer's arrival until some time after the last has left.
+/// The state that lasts from the first viewer's arrival until some time after the last viewer has left.
 #[derive(Debug)]
 pub(crate) struct Run {
     tables: Mutex<Tables>,
     /// Notified when the tables change.
     pub(crate) changed: Notify,
     sender: broadcast::Sender<Push>,
-    /// The last response with all rows, and the stamp of the tables from which it was built.
+    /// The last response with all rows, and the value of the tables' change counter when the response was built.
     response: Mutex<Option<(u64, Bytes)>>,
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Tables {
     kinds: [Table; Kind::ALL.len()],
     /// The number of updates that were sent to the browsers.
     version: u64,
-    /// Counts every change.
+    /// A counter that increases with every change of a row or of a kind's state.
     stamp: u64,
     /// Whether the state of any kind has changed.
     state_changed: bool,
@@ -110,8 +110,8 @@ impl Tables {
         self.set_state(kind, State::Current);
     }
 
-    /// Sets the state of a kind. Its first change makes the browsers reload all rows, because the rows of the first list are not sent as
-    /// changes.
+    /// Sets the state of a kind. The first change of the state makes the browsers reload all rows, because the rows of the first list are
+    /// not sent as changes.
     pub(crate) fn set_state(&mut self, kind: Kind, state: State) {
         let table = self.table(kind);
         if table.state == state {
@@ -136,7 +136,7 @@ impl Tables {
         }
     }
 
-    /// Returns the change counter. Equal values mean equal rows.
+    /// Returns the change counter. If the counter is unchanged, so are the rows.
     pub(crate) const fn stamp(&self) -> u64 {
         self.stamp
     }
@@ -201,7 +201,7 @@ impl Tables {
 }
 
 impl Rows {
-    /// Returns the stamp that the tables had when this snapshot was taken.
+    /// Returns the value of the tables' change counter when this snapshot was taken.
     pub(crate) const fn stamp(&self) -> u64 {
         self.stamp
     }

@@ -1,4 +1,4 @@
-//! One Service as the browser shows it: the object, and its slices with every endpoint. Pure.
+//! One Service as the browser shows it: the object, and its slices with every endpoint. The module does no I/O.
 
 use serde::Serialize;
 use serde_json::Value;

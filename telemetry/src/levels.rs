@@ -1,12 +1,14 @@
-//! The log level of the process, and the levels of single controllers. Pure.
+//! The log level of the process, and the levels of individual controllers. The module does no I/O.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use service_controllers_runtime::controller::{Controller, ControllerId};
 
-/// The caller of a failed request logs it with more context than the client and TLS libraries do.
-/// kube-runtime's span around each reconcile would repeat the object's name in front of every line.
+/// Filter directives that silence redundant library output.
+///
+/// The caller of a failed request logs the failure with more context than the client and TLS libraries provide. kube-runtime's span around
+/// each reconcile would repeat the object's name in front of every line.
 const LOGGED_BY_CALLER: &str =
     "kube_client::client=off,rustls_platform_verifier=off,kube_runtime::controller=warn";
 /// The prefixes of our own log targets.
@@ -21,10 +23,9 @@ const OWN_TARGET_PREFIXES: [&str; 8] = [
     "service_controller_manager",
 ];
 
-/// An original controller, by its name in `--controllers`.
+/// Looks up a controller of the first release by its name in `--controllers`.
 ///
-/// # Errors
-/// If there is none of that name.
+/// # Errors Fails if no controller of the first release has that name.
 pub fn controller(name: &str) -> Result<Controller, UnknownController> {
     find(ControllerId::all().filter_map(ControllerId::original), name)
 }
@@ -68,7 +69,7 @@ impl Level {
     }
 }
 
-/// The [`Level`] of an original controller.
+/// The [`Level`] of a controller that existed in the first release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControllerLevel {
     /// The controller.
@@ -80,7 +81,7 @@ pub struct ControllerLevel {
 /// An invalid level of a controller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerLevelError {
-    /// It has no `=`, or no number after it.
+    /// The text has no `=`, or no number after it.
     #[error("expected CONTROLLER=LEVEL, such as endpointslice-controller=4")]
     Form,
     /// There is no such controller.
@@ -111,7 +112,7 @@ impl FromStr for ControllerLevel {
     }
 }
 
-/// The level of the process, and those of the original controllers.
+/// The level of the process, and the levels of the controllers that existed in the first release.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Levels {
     /// The value of `--v`.
@@ -129,7 +130,7 @@ impl Levels {
     }
 }
 
-/// [`Levels`] for all controllers.
+/// Like [`Levels`], but also covers the controllers that were added after the first release.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AllLevels {
     pub(crate) all: u8,
@@ -140,7 +141,7 @@ impl AllLevels {
     pub(crate) fn filter(&self, quiet: bool) -> String {
         let mut filter = general(self.all, quiet);
         if !self.of.is_empty() {
-            // One target can be a prefix of another, so each is named.
+            // One target can be a prefix of another, so the filter sets a level for every controller's target.
             for controller in ControllerId::all() {
                 let level = self
                     .of

@@ -177,7 +177,7 @@ mod tests {
 
     #[rstest]
     #[case("plain", "plain")]
-    // Parsers trim whitespace from the end of a line, so it must be quoted.
+    // Parsers trim whitespace from the end of a line, so a value that is whitespace must be quoted.
     #[case("\u{a0}", "\"\u{a0}\"")]
     #[case("10.0.0.1:80", "10.0.0.1:80")]
     #[case("", "\"\"")]

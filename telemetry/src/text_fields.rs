@@ -1,7 +1,8 @@
 //! The fields of a text log line.
 //!
-//! The output is that of `tracing-subscriber`, whose formatter styles each key and inspects each character even without
-//! colours. Every write is logged, so this one has a short path for plain keys and values, and delegates the rest.
+//! The output is the same as with the default formatter of `tracing-subscriber`, which styles each key and inspects each character even
+//! without colours. The controllers log every API write, so speed matters. This formatter therefore has a fast path for plain keys and
+//! values, and delegates the rest to the default formatter.
 
 use std::{error::Error, fmt};
 
@@ -49,7 +50,7 @@ impl Visitor<'_> {
     }
 }
 
-/// The message is escaped, `log.` fields are omitted, and `r#` is stripped.
+/// Whether the default formatter treats this field specially: it escapes the message, omits `log.` fields, and strips `r#` from names.
 fn is_special(field: &Field) -> bool {
     matches!(field.name().as_bytes(), b"message" | [b'l', b'o', b'g', b'.', ..] | [b'r', b'#', ..])
 }

@@ -30,7 +30,7 @@ pub enum TraceError {
     /// The filter is invalid.
     #[error("{FILTER_VARIABLE}: {0}")]
     Filter(#[from] ParseError),
-    /// It has been set up already.
+    /// Logging has been set up already.
     #[error("logging is already initialised")]
     Twice,
 }
@@ -62,7 +62,7 @@ impl Verbosity {
         self.change(|levels| levels.all = verbosity)
     }
 
-    /// Gives a controller a level of its own, or removes it.
+    /// Gives a controller a level of its own, or removes that level if `level` is `None`.
     pub fn set_for(&self, controller: Controller, level: Option<u8>) -> Result<(), VerbosityError> {
         self.set_level(controller.into(), level)
     }
@@ -111,7 +111,7 @@ pub fn start(logging: &LoggingArgs, quiet: bool, page: Option<&Reconciles>) -> R
     start_with(logging, &[], quiet, page)
 }
 
-/// Like [`start`], with the levels of more controllers than `logging` can hold.
+/// Like [`start`], but `more` adds the levels of controllers that `logging` cannot hold because they were added after the first release.
 pub fn start_with(
     logging: &LoggingArgs,
     more: &[Level],

@@ -33,7 +33,7 @@ const CONNECTIONS: usize = 16;
 const RATE: u32 = 500;
 const REQUESTS: u32 = 5_000;
 
-/// A pool of a /20 and a thousand node ports, which selects the Services of all admission requests.
+/// A ServicePool with a /20 and a thousand node ports. It selects the Services of all admission requests.
 fn pool() -> Value {
     json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
         "spec": {"addresses": ["10.96.16.0/20"], "nodePorts": [{"firstPort": 31000, "lastPort": 31999}],

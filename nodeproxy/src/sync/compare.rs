@@ -67,17 +67,19 @@ impl Phases {
     }
 }
 
-/// The objects that the kernel has and the plan does not, in the order of their removal.
+/// The objects that are in the kernel but not in the plan. The fields are in the order in which the objects are removed.
 pub(super) struct Leftovers {
-    /// Deletes the elements, and flushes `stale_chains`.
+    /// The steps that delete the leftover elements and flush `stale_chains`.
     pub references: Vec<Step>,
     pub endpoint_chains: Vec<Name>,
     pub sets: Vec<Step>,
     pub stale_chains: Vec<Name>,
 }
 
-/// The planned table and the kernel's. Applying `base`, each `service`, `leave_shared_layout` and `leftovers` in this order interrupts no
-/// Service.
+/// A comparison of the planned table with the kernel's table.
+///
+/// No Service is interrupted if the steps are applied in this order: `base`, `service` for each Service, `leave_shared_layout`, and
+/// `leftovers`.
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
     pub planned: &'a Table,
@@ -86,7 +88,7 @@ pub(super) struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// The table, its fixed sets, and the chains that belong to no Service.
+    /// Returns the steps that create or correct the table, its fixed sets, and the chains that belong to no Service.
     pub(super) fn base(self) -> Vec<Step> {
         let mut phases = Phases::default();
         if self.actual.table.is_none() {
@@ -107,7 +109,8 @@ impl Comparison<'_> {
         phases.into_steps()
     }
 
-    /// Disconnects the shared maps, which serve each Service until it has its own chains.
+    /// Returns the steps that stop sending packets to the shared maps. During a change of layout, those maps serve each Service until it
+    /// has its own chains.
     pub(super) fn leave_shared_layout(self) -> Vec<Step> {
         let mut phases = Phases::default();
         self.base_chains(true, &mut phases);
@@ -123,7 +126,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// Everything that one Service needs. No other Service depends on these steps.
+    /// Returns the steps that create or correct everything that one Service needs. No other Service depends on these steps.
     pub(super) fn service(self, key: &ServiceKey) -> Vec<Step> {
         let Some(part) = self.planned.part(key) else { return Vec::new() };
         let mut phases = Phases::default();
@@ -161,7 +164,8 @@ impl Comparison<'_> {
         phases.into_steps()
     }
 
-    /// The chains of a traffic policy that a Service no longer has. Their rules would keep its affinity sets from being deleted.
+    /// The chains of a traffic policy that a Service no longer has. The rules in those chains would keep the Service's affinity sets from
+    /// being deleted.
     fn unplanned_policy_chains(self, planned: &[Chain]) -> impl Iterator<Item = Name> {
         let siblings = planned.iter().filter_map(|chain| match chain.name.split_once('-')? {
             ("service", port) => Some(Name::from(format!("local-{port}"))),
@@ -173,7 +177,7 @@ impl Comparison<'_> {
         })
     }
 
-    /// Adds the steps that give `chain` these rules. With `rewrite`, equal rules are replaced as well.
+    /// Adds the steps that give `chain` these rules. With `rewrite`, the rules are replaced even if the kernel already has the same rules.
     fn chain(self, chain: &Chain, rules: Vec<Step>, rewrite: bool, phases: &mut Phases) {
         match self.actual.chains.get(&chain.name) {
             None => phases.declarations.push(add_chain(chain).into()),
@@ -213,7 +217,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// The UDP frontends that the kernel translates and the plan does not.
+    /// The UDP frontends that the kernel still translates, but that are not in the plan.
     pub(super) fn removed_fronts(self) -> Vec<Front> {
         let served = [Container::ServiceIps, Container::ServiceNodePorts];
         let elements = self.actual.elements.keys().filter(|(container, _)| served.contains(container));

@@ -26,14 +26,15 @@ use crate::{
     plan::RuleLayout,
 };
 
-/// How long an unused chain stays. Kernels before 6.2 keep a reference to it for a moment.
-const STALE: Duration = Duration::from_secs(1);
+/// How long an unused chain stays before it is deleted. Kernels before 6.2 keep a reference to such a chain for a moment.
+const UNUSED_CHAIN_GRACE: Duration = Duration::from_secs(1);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_SERVICE_RETRY: Duration = Duration::from_mins(5);
 const LONGEST_TABLE_RETRY: Duration = Duration::from_secs(30);
 /// The minimum time from one full sync to a repair, so that two proxies do not undo each other's work in a tight loop.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(250);
-/// The minimum time to a repair after notifications were lost, which a program that rewrites large tables causes regularly.
+/// The minimum time from one full sync to a repair if nftables notifications were lost. A program that rewrites large tables causes such
+/// losses regularly.
 const PRECAUTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Exponential backoff.
@@ -56,11 +57,11 @@ pub(super) enum Support {
     /// The features have not been tested yet.
     #[default]
     Unknown,
-    /// At most optional features are missing.
+    /// All required features are present. Optional features may be missing.
     Sufficient,
     /// These required features are missing.
     Lacking(Vec<Feature>),
-    /// These required features are missing, but no Service has the family, so it needs no table.
+    /// These required features are missing, but no Service uses this IP family, so the family needs no table.
     Unneeded(Vec<Feature>),
 }
 
@@ -81,7 +82,7 @@ pub(super) struct FamilySync {
     pub needs_full_sync: bool,
     /// When the last successful full sync began.
     pub last_full_sync: Option<Instant>,
-    /// When to start a full sync because of another process. Updates continue until then.
+    /// When to start a full sync because another process may have changed the table. Incremental updates continue until then.
     pub repair_at: Option<Instant>,
     pub stopped: Option<Retry>,
 }
@@ -89,7 +90,8 @@ pub(super) struct FamilySync {
 impl FamilySync {
     pub(super) fn new(family: Family, layout: RuleLayout) -> Self {
         let mut table = empty_table(layout);
-        // The kernel may still record clients under IDs that an earlier process assigned and retired.
+        // Start at a random affinity ID, because the kernel may still record clients under IDs that an earlier process assigned and
+        // retired.
         table.last_id = u32::try_from(RandomState::new().hash_one(family) >> 34).unwrap_or(0);
         Self {
             family,
@@ -119,12 +121,12 @@ impl FamilySync {
         if self.needs_full_sync {
             return self.stopped.map(|retry| retry.at).into_iter().chain(self.repair_at).min();
         }
-        let stale = self.stale.values().map(|since| *since + STALE);
+        let stale = self.stale.values().map(|since| *since + UNUSED_CHAIN_GRACE);
         let rejected = self.rejected.iter().filter(|(key, _)| !self.waiting.contains(*key));
         stale.chain(rejected.map(|(_, retry)| retry.at)).chain(self.repair_at).min()
     }
 
-    /// Schedules a repair if another process may have changed the table. Returns whether it certainly did.
+    /// Schedules a repair if another process may have changed the table. Returns whether such a change is certain.
     pub(super) fn check_interference(&mut self, kernel: &mut dyn Kernel, now: Instant) -> bool {
         let interference = kernel.interference(self.family);
         let interval = match interference {
@@ -140,14 +142,14 @@ impl FamilySync {
     pub(super) fn start_due_repair(&mut self, now: Instant) {
         if self.repair_at.take_if(|at| *at <= now).is_some() {
             self.needs_full_sync = true;
-            // The other process may have removed the obstacle.
+            // The other process may have removed the cause of the error that stopped the sync.
             if let Some(retry) = &mut self.stopped {
                 retry.at = retry.at.min(now + REPAIR_INTERVAL);
             }
         }
     }
 
-    /// Writes the base if it changed, and one transaction's worth of the waiting Services.
+    /// Writes the base (the chains that all Services share) if it changed, and then as many waiting Services as fit into one transaction.
     pub(super) fn update(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
         if std::mem::take(&mut self.base_changed) {
             let mut change = Change::default();
@@ -166,7 +168,7 @@ impl FamilySync {
         self.write_change(writer, known, &keys, change)
     }
 
-    /// Writes a change of these Services. If the kernel rejects it, bisects them to find those that are at fault.
+    /// Writes a change of these Services. If the kernel rejects the change, bisects the list to find the Services that are at fault.
     fn write_change(
         &mut self,
         writer: &mut Writer<'_>,
@@ -189,7 +191,7 @@ impl FamilySync {
             return Err(error);
         }
         if let [key] = keys {
-            // A split change may be half applied.
+            // A change that was split into several transactions may be only partly applied.
             self.needs_full_sync |= writer.report.transactions > transactions;
             self.record_rejection(key, error, writer);
             return Ok(());
@@ -251,8 +253,11 @@ impl FamilySync {
 
     /// Deletes the chains that have been unused for long enough.
     pub(super) fn sweep(&mut self, writer: &mut Writer<'_>) {
-        let due: Vec<Name> =
-            self.stale.extract_if(|_, since| *since + STALE <= writer.now).map(|(name, _)| name).collect();
+        let due: Vec<Name> = self
+            .stale
+            .extract_if(|_, since| *since + UNUSED_CHAIN_GRACE <= writer.now)
+            .map(|(name, _)| name)
+            .collect();
         for names in due.chunks(STEPS) {
             self.delete_chains(writer, names);
         }

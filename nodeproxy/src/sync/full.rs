@@ -30,7 +30,7 @@ impl FamilySync {
         writer.commit_or_split(&self.compare(&actual).base())?;
         self.write_services(writer, &actual)?;
         if writer.report.refused.len() > rejected {
-            // Other Services may inherit their frontends, so the next step compares again.
+            // Other Services may take over the frontends of the rejected Services, so the next step compares again.
             for (key, _) in &writer.report.refused[rejected..] {
                 self.table.put(key, None);
             }
@@ -54,7 +54,7 @@ impl FamilySync {
     /// Reads the table, and leaves it in a state that can be corrected step by step.
     fn read(&mut self, writer: &mut Writer<'_>) -> Result<Snapshot, RunError> {
         let family = self.family;
-        // This read covers all interference so far.
+        // Discard the pending reports of changes by other processes, because the read below sees all of those changes.
         writer.kernel.interference(family);
         self.repair_at = None;
         *writer.generation = Some(writer.kernel.generation()?);
@@ -69,7 +69,7 @@ impl FamilySync {
             tracing::debug!(%family, "the nftables table was deleted or flushed by another process; restoring it");
         }
         if actual.dormant {
-            // This clears the flag. The kernel does not allow it in a transaction that changes base chains.
+            // Adding the table again clears its `dormant` flag. The kernel does not allow that in a transaction that changes base chains.
             writer.commit(&[Op::AddTable.into()])?;
         }
         Ok(actual)
@@ -139,7 +139,8 @@ impl FamilySync {
         self.write_batch(writer, &steps, &services)
     }
 
-    /// Writes the Services' adjacent ranges of `steps`. If the kernel rejects them, bisects them to find those that are at fault.
+    /// Writes the steps of `services`, whose ranges in `steps` are adjacent. If the kernel rejects the steps, bisects the list to find the
+    /// Services that are at fault.
     fn write_batch(
         &mut self,
         writer: &mut Writer<'_>,

@@ -44,10 +44,10 @@ impl<'a> Known<'a> {
         table
     }
 
-    /// Plans everything into a table, in that table's layout.
+    /// Plans the shared chains and all Services into `table`, in that table's layout.
     pub fn plan_into(self, table: &mut Table, change: &mut Change, family: Family) {
         table.set_base(self.base(table, family), change);
-        // The order decides the affinity IDs.
+        // The order of the Services determines their affinity IDs.
         let mut keys: Vec<_> = self.cluster.services().map(|(key, _)| key).collect();
         keys.sort_unstable();
         for key in keys {
@@ -78,7 +78,8 @@ impl<'a> Known<'a> {
             Scheduler::SourceHash if table.missing.contains(&Feature::Hash) => Scheduler::Random,
             scheduler => scheduler,
         };
-        // A counter or a table of hash buckets cannot be shared, so such a Service has its own chains in either layout.
+        // Services cannot share a round-robin counter or a table of hash buckets, so a Service that needs either has its own chains in both
+        // layouts.
         let layout = if scheduler == Scheduler::Random { layout_of(table) } else { RuleLayout::KubeProxy };
         let (mut fragment, shared) =
             plan_service_in(layout, self.cluster.mode(), key, service, slices, &unplaced, self.view(family));

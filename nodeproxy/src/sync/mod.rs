@@ -1,7 +1,8 @@
-//! Keeps the kernel's tables equal to the plan: a small transaction for a small change, and a full sync when their state is unknown.
+//! Keeps the kernel's tables equal to the plan: a small transaction for a small change, and a full sync when the state of a table is
+//! unknown.
 //!
-//! This module tracks the expected contents of the tables, the Services that are waiting to be written, and those that the kernel rejected.
-//! It has no API client and no clock: the time is an argument, and the kernel is a [`Kernel`].
+//! This module tracks the expected contents of the tables, the Services that are waiting to be written, and the Services that the kernel
+//! rejected. It has no API client and no clock: the time is an argument, and the kernel is a [`Kernel`].
 
 mod compare;
 mod family;
@@ -36,7 +37,7 @@ use writer::Writer;
 pub struct Syncer<K> {
     kernel: K,
     families: Vec<FamilySync>,
-    /// The kernel's generation if no other process has changed anything.
+    /// The expected value of the kernel's change counter (its generation). Any other value means that another process changed a table.
     generation: Option<u32>,
 }
 
@@ -123,7 +124,7 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter().filter_map(FamilySync::due).min()
     }
 
-    /// Does a full sync if one is needed, and otherwise one transaction's worth of the waiting work.
+    /// Does a full sync if one is needed, and otherwise writes as many waiting changes as fit into one transaction.
     pub fn step(&mut self, known: Known<'_>, now: Instant) -> Report {
         self.write(now, |sync, writer| {
             let result =
@@ -152,7 +153,7 @@ impl<K: Kernel> Syncer<K> {
             let (kernel, generation, family) = (&mut self.kernel, &mut self.generation, sync.family);
             work(sync, &mut Writer { kernel, generation, family, now, report: &mut report });
         }
-        // Writing reads the pending notifications, which then no longer wake the caller.
+        // A write also reads the kernel's pending notifications. They then no longer wake the caller, so they must be handled here.
         self.notified(now);
         report
     }
@@ -165,7 +166,7 @@ impl<K: Kernel> Syncer<K> {
         }
     }
 
-    /// Queues an immediate full sync of each table that another process may have changed. Returns whether there is one.
+    /// Queues an immediate full sync of each table that another process may have changed. Returns whether there is such a table.
     ///
     /// Also queues an update if `route_localnet` changed.
     pub fn suspect(&mut self) -> Result<bool, RunError> {

@@ -1,4 +1,4 @@
-//! Whether the kernel supports a family's rules. Nothing is written to a table that could not be completed.
+//! Checks whether the kernel supports an IP family's rules. If a required feature is missing, nothing is written to that family's table.
 
 use std::io;
 
@@ -15,7 +15,8 @@ use crate::nft::{
 };
 
 impl FamilySync {
-    /// Tests the kernel's features again until they suffice, because an administrator can load a module at any time.
+    /// Tests the kernel's features on every call until all required features are present, because an administrator can load a module at any
+    /// time.
     pub(super) fn check_support(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -37,7 +38,7 @@ impl FamilySync {
         self.obstacle().map_or(Ok(()), Err)
     }
 
-    /// The IPv4 table is always needed, because it also guards 127.0.0.0/8.
+    /// Whether this family needs a table. The IPv4 table is always needed, because it also guards 127.0.0.0/8.
     pub(super) fn is_needed(&self, known: Known<'_>) -> bool {
         self.family == Family::V4 || known.cluster.has_services(self.family)
     }
@@ -72,12 +73,12 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter_mut().try_for_each(|sync| sync.check_support(&mut self.kernel, known))
     }
 
-    /// The error of the last check, which every full sync repeats.
+    /// The error from the last check of the kernel's features, if it failed. Every full sync repeats that check.
     pub(crate) fn obstacle(&self) -> Option<RunError> {
         self.families.iter().find_map(FamilySync::obstacle)
     }
 
-    /// Returns warnings about features that do not work on this kernel, although the proxy as a whole does.
+    /// Returns warnings about features that do not work on this kernel, although the rest of the proxy works.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.families.iter().flat_map(FamilySync::warnings).collect()
     }

@@ -21,7 +21,7 @@ struct Fake {
     generation: u32,
     /// Steps whose debug output contains this text are rejected.
     rejects: Option<String>,
-    /// The error for those steps, if not `EINVAL`.
+    /// The error number for rejected steps. The default is `EINVAL`.
     errno: Option<i32>,
     /// Whether the next transaction fails as if another process had changed the table.
     differs: bool,
@@ -211,7 +211,7 @@ fn a_rejected_service_does_not_stop_a_full_sync(
     #[values(2, 34)] errno: i32,
 ) {
     let mut fixture = Fixture::new();
-    // Only its rule is rejected, as by a kernel that lacks a feature (ENOENT) or has a limit (ERANGE).
+    // Only the rule of the first Service is rejected, as if the kernel lacked a feature (ENOENT) or had reached a limit (ERANGE).
     fixture.syncer.kernel.rejects = Some("ip: 10.0.0.0,".to_owned());
     fixture.syncer.kernel.errno = Some(errno);
     for n in 0..services {

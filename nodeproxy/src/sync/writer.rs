@@ -29,7 +29,7 @@ pub struct Report {
     pub refused: Vec<(ServiceKey, RunError)>,
     /// The error that stopped the remaining work, if any.
     pub stopped: Option<RunError>,
-    /// The steps with which a full sync corrected an existing table or restored a deleted one.
+    /// The number of steps with which a full sync corrected an existing table or restored a deleted table.
     pub put_right: usize,
 }
 
@@ -48,7 +48,7 @@ impl Report {
 /// The context of one call of the syncer, for one family.
 pub(super) struct Writer<'a> {
     pub kernel: &'a mut dyn Kernel,
-    /// The kernel's generation if no other process has changed anything.
+    /// The expected value of the kernel's change counter (its generation). Any other value means that another process changed a table.
     pub generation: &'a mut Option<u32>,
     pub family: Family,
     pub now: Instant,
@@ -62,7 +62,7 @@ impl Writer<'_> {
             return Ok(());
         }
         let bytes = self.kernel.commit(Transaction(steps), self.family)?;
-        // The kernel skips zero.
+        // Each commit increments the generation. The kernel skips zero when the counter wraps around.
         *self.generation = self.generation.map(|number| number.checked_add(1).unwrap_or(1));
         self.report.transactions += 1;
         self.report.steps += steps.len();
@@ -70,8 +70,10 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Applies the steps atomically if they fit into the send buffer. Otherwise new chains and sets are built first, where no packet
-    /// reaches them, so that the rest is likely to fit. After an error, some of the steps may have been applied.
+    /// Applies the steps atomically if they fit into the send buffer, and otherwise splits them into several transactions.
+    ///
+    /// A split first builds the new chains and sets, which no packet can reach yet, so that the remaining steps are likely to fit into one
+    /// transaction. After an error, some of the steps may have been applied.
     pub(super) fn commit_or_split(&mut self, steps: &[Step]) -> Result<(), RunError> {
         match self.commit(steps) {
             Err(error) if error.is_too_large() => {
@@ -99,7 +101,7 @@ impl Writer<'_> {
     }
 }
 
-/// Separates the steps that build new chains and sets from the others.
+/// Separates the steps that build new chains and sets from the remaining steps.
 fn unreachable_first(steps: &[Step]) -> (Vec<Step>, Vec<Step>) {
     let (mut new_chains, mut deleted) = (HashSet::new(), HashSet::new());
     for op in steps.iter().filter_map(Step::op) {

@@ -53,7 +53,7 @@ pub enum Seen<K> {
 pub struct Touched {
     /// The Services whose definition or endpoints changed.
     pub services: BTreeSet<ServiceKey>,
-    /// Whether the rules of all Services may have changed, because the node did.
+    /// Whether the rules of all Services may have changed, because the Node changed.
     pub everything: bool,
     /// Whether the rules that all Services share may have changed.
     pub base: bool,
@@ -141,7 +141,7 @@ impl Cluster {
         self
     }
 
-    /// Sets the scheduler for the Services that select none.
+    /// Sets the scheduler for the Services that have no valid scheduler annotation.
     #[must_use]
     pub const fn with_scheduler(mut self, scheduler: Scheduler) -> Self {
         self.default_scheduler = scheduler;
@@ -167,7 +167,8 @@ impl Cluster {
         self.scheduler_annotation(key).and_then(Scheduler::parse).unwrap_or(self.default_scheduler)
     }
 
-    /// A number for [`Scheduler::rotate`]. It differs between nodes and after each change of the endpoints, but not after a restart.
+    /// A number for [`Scheduler::rotate`]. It differs between nodes and after each change of the endpoints, but stays the same across a
+    /// restart.
     pub(crate) fn salt(&self, key: &ServiceKey) -> u64 {
         let mut hasher = DefaultHasher::new();
         (&self.node_name, key).hash(&mut hasher);
@@ -177,8 +178,8 @@ impl Cluster {
         hasher.finish()
     }
 
-    /// The addresses that `load-balancer-controller` assigned, sorted. The Node's own addresses are omitted, because it has other uses for
-    /// them.
+    /// The addresses that `load-balancer-controller` assigned, sorted. The Node's own addresses are omitted, because the node also uses
+    /// them for other traffic.
     pub(crate) fn assigned_addresses(&self, family: Family) -> Vec<IpAddr> {
         let of_node = |ip: &IpAddr| self.node.as_ref().is_some_and(|node| node.addresses.contains(ip));
         let all = self.assigned.values().flatten().copied();
@@ -214,7 +215,7 @@ impl Cluster {
         self.services.iter()
     }
 
-    /// Whether a Service has a cluster IP of this family.
+    /// Whether any Service has a cluster IP of this family.
     pub(crate) fn has_services(&self, family: Family) -> bool {
         self.family_counts.get(&family).is_some_and(|count| *count > 0)
     }
@@ -427,7 +428,7 @@ impl Cluster {
     }
 }
 
-/// Sets or removes a Service's value, and returns whether that changed it.
+/// Sets or removes a Service's entry in `map`, and returns whether the entry changed.
 fn store<T: PartialEq>(map: &mut HashMap<ServiceKey, T>, key: &ServiceKey, value: Option<T>) -> bool {
     let changed = map.get(key) != value.as_ref();
     match value {

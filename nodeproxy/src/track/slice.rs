@@ -26,7 +26,7 @@ pub struct SliceInfo {
 /// A port of a slice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlicePort {
-    /// The port's name, which matches that of the Service's port.
+    /// The port's name, which matches the name of the Service's port.
     pub name: Arc<str>,
     /// The port's protocol.
     pub protocol: Protocol,

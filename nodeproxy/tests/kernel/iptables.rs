@@ -17,7 +17,7 @@ use crate::{
     scene::{Scene, full, ready, remote_endpoints},
 };
 
-/// The back end in a namespace.
+/// The iptables back end, running in a network namespace.
 pub(crate) struct Iptables<'a> {
     namespace: &'a Namespace,
     syncer: IptablesSyncer,
@@ -28,7 +28,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl<'a> Iptables<'a> {
-    /// Programs the scene.
+    /// Starts the back end and writes the rules for the scene's objects.
     pub(crate) fn start(namespace: &'a Namespace, scene: &Scene) -> Self {
         let syncer = namespace.enter(|| block_on(IptablesSyncer::open(&BOTH)).unwrap());
         let mut started = Self { namespace, syncer };
@@ -41,7 +41,7 @@ impl<'a> Iptables<'a> {
         self.namespace.enter(|| block_on(self.syncer.sync(scene.known(), Instant::now())))
     }
 
-    /// The periodic sync, which must succeed.
+    /// Runs the periodic sync, which must succeed.
     pub(crate) fn resync(&mut self, scene: &Scene) -> Report {
         let report = self.try_resync(scene);
         assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
@@ -65,7 +65,8 @@ fn other_tables_are_not_read() {
     assert!(request(&network.client, "10.96.0.1:80", false).ends_with("from 10.7.0.9"));
 }
 
-/// Without its jumps in `nat` the back end does nothing, so only that table fails the sync.
+/// The back end cannot work without its jumps in the `nat` table, so an unreadable `nat` table fails the sync. An unreadable `filter` table
+/// is tolerated.
 #[rstest]
 #[ignore = "needs root, ip, nft and iptables"]
 fn an_unreadable_table_gets_no_more_jumps(
@@ -129,7 +130,7 @@ fn a_reloaded_older_ruleset_is_repaired() {
     assert_eq!(request(&network.outside, "192.0.2.5:80", true), "nothing");
 }
 
-/// `iptables-save` rewords almost every rule.
+/// `iptables-save` prints almost every rule differently from how it was written, which must not count as a change.
 #[rstest]
 #[case(LocalTraffic::ClusterCidrs(vec!["10.7.0.1/15".parse().unwrap(), "::/0".parse().unwrap()]), NodePortAddresses::All)]
 #[case(LocalTraffic::InterfacePrefix("cali".to_owned()), NodePortAddresses::Primary)]

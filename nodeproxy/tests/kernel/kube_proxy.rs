@@ -1,5 +1,5 @@
-//! Runs an unmodified kube-proxy, if `KUBE_PROXY_BINARY` names one. The same packet tests run against its rules, which confirms that the
-//! expectations for our rules match its behaviour.
+//! Runs an unmodified kube-proxy, if `KUBE_PROXY_BINARY` names its binary. The same packet tests run against its rules, which confirms that
+//! the expectations for our rules match kube-proxy's behaviour.
 //!
 //! kube-proxy connects to a minimal API server in the node's namespace, which serves only the scene's objects.
 
@@ -20,7 +20,7 @@ use crate::{
 
 const VARIABLE: &str = "KUBE_PROXY_BINARY";
 /// How long kube-proxy may take to write its rules.
-const PATIENCE: Duration = Duration::from_mins(1);
+const SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A kube-proxy process on the node, which is killed when this is dropped.
 pub(crate) struct KubeProxy {
@@ -39,7 +39,7 @@ impl KubeProxy {
     /// Starts kube-proxy for the scene and waits until it has written both tables.
     pub(crate) fn start(network: &Network, scene: &Scene) -> Self {
         let program = std::env::var_os(VARIABLE).expect("KUBE_PROXY_BINARY must name a kube-proxy");
-        // kube-proxy rewrites this chain, which removes the marker.
+        // The `counter` rule is a marker. It disappears when kube-proxy rewrites this chain, which shows that kube-proxy has synced.
         for family in ["ip", "ip6"] {
             network.node.load(&format!("table {family} kube-proxy {{ chain services {{ counter; }}; }}"));
         }
@@ -61,7 +61,7 @@ impl KubeProxy {
         command.args(["netns", "exec", network.node.name()]).arg(program).arg("--config").arg(&configuration);
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         let running = Self { child: command.spawn().unwrap(), dir };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + SYNC_TIMEOUT;
         while ["ip", "ip6"].iter().any(|family| has_marker(network, family)) {
             let log = || std::fs::read_to_string(running.dir.path().join("log")).unwrap_or_default();
             assert!(Instant::now() < deadline, "kube-proxy writes no rules:\n{}", log());

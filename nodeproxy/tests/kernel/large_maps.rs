@@ -15,7 +15,8 @@ use crate::{
     scene::{Scene, full, remote_endpoints},
 };
 
-/// 32 frontends with 513 endpoints each, which is a size class of 1,024, in addition to one Service of each kind.
+/// One Service of each kind, plus a Service that has 32 frontends with 513 endpoints each. That number of endpoints is rounded up to the
+/// size class of 1,024 slots.
 fn large() -> Scene {
     let mut scene = full();
     let external_ips: Vec<_> = (1..32).map(|n| format!("198.51.100.{n}")).collect();

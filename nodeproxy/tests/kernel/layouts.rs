@@ -1,4 +1,4 @@
-//! Tests that are specific to the shared layout, and of switching between layouts.
+//! Tests that are specific to the shared layout, and tests of switching between layouts.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,8 @@ fn services_add_no_maps_and_endpoints_change_only_elements() {
     assert_eq!(without_elements("ruleset"), rules);
 }
 
-/// Nine endpoints leave the most slots of their size class empty.
+/// The number of endpoints is rounded up to a size class. Nine endpoints are the worst case, because they leave the largest share of slots
+/// empty.
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn connections_are_spread_evenly() {
@@ -61,7 +62,7 @@ fn connections_are_spread_evenly() {
                 *hits.entry(listener.accept().unwrap().0.local_addr().unwrap()).or_insert(0) += 1;
             }
         });
-        // Six standard deviations.
+        // Each endpoint expects 200 hits, and the range allows six standard deviations.
         assert!(
             hits.len() == usize::from(count) && hits.values().all(|hits| (115..290).contains(hits)),
             "{hits:?}"
@@ -142,7 +143,7 @@ fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: 
     );
 }
 
-/// One connection along each kind of path. Each must arrive with the right source address.
+/// Opens one connection along each kind of path. Each connection must arrive with the right source address.
 pub(crate) fn traffic(network: &Network) {
     for (from, to, source) in [
         (&network.client, "10.96.0.1:80", "10.7.0.9"),
@@ -183,7 +184,7 @@ fn kube_proxy_hands_over_and_takes_back(#[values(KubeProxy, Shared)] layout: Rul
     repeating(
         || traffic(&network),
         || {
-            // No sweep follows, as if the proxy were killed.
+            // The unused chains are not deleted afterwards, as if the proxy were killed.
             start(&network.node, layout, &scene);
             let chains = network.node.run("nft", &["list", "chains"]);
             assert!(!chains.contains("demo/plain/tcp/http__"), "{chains}");

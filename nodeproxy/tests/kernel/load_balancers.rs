@@ -26,7 +26,8 @@ use crate::{
 
 const ADDRESSES: [&str; 2] = ["203.0.113.50", "2001:db8:9::50"];
 
-/// Sets a Service with a local endpoint for IPv4 and a remote one for IPv6. `assigned` is the status of the controller's condition.
+/// Sets a Service with a local endpoint for IPv4 and a remote endpoint for IPv6. `assigned` is the status of the Service's
+/// `AddressAssigned` condition.
 pub(crate) fn put(scene: &mut Scene, assigned: &str) -> Touched {
     put_with(
         scene,
@@ -68,7 +69,7 @@ fn ping(from: &Namespace, ip: IpAddr, wait: Duration) -> bool {
     socket.recv_from(&mut [0; 8]).is_ok_and(|(_, peer)| peer.ip() == ip)
 }
 
-/// A layout of `None` is the iptables back end.
+/// A layout of `None` selects the iptables back end.
 #[rstest]
 #[ignore = "needs root, ip, nft and iptables"]
 fn an_assigned_address_answers_ping_and_rejects_unused_ports(

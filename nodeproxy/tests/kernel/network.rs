@@ -1,4 +1,5 @@
-//! A node with a pod, a client pod, a pod of another node and a machine outside, each in a namespace of its own, joined by veths.
+//! The test network: a node, a server pod and a client pod on it, a pod of another node, and a machine outside the cluster. Each has its
+//! own network namespace, and veth pairs connect them.
 
 use std::{
     io::{ErrorKind, Read as _, Write as _},

@@ -48,7 +48,7 @@ fn answers(from: &Namespace, to: &str) -> BTreeSet<String> {
     (0..12).map(|_| request(from, to, false)).collect()
 }
 
-/// Asserts the exact set of responses. Endpoints are chosen at random, so more connections are made while one is missing.
+/// Asserts the exact set of responses. Endpoints are chosen at random, so more connections are made while an expected response is missing.
 fn assert_answers(from: &Namespace, to: &str, wanted: &[&str]) {
     let mut seen = answers(from, to);
     for _ in 0..3 {
@@ -136,7 +136,7 @@ fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
     ] {
         udp_answers(&from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()), to, wanted).unwrap();
     }
-    // Local policies drop without a local endpoint, and use a terminating one.
+    // A `Local` traffic policy drops packets if there is no local endpoint, and falls back to a local endpoint that is terminating.
     assert_eq!(request(outside, "192.168.7.1:30023", true), "nothing");
     assert_eq!(request(client, "10.96.0.23:80", true), "nothing");
     assert_answers(client, "192.168.7.1:30023", &["remote from 10.7.0.9"]);
@@ -150,7 +150,7 @@ fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
     }
 }
 
-/// Turns `route_localnet` on, and routes 127.0.0.9 from the neighbour's namespace to the node.
+/// Turns `route_localnet` on, and routes 127.0.0.9 from the namespace `outside` to the node.
 fn route_loopback(Network { node, outside, .. }: &Network) {
     for namespace in [node, outside] {
         namespace.run("sysctl", &["-qw", "net.ipv4.conf.all.route_localnet=1"]);
@@ -183,7 +183,7 @@ fn the_loopback_guard_follows_the_sysctl() {
     assert_eq!(request(&network.outside, "127.0.0.9:1", true), "nothing");
 }
 
-/// `first` has the node's address as its external IP, on the number of the node port of `second`.
+/// The Service `first` has the node's address as its external IP, and its port number equals the node port of the Service `second`.
 #[rstest]
 #[case::kube_proxy_layout(Backend::Nftables(RuleLayout::KubeProxy))]
 #[case::shared_layout(Backend::Nftables(RuleLayout::Shared))]

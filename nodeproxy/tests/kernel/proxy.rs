@@ -23,7 +23,7 @@ pub(crate) fn open(namespace: &Namespace, layout: RuleLayout) -> Syncer<Netlink>
     Syncer::new(namespace.enter(|| Netlink::open().unwrap()), &BOTH).with_layout(layout)
 }
 
-/// A syncer that has programmed the scene.
+/// Returns a syncer that has written the rules for the scene's objects.
 pub(crate) fn start(namespace: &Namespace, layout: RuleLayout, scene: &Scene) -> Syncer<Netlink> {
     let mut syncer = open(namespace, layout);
     settle(&mut syncer, scene, Instant::now());
@@ -42,14 +42,14 @@ pub(crate) fn work(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) ->
     panic!("the syncer does not settle: {report:?}");
 }
 
-/// Does all work that is due, which must succeed.
+/// Does all work that is due, and asserts that it succeeds.
 pub(crate) fn settle(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) -> Report {
     let report = work(syncer, scene, now);
     assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
     report
 }
 
-/// Changes the scene and programs the change.
+/// Changes the scene and writes the resulting rules to the kernel.
 pub(crate) fn apply(
     syncer: &mut Syncer<Netlink>,
     scene: &mut Scene,

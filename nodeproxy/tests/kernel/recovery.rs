@@ -142,7 +142,7 @@ fn small_buffers_split_transactions_and_overflow_harmlessly(#[values(KubeProxy, 
 fn a_service_that_cannot_be_programmed_affects_only_itself() {
     let (namespace, mut scene) = (Namespace::new(), full());
     scene.many(400);
-    // Its one rule is larger than the send buffer.
+    // This Service's single rule is larger than the send buffer.
     scene.slice("n200", "TCP", &remote_endpoints(0..8000));
     let mut syncer = with_small_buffers(&namespace, KubeProxy);
     let report = work(&mut syncer, &scene, Instant::now());
@@ -165,7 +165,7 @@ fn an_element_that_the_proxy_could_not_have_written_is_harmless() {
     assert_eq!(settle(&mut open(&namespace, KubeProxy), &scene, Instant::now()).steps, 0);
 }
 
-/// A process with threads cannot enter a user namespace, so the test runs itself again inside one.
+/// A process with threads cannot enter a user namespace, so the test runs itself again in a new process inside a user namespace.
 #[test]
 #[ignore = "needs unshare and user namespaces"]
 fn a_user_namespace_is_enough() {

@@ -19,7 +19,7 @@ use crate::{
     scene::Scene,
 };
 
-/// A dual-stack Service whose every third endpoint is local.
+/// A dual-stack Service in which every third endpoint is local.
 #[derive(Debug, Clone)]
 struct Shape {
     number: u16,
@@ -52,7 +52,7 @@ impl Shape {
         let spec = json!({
             "internalTrafficPolicy": pick(["Cluster", "Local"]), "externalTrafficPolicy": pick(["Cluster", "Local"]),
             "sessionAffinity": pick(["None", "ClientIP"]), "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": timeout}},
-            // Services compete for these, which include another's cluster IP.
+            // Several Services compete for these addresses, and one of the addresses is the cluster IP of another Service.
             "externalIPs": [pick(["192.0.2.1", "10.96.0.1"]), pick(["2001:db8::1", "2001:db8::2"])],
             "loadBalancerSourceRanges": [pick(["0.0.0.0/0", "10.0.0.0/9"]), "255.255.255.255/32", pick(["fd00::/7", "1.0.0.0/8"])],
         });

@@ -58,7 +58,7 @@ impl Scene {
         Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }
     }
 
-    /// Sets the Service `demo/NAME`. `spec` may also hold its `status` and `annotations`.
+    /// Sets the Service `demo/NAME`. `spec` may also hold the Service's `status` and `annotations`.
     pub(crate) fn service(&mut self, name: &str, spec: &Value) -> Touched {
         let status = spec.get("status").cloned().unwrap_or_else(|| json!({}));
         let service = json!({"metadata": {"namespace": "demo", "name": name, "annotations": spec["annotations"]}, "spec": spec, "status": status});

@@ -79,7 +79,7 @@ impl Node {
         Self { network, endpoints }
     }
 
-    /// The endpoint that each of these clients reaches at its frontend, one after the other.
+    /// Connects each client to its frontend, one after the other, and returns the endpoint that each connection reached.
     fn reached(&self, connections: impl Iterator<Item = (u16, SocketAddr)> + Send) -> Vec<IpAddr> {
         let connect = |(client, to): (u16, SocketAddr)| {
             let domain = if to.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -102,7 +102,7 @@ fn node_port(family: Family, n: u16) -> SocketAddr {
     SocketAddr::new(if family == V4 { "192.168.7.1" } else { "fd00:7::1" }.parse().unwrap(), 30_000 + n)
 }
 
-/// A layout of `None` is the iptables back end.
+/// A layout of `None` selects the iptables back end.
 #[rstest]
 #[ignore = "needs root, ip, nft and iptables"]
 fn round_robin_is_exact_while_two_services_alternate(
@@ -128,7 +128,7 @@ fn round_robin_is_exact_while_two_services_alternate(
     }
 }
 
-/// A layout of `None` is the iptables back end.
+/// A layout of `None` selects the iptables back end.
 #[rstest]
 #[ignore = "needs root, ip, nft and iptables"]
 fn round_robin_does_not_return_to_the_lowest_address_after_each_change(
@@ -228,7 +228,7 @@ fn kube_proxy_takes_scheduled_services_back(#[values(KubeProxy, Shared)] layout:
     );
 }
 
-/// A Service for each scheduler, with and without affinity.
+/// Adds Services for the round-robin and source-hash schedulers, with and without affinity.
 pub(crate) fn add_all(scene: &mut Scene) {
     for (n, scheduler) in [(200, "round-robin"), (202, "source-hash")] {
         put(scene, n, scheduler, "None", 1..4);

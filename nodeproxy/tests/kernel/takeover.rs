@@ -1,4 +1,4 @@
-//! Starting with an existing table: kube-proxy's, another program's, and one that a killed proxy left incomplete.
+//! Tests a start with an existing table: kube-proxy's table, another program's table, or a table that a killed proxy left incomplete.
 
 use std::{
     io::{Read as _, Write as _},
@@ -27,7 +27,7 @@ use crate::{
     scene::{Scene, full, ready},
 };
 
-/// A table that kube-proxy left. It has two Services with outdated endpoints, one deleted Service, and one without endpoints.
+/// A table that kube-proxy left. It has two Services with outdated endpoints, one deleted Service, and one Service without endpoints.
 const LEFT: &str = include_str!("left-by-kube-proxy.nft");
 
 fn web() -> Scene {
@@ -75,7 +75,7 @@ fn kube_proxys_table_is_taken_over_without_breaking_connections() {
     assert!(report.put_right > 0);
     assert_eq!(round_trip(&mut stream, *b"new!"), *b"new!");
     assert!(crate::network::request(&network.client, "10.96.0.30:80", false).ends_with("from 10.7.0.9"));
-    // Unused chains are deleted a moment later. The table then equals one that was written from scratch.
+    // Unused chains are deleted a moment later. The table then equals a table that was written from scratch.
     syncer.overdue(Instant::now() + std::time::Duration::from_secs(2));
     fresh.enter(|| settle(&mut Syncer::new(Netlink::open().unwrap(), &[Family::V4]), &scene, Instant::now()));
     assert_eq!(normal(&listed(&network.node, "ip")), normal(&listed(&fresh, "ip")));

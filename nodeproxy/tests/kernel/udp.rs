@@ -1,4 +1,4 @@
-//! Checks which UDP flows the whole proxy moves when it starts, and which it leaves unchanged.
+//! Starts the whole proxy, and checks which existing UDP flows it moves to another endpoint and which flows it leaves unchanged.
 
 use std::{net::UdpSocket, thread::JoinHandle, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
     scene::{Scene, ready},
 };
 
-/// The proxy on a thread in the node's namespace. Dropping it stops it.
+/// The proxy on a thread in the node's namespace. The proxy stops when this value is dropped.
 struct Agent(CancellationToken, Option<JoinHandle<()>>);
 
 impl Agent {
@@ -111,7 +111,7 @@ fn the_flows_of_an_address_that_two_services_claim_stay() {
     dns(&mut scene, 2, &["192.0.2.9"], &json!([ready("10.7.0.9", "one")]));
     dns(&mut scene, 3, &[], &json!([remote]));
     let _agent = Agent::start(&network, &scene, Backend::Nftables, RuleLayout::KubeProxy);
-    // One pass deletes all flows that it finds stale.
+    // The proxy deletes all stale flows in one pass, so once this flow has moved, the cleanup is complete.
     udp_answers(&stale, "10.96.0.3:53", "remote").unwrap();
     for socket in owned {
         udp_answers(&socket, "192.0.2.9:53", "pod").unwrap();

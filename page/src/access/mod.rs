@@ -15,9 +15,9 @@ use std::{
 use uuid::Uuid;
 
 /// An unused link expires after this time.
-const LINK: Duration = Duration::from_hours(24);
+const LINK_LIFETIME: Duration = Duration::from_hours(24);
 /// A session expires after being idle for this time.
-const SESSION: Duration = Duration::from_hours(12);
+const SESSION_IDLE_TIMEOUT: Duration = Duration::from_hours(12);
 /// The maximum number of links, and of sessions. The oldest are evicted first.
 const MAX_SECRETS: usize = 64;
 
@@ -28,7 +28,7 @@ pub(crate) struct Sessions {
     sessions: HashMap<String, Secret>,
 }
 
-/// The token behind a link or session, and when it was created or last used.
+/// The token behind a link or session, and when the link or session was created or last used.
 struct Secret {
     token: Arc<str>,
     at: Instant,
@@ -44,24 +44,24 @@ impl fmt::Debug for Sessions {
 impl Sessions {
     /// Creates a link for a token and returns its key.
     pub(crate) fn link(&mut self, token: &str, now: Instant) -> String {
-        insert_secret(&mut self.links, LINK, token.into(), now)
+        insert_secret(&mut self.links, LINK_LIFETIME, token.into(), now)
     }
 
     /// Exchanges a link's key for a new session. Returns `None` if the link is unknown, used or expired.
     pub(crate) fn redeem(&mut self, key: &str, now: Instant) -> Option<String> {
-        remove_expired(&mut self.links, LINK, now);
+        remove_expired(&mut self.links, LINK_LIFETIME, now);
         let token = self.links.remove(key)?.token;
-        Some(insert_secret(&mut self.sessions, SESSION, token, now))
+        Some(insert_secret(&mut self.sessions, SESSION_IDLE_TIMEOUT, token, now))
     }
 
     /// Creates a session for a token.
     pub(crate) fn begin(&mut self, token: &str, now: Instant) -> String {
-        insert_secret(&mut self.sessions, SESSION, token.into(), now)
+        insert_secret(&mut self.sessions, SESSION_IDLE_TIMEOUT, token.into(), now)
     }
 
     /// Returns a session's token and resets its idle time.
     pub(crate) fn token(&mut self, session: &str, now: Instant) -> Option<Arc<str>> {
-        remove_expired(&mut self.sessions, SESSION, now);
+        remove_expired(&mut self.sessions, SESSION_IDLE_TIMEOUT, now);
         let session = self.sessions.get_mut(session)?;
         session.at = now;
         Some(Arc::clone(&session.token))
@@ -121,14 +121,14 @@ mod tests {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let key = sessions.link("token", now);
         let session = sessions.begin("token", now);
-        let used = now + SESSION / 2;
+        let used = now + SESSION_IDLE_TIMEOUT / 2;
         assert!(sessions.token(&session, used).is_some());
         assert!(
-            sessions.token(&session, used + SESSION / 2 + SESSION / 4).is_some(),
+            sessions.token(&session, used + SESSION_IDLE_TIMEOUT / 2 + SESSION_IDLE_TIMEOUT / 4).is_some(),
             "it was used in between"
         );
-        assert_eq!(sessions.token(&session, used + SESSION * 3), None);
-        assert_eq!(sessions.redeem(&key, now + LINK), None);
+        assert_eq!(sessions.token(&session, used + SESSION_IDLE_TIMEOUT * 3), None);
+        assert_eq!(sessions.redeem(&key, now + LINK_LIFETIME), None);
     }
 
     #[test]

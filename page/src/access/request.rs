@@ -1,4 +1,4 @@
-//! Reads and checks a request's method, host, origin and credentials. Pure.
+//! Reads and checks a request's method, host, origin and credentials, without I/O.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 
@@ -49,7 +49,7 @@ pub(crate) fn check_target(
     Ok(())
 }
 
-/// Checks that the request is not cross-origin. The web UI may be opened from any site, but its data may not be read from there.
+/// Checks that the request is not cross-origin. The web UI may be opened from any site, but another site may not read its data.
 pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), InvalidRequest> {
     let site = headers.get(FETCH_SITE).map(HeaderValue::as_bytes);
     if !matches!(site, None | Some(b"same-origin" | b"none")) {

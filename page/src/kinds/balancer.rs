@@ -30,7 +30,7 @@ struct RangeRow {
 }
 
 impl<'a> Row<'a> {
-    /// The ranges are those that the allocator accepts.
+    /// Creates a row that has only the ranges that the allocator accepts.
     fn new(metadata: &'a ObjectMeta, pools: &[Pool]) -> Self {
         let ranges = pools.iter().flat_map(|pool| &pool.ranges).map(|range| RangeRow {
             text: range.to_string(),

@@ -100,8 +100,8 @@ fn conditions(status: Option<&Status>) -> &[Condition] {
     status.map(|status| &*status.conditions).unwrap_or_default()
 }
 
-/// One range of addresses. `size` counts all addresses, and `usable` excludes those that are never allocated. Both are strings, because
-/// JavaScript numbers are exact only up to 2^53.
+/// One range of addresses. `size` counts all addresses, and `usable` excludes the addresses that are never allocated. Both are strings,
+/// because JavaScript numbers are exact only up to 2^53.
 #[derive(Serialize)]
 struct RangeRow {
     cidr: String,

@@ -139,7 +139,7 @@ struct SlimMeta {
     deletion_timestamp: Option<Timestamp>,
 }
 
-/// Deserializes metadata without `managedFields` and annotations, which make up most of it.
+/// Deserializes metadata without `managedFields` and annotations, which make up most of the metadata.
 fn slim<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
     let slim = SlimMeta::deserialize(deserializer)?;
     Ok(ObjectMeta {

@@ -138,7 +138,7 @@ struct Row<'a> {
     family: &'a str,
     /// The numbers of endpoints that are ready, terminating but serving, terminating, and not ready.
     counts: [usize; 4],
-    /// The addresses of its endpoints, for the search.
+    /// The addresses of the slice's endpoints, for the search.
     addresses: Vec<&'a String>,
     #[serde(skip_serializing_if = "is_zero")]
     hinted: usize,
@@ -152,7 +152,7 @@ const fn is_zero(count: &usize) -> bool {
 }
 
 impl Slice {
-    /// The Service that it belongs to.
+    /// The Service that the slice belongs to.
     pub(crate) fn service(&self) -> Option<&str> {
         self.metadata.labels.as_ref()?.get(SERVICE_LABEL).map(String::as_str)
     }

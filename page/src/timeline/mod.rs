@@ -1,4 +1,4 @@
-//! The history of one Service, computed from log lines. Pure.
+//! The history of one Service, computed from log lines, without I/O.
 //!
 //! ```text
 //! LogLine --> terms (which time the log covers) --+
@@ -6,7 +6,7 @@
 //!                                                      \-> outages
 //! ```
 //!
-//! The command `logs` and the web UI both draw the result. Its strings come from the log, and are not escaped.
+//! The command `logs` and the web UI both draw the result. The strings in the result come from the log, and are not escaped.
 
 mod model;
 mod older;
@@ -29,7 +29,8 @@ pub use self::model::{
 pub use self::outages::describe_length;
 use self::{record::Record, terms::Terms};
 
-/// Collects the changes of one Service. Its memory grows with those changes, and with the starts of the controller.
+/// Collects the changes of one Service. Its memory use grows with the number of those changes and with the number of times that the
+/// controller started.
 #[derive(Clone, Debug)]
 pub struct Builder {
     namespace: String,
@@ -46,13 +47,14 @@ impl Builder {
         Self { namespace, service, terms: Terms::default(), records: Vec::new() }
     }
 
-    /// Creates a builder for a Service that the lines so far have not named. It knows which time those lines cover.
+    /// Creates a builder for a Service that the lines so far have not named. The new builder inherits the periods that those lines cover.
     #[must_use]
     pub fn for_service(&self, namespace: &str, service: &str) -> Self {
         Self { terms: self.terms.clone(), ..Self::new(namespace, service) }
     }
 
-    /// Reads the next line of a source. It needs the lines about other objects too, because they show that the controller was running.
+    /// Reads the next line of a file or stream. Pass the lines about other objects too, because those lines show that the controller was
+    /// running.
     pub fn push(&mut self, line: &LogLine<'_>) {
         let time = self.terms.observe(line);
         let is_about_service = line.field("service") == Some(self.service.as_str())
@@ -65,7 +67,8 @@ impl Builder {
         } else if let Some(record) =
             self.records.iter_mut().rev().take(8).find(|record| record.continues_in(line))
         {
-            // Other controllers can log a few lines about the Service in between.
+            // Other controllers can log a few lines about the Service between a line and its continuation, so the last few records are
+            // searched.
             record.extend(line);
         }
     }

@@ -8,7 +8,7 @@ pub type Millis = i64;
 /// A parsed log line.
 #[derive(Clone, Copy, Debug)]
 pub struct LogLine<'a> {
-    /// When it was written.
+    /// When the line was written.
     pub at: Millis,
     /// Its severity.
     pub level: tracing::Level,
@@ -16,7 +16,7 @@ pub struct LogLine<'a> {
     pub message: &'a str,
     /// Its fields, with unquoted values.
     pub fields: &'a [(String, String)],
-    /// Identifies the file or stream that it came from.
+    /// Identifies the file or stream that the line came from.
     pub source: usize,
     /// Identifies the line in [`Change::lines`].
     pub number: u64,
@@ -36,13 +36,13 @@ pub struct Timeline {
     pub start: Millis,
     /// The end of the log.
     pub end: Millis,
-    /// The counts of each IP family.
+    /// The numbers of endpoints over time, for each IP family.
     pub ready: Vec<ReadyCount>,
     /// The endpoints that the log names, in the order of their first lines.
     pub rows: Vec<Row>,
     /// The changes, in order.
     pub changes: Vec<Change>,
-    /// The time that the log does not cover. The spans of `ready` and `rows` already show it.
+    /// The periods that the log does not cover. The spans of `ready` and `rows` already show these periods as unknown.
     pub unknown: Vec<Period>,
     /// The periods without a ready endpoint, in order.
     pub outages: Vec<Outage>,
@@ -84,7 +84,8 @@ pub struct Span<T> {
 pub struct ReadyCount {
     /// `IPv4` or `IPv6`, if the Service had both at some time.
     pub family: Option<String>,
-    /// A value of `None` is unknown. There is no span while the Service does not exist or has no slices of ours.
+    /// The counts over time. A value of `None` means that the count is unknown. There is no span while the Service does not exist or has no
+    /// slices that our controllers manage.
     pub spans: Vec<Span<Option<Count>>>,
 }
 
@@ -106,28 +107,28 @@ pub struct Row {
     pub name: String,
     /// The pod's last Node.
     pub node: Option<String>,
-    /// 1, or the size of a group.
+    /// The number of pods in the row: 1, or the size of a group.
     pub endpoints: usize,
-    /// Whether it failed, never became ready, or was the last to leave.
+    /// Whether the pod failed, never became ready, or was the last ready endpoint before an outage.
     pub unusual: bool,
-    /// The reason why it failed, as in `not ready: OOMKilled`.
+    /// The reason why the pod failed, as in `not ready: OOMKilled`.
     pub reason: Option<String>,
-    /// There is no span while it is not an endpoint. A group has the best state of its members.
+    /// The states over time. There is no span while the pod is not an endpoint. A group has the best state of its members.
     pub spans: Vec<Span<State>>,
 }
 
-/// The state of an endpoint, with the best first.
+/// The state of an endpoint. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum State {
-    /// It gets traffic.
+    /// The endpoint gets traffic.
     Ready,
-    /// It is neither ready nor terminating.
+    /// The endpoint is neither ready nor terminating.
     NotReady,
-    /// It is not ready, because its pod is being deleted.
+    /// The endpoint is not ready, because its pod is being deleted.
     Terminating,
-    /// The log does not show its state.
+    /// The log does not show the endpoint's state.
     Unknown,
 }
 
@@ -198,17 +199,17 @@ pub struct Outage {
     pub start: Millis,
     /// Its end.
     pub end: Millis,
-    /// The IP family, if the outage did not affect all.
+    /// The IP family, if the outage did not affect all of the Service's families.
     pub family: Option<String>,
-    /// False if it may have begun earlier.
+    /// False if the outage may have begun before `start`.
     pub start_is_known: bool,
-    /// How it ended.
+    /// How the outage ended.
     pub ending: Ending,
-    /// What began it, as in `the last one left: web-1 (not ready: OOMKilled)`.
+    /// The cause of the outage, as in `the last one left: web-1 (not ready: OOMKilled)`.
     pub cause: String,
-    /// What prolonged it, as in `web-2 (no address: Unschedulable)`.
+    /// The reasons why the outage continued, as in `web-2 (no address: Unschedulable)`.
     pub waiting: Vec<String>,
-    /// Its length, `cause` and `waiting` in one sentence.
+    /// The outage's length, `cause` and `waiting` in one sentence.
     pub description: String,
 }
 
@@ -219,9 +220,9 @@ pub struct Outage {
 pub enum Ending {
     /// An endpoint became ready.
     Recovered,
-    /// It lasted until the end of the timeline.
+    /// The outage lasted until the end of the timeline.
     Ongoing,
-    /// The log does not show its end.
+    /// The log does not show the end of the outage.
     Unknown,
     /// The Service was deleted.
     Deleted,

@@ -1,7 +1,7 @@
-//! Derives the transitions of endpoints from a line of 0.5.0, which has no field `transitions`.
+//! Derives the transitions of endpoints from a line that release 0.5.0 logged, which has no field `transitions`.
 //!
-//! Its `left` does not show whether an endpoint was removed, but `decision` has the number of removals. The texts in this file are
-//! those of that release, so they cannot change.
+//! In such a line, the field `left` does not show whether an endpoint was removed from its slice, but `decision` has the number of
+//! removals. The strings in this file match the output of that release, so they must not change.
 
 use service_controllers_runtime::report::format::Entry;
 
@@ -35,7 +35,7 @@ pub(super) fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
     joined.chain(unready).chain(left).collect()
 }
 
-/// Whether an unready endpoint may have begun to terminate. 0.5.0 counts it as modified, and does not name it.
+/// Whether an unready endpoint may have begun to terminate. Release 0.5.0 counts such an endpoint as modified, and does not name it.
 pub(super) fn hides_termination(report: &SliceReport) -> bool {
     report.decision.contains(" modified")
 }
@@ -44,7 +44,8 @@ fn why(entry: &Entry) -> &str {
     entry.why.as_deref().unwrap_or_default()
 }
 
-/// The state of an endpoint that left with this reason and stayed in its slice, or `None` if the reason means a removal.
+/// The state of an endpoint that is listed in `left` but stayed in its slice, or `None` if the entry's reason means that the endpoint was
+/// removed.
 fn state_if_kept(entry: &Entry) -> Option<State> {
     match why(entry).split(':').next()? {
         "not ready" | "its Node is not ready" => Some(State::NotReady),

@@ -9,11 +9,11 @@ use super::model::{Ending, Millis, Outage, State};
 use super::report::{SliceReport, Transition, blames_node, family_of, is_routine};
 
 /// How many waiting pods an outage names.
-const NAMED: usize = 3;
-/// A replacement is expected to appear within this time.
+const MAX_NAMED_PODS: usize = 3;
+/// A replacement pod is expected to appear within this time.
 const REPLACEMENT_DELAY: Millis = 2000;
 
-/// An IP family, or `None` for a Service that only ever had one.
+/// An IP family, or `None` for a Service that only ever had one family.
 pub(super) type Family<'a> = Option<&'a str>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ struct OpenOutage<'a> {
     cause: String,
     /// Whether the Service has another IP family.
     is_dual_stack: bool,
-    /// Since when the Service has had no endpoint at all, if no pod was waiting by then.
+    /// The time since which the Service has had no endpoint at all. It is set only if the log had named no waiting pod by then.
     empty_since: Option<Millis>,
     waiting: Vec<(Millis, &'a Entry)>,
 }
@@ -76,7 +76,7 @@ impl<'a> Outages<'a> {
                 waiting: Vec::new(),
             }
         });
-        // Only the EndpointSlice controller logs waiting pods, and not in 0.5.0.
+        // Only the EndpointSlice controller logs waiting pods, and release 0.5.0 did not log them.
         if readiness.total == 0 && report.covers_all_slices && open.waiting.is_empty() {
             open.empty_since.get_or_insert(at);
         }
@@ -120,7 +120,7 @@ impl<'a> Outages<'a> {
         self.last_to_leave.contains(pod)
     }
 
-    /// Returns the outages in order. Those of two families are one if they have the same period.
+    /// Returns the outages in order. The outages of two IP families are merged into one if they cover the same period.
     pub(super) fn finish(mut self) -> Vec<Outage> {
         self.ended.sort_by_key(|(_, open, end, _)| (open.start, *end));
         let outages =
@@ -173,14 +173,14 @@ impl OpenOutage<'_> {
             ranked.push((length, position, entry));
         }
         ranked.sort_by_key(|(length, ..)| Reverse(*length));
-        // The latest reason matters most in an outage that has not ended, however new it is.
+        // The latest reason matters most in an outage that has not ended, even if that reason has lasted only briefly.
         let latest = self.waiting.iter().enumerate().next_back().filter(|_| ending != Ending::Recovered);
         let latest = latest.map(|(position, &(_, entry))| (position, entry));
         let ranked = ranked.iter().map(|&(_, position, entry)| (position, entry));
         let unusual = ranked.clone().filter(|(_, entry)| !is_routine(why(entry)));
         let mut reasons = BTreeSet::new();
         let distinct = latest.into_iter().chain(unusual).filter(|&(_, entry)| reasons.insert(why(entry)));
-        let mut named: BTreeMap<usize, &Entry> = distinct.take(NAMED).collect();
+        let mut named: BTreeMap<usize, &Entry> = distinct.take(MAX_NAMED_PODS).collect();
         if named.is_empty() {
             named.extend(ranked.take(1));
         }
@@ -196,7 +196,7 @@ impl OpenOutage<'_> {
     }
 }
 
-/// The endpoints of a family that were ready until this write, with the unusual ones first.
+/// The endpoints of a family that were ready until this write, sorted so that endpoints with an unusual reason come first.
 fn last_to_leave<'a>(
     family: Family<'_>,
     report: &'a SliceReport,
@@ -231,7 +231,7 @@ fn cause(shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
     if clauses.is_empty() { "its start is not in the log".to_owned() } else { clauses.join("; ") }
 }
 
-/// Why clients may have lost the pods that `left` before the slices showed it.
+/// Returns the reason, if any, why the pods in `left` may have become unreachable before the slices showed the change.
 fn why_late(report: &SliceReport, left: &[&Entry]) -> Option<&'static str> {
     let first = left.first()?;
     let reasons = [
@@ -246,7 +246,7 @@ fn why(entry: &Entry) -> &str {
     entry.why.as_deref().unwrap_or_default()
 }
 
-/// For example, `web-1 (not ready: OOMKilled)`. It names the Node if the reason does.
+/// Describes a pod, as in `web-1 (not ready: OOMKilled)`. The description names the Node if the reason blames the Node.
 fn describe_pod(entry: &Entry, default_reason: &str) -> String {
     let why = entry.why.as_deref().unwrap_or(default_reason);
     Entry::new(&entry.name, Some(why), None, entry.node.as_deref().filter(|_| blames_node(why))).to_string()

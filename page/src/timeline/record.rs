@@ -32,7 +32,7 @@ pub(super) enum Effect {
 }
 
 impl Record {
-    /// Returns `None` for a line that reports no change, or repeats another.
+    /// Returns `None` for a line that reports no change, or that repeats what another line reports.
     pub(super) fn read(line: &LogLine<'_>, time: TermTime) -> Option<Self> {
         let effect = match line.message {
             WROTE_SLICES | FOUND_CHANGES | NO_READY_ENDPOINT => {

@@ -1,12 +1,14 @@
 //! Applies the records of a Service in order, and decides which states are known.
 //!
-//! A line reports changes, so a state is known only while no write can be missing from the log. Resource versions show that:
+//! A line reports changes, so a state is known only while no write can be missing from the log. Resource versions show whether a write is
+//! missing:
 //!
-//! * Each write has the version that it replaced. If the previous line did not leave that version, a write is missing.
+//! * The line of each write has the version that the write replaced. If the previous logged write did not result in that version, a
+//!   write is missing.
 //! * A controller logs the newest version of all slices when it starts. If an earlier line has that version, nothing was written
 //!   in between. Otherwise the states are in doubt until the Service's next write.
 //!
-//! After a missing write, a count is unknown until the next line, and an endpoint until a line names it.
+//! After a missing write, a count is unknown until the next line, and the state of an endpoint is unknown until a line names that endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +22,10 @@ use super::report::{SliceReport, SliceSource, Transition, family_of, is_routine}
 use super::spans::{self, Track};
 use super::terms::Term;
 
-/// The endpoints of one pod. It has several if it has two IP families, changes its address or is mirrored.
+/// The endpoints of one pod. A pod has several endpoints if it has two IP families, changes its address or is mirrored.
 #[derive(Default)]
 struct Pod<'a> {
-    /// The position of its row.
+    /// The position of the pod's row in the timeline.
     position: usize,
     node: Option<&'a str>,
     reason: Option<&'a str>,
@@ -38,20 +40,21 @@ struct Replay<'a> {
     counts: BTreeMap<Family<'a>, Track<Option<Count>>>,
     /// The controller whose slices are counted.
     counted: Option<SliceSource>,
-    /// The family of a count that names none, if others do.
+    /// The IP family to assume for a count that was logged without a family, if other counts have a family.
     primary_family: Family<'a>,
-    /// The resource version that each controller's last write left.
+    /// The resource version that resulted from each controller's last write.
     versions: BTreeMap<SliceSource, u64>,
     /// The start of the timeline, or the last deletion of the Service.
     origin: Millis,
-    /// When the Service was deleted, if it has had no count since.
+    /// When the Service was deleted, if no line has reported a count since then.
     deleted_at: Option<Millis>,
     last_write: Option<Millis>,
-    /// No write is missing since this time. It is `None` until the next write if one is.
+    /// The time since which no write is missing from the log. After a missing write, this is `None` until the next logged write.
     complete_since: Option<Millis>,
-    /// A write may be missing since this time.
+    /// The time since which a write may be missing from the log.
     doubt: Option<Millis>,
-    /// The end of the terms so far, and the highest resource version in them.
+    /// The end of the terms (the periods in which the controllers ran) that were replayed so far, and the highest resource version in those
+    /// terms.
     covered: (Millis, u64),
     unknown: Vec<Period>,
     outages: Outages<'a>,
@@ -83,7 +86,7 @@ pub(super) fn replay(records: &[(Millis, &Record)], terms: &[Term], end: Millis)
     replay.finish(start, end, records.iter().map(change).collect())
 }
 
-/// The family that a Service had alone, if it had two at another time.
+/// For a Service that was dual-stack at some time, returns the IP family that it had while it was single-stack.
 fn primary_family(records: &[(Millis, &Record)]) -> Family<'static> {
     let reports = records.iter().filter_map(|(_, record)| match &record.effect {
         Effect::Slices(report) => Some((report, report.readiness.as_ref()?.len() > 1)),
@@ -128,7 +131,8 @@ impl<'a> Replay<'a> {
     }
 
     fn apply(&mut self, at: Millis, report: &'a SliceReport) {
-        // A line without changes can overtake the line of a concurrent write, so it is used only in place of an unknown count.
+        // A line without changes can be logged before the line of a concurrent write, so its count is used only if the current count is
+        // unknown.
         if report.has_changes || self.doubt.is_some() || self.complete_since.is_none() {
             let transitions = if report.is_complete() { transitions(report) } else { Vec::new() };
             if let Some(since) = self.missing_since(at, report, &transitions) {
@@ -152,7 +156,7 @@ impl<'a> Replay<'a> {
         self.note_reasons(report);
     }
 
-    /// The time since which the states are unknown, if `report` shows that they have changed without a line.
+    /// The time since which the states are unknown, if `report` shows that they changed without a log line.
     fn missing_since(
         &mut self,
         at: Millis,

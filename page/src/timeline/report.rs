@@ -19,9 +19,9 @@ pub(super) struct SliceReport {
     pub(super) readiness: Option<Vec<Readiness>>,
     /// The highest resource versions before and after the writes.
     pub(super) versions: (u64, u64),
-    /// Whether `versions` covers all of the Service's slices, and not only the written ones.
+    /// Whether `versions` covers all of the Service's slices, and not only the slices that were written.
     pub(super) covers_all_slices: bool,
-    /// For how long the changes may have been stored already.
+    /// How long before this line the changes may already have been stored, if the response to their write was lost.
     pub(super) unconfirmed: Option<Millis>,
     /// Whether earlier attempts to write the changes have failed.
     pub(super) is_delayed: bool,
@@ -33,7 +33,7 @@ pub(super) struct SliceReport {
     lists: Lists,
 }
 
-/// Which controller writes a slice. A Service has slices from both while its selector is added or removed.
+/// Which controller writes a slice. A Service has slices from both controllers while its selector is added or removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SliceSource {
     #[default]
@@ -45,12 +45,12 @@ pub(super) enum SliceSource {
 enum Lists {
     #[default]
     Complete,
-    /// Another line has to follow.
+    /// The lists continue in a line that has not been read yet.
     Continued,
     Damaged,
 }
 
-/// A change of one endpoint. A state of `None` means that it is in no slice.
+/// A change of one endpoint. A state of `None` means that the endpoint is in no slice.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transition<'a> {
     pub(super) entry: &'a Entry,
@@ -83,7 +83,7 @@ impl SliceReport {
     }
 
     pub(super) fn read_lists(&mut self, line: &LogLine<'_>) {
-        // `id` is the last field of a write, so a line without it was truncated.
+        // `id` is the last field in the line about a write, so a line without it was truncated.
         let mut state = if self.has_changes && self.id.is_none() { Lists::Damaged } else { Lists::Complete };
         for (name, list) in [
             ("joined", &mut self.joined),
@@ -111,7 +111,7 @@ impl SliceReport {
         self.lists == Lists::Complete
     }
 
-    /// Whether the line is from 0.5.0, or reports no change of a state.
+    /// Whether the line is from release 0.5.0, or reports no change of an endpoint's state.
     pub(super) const fn lacks_transitions(&self) -> bool {
         !self.covers_all_slices && self.transitions.is_empty()
     }
@@ -144,7 +144,7 @@ pub(super) fn blames_node(why: &str) -> bool {
     why.starts_with("its Node")
 }
 
-/// Whether a pod has this reason in every rollout.
+/// Whether this reason is normal for pods during a rollout, and so indicates no failure.
 pub(super) fn is_routine(why: &str) -> bool {
     let (state, cause) = why.split_once(": ").unwrap_or((why, ""));
     let has_failed = matches!(state, "failed" | "completed") || blames_node(state);

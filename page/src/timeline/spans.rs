@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::model::{Millis, Period, Span, State};
 
-/// The values of an endpoint or a count, each with the time from which it holds. `None` means that it does not exist.
+/// The values of an endpoint or a count, each with the time from which it holds. `None` means that the endpoint or count does not exist at
+/// that time.
 #[derive(Clone, Debug)]
 pub(super) struct Track<T>(Vec<(Millis, Option<T>)>);
 
@@ -23,7 +24,7 @@ impl<T: Copy + PartialEq> Track<T> {
         self.0.last()?.1
     }
 
-    /// Sets the value from `at` on, but not before the previous change.
+    /// Sets the value from `at` on. If `at` is before the previous change, the value starts at the time of that change instead.
     pub(super) fn set(&mut self, at: Millis, value: Option<T>) {
         if self.is_new() || self.current() != value {
             let at = self.0.last().map_or(at, |(previous, _)| at.max(*previous));
@@ -45,7 +46,7 @@ impl<T: Copy + PartialEq> Track<T> {
             let first = gaps.partition_point(|gap| gap.end <= start);
             let mut is_covered = false;
             for gap in gaps[first..].iter().take_while(|gap| gap.start < end) {
-                // A value that a process logged in its last line is kept as a span without length.
+                // A value that a process logged in its last line is kept as a span of length 0.
                 if start <= gap.start {
                     add(start, gap.start, value);
                 }
@@ -87,7 +88,7 @@ pub(super) fn best_of(mut lists: Vec<Vec<Span<State>>>) -> Vec<Span<State>> {
     spans
 }
 
-/// Sorts periods, joins those that touch, and drops the empty ones.
+/// Sorts periods, joins the periods that touch or overlap, and drops empty periods.
 pub(super) fn union(mut periods: Vec<Period>) -> Vec<Period> {
     periods.retain(|period| period.length() > 0);
     periods.sort_by_key(|period| period.start);

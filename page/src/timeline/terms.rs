@@ -1,7 +1,8 @@
-//! Finds the time that a log covers, and corrects a clock that steps back.
+//! Finds the periods that a log covers, and corrects a clock that steps back.
 //!
-//! A term is the time in which one process runs the endpoint controllers, from their start to its last line. A source can have the lines
-//! of several processes, one after the other or mixed. A standby, a webhook or a lab without controllers has no term.
+//! A term is the period in which one process runs the endpoint controllers, from the start of the controllers to the process's last line. A
+//! source (a file or stream) can have the lines of several processes, one after the other or mixed. A standby, a webhook or a lab without
+//! controllers has no term.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use super::model::{LogLine, Millis};
 
 /// The controllers that publish endpoints.
 const CONTROLLERS: [Controller; 3] = [Controller::Slices, Controller::Mirrors, Controller::Endpoints];
-/// The messages with which a process starts, the lab starts, and a replica takes the Lease.
+/// The messages that are logged when a process starts, when the lab starts, and when a replica takes the Lease.
 const BOUNDARIES: [&str; 3] = ["metrics and readiness", "serving", "leading"];
 /// The threads of a process can log this far out of order.
-const DISORDER: Millis = 1000;
+const MAX_LOG_REORDERING: Millis = 1000;
 
 /// The time of a line on the clock of its term, which never steps back.
 #[derive(Clone, Copy, Debug)]
@@ -28,13 +29,13 @@ pub(super) struct TermTime {
 pub(super) struct Term {
     pub(super) start: Millis,
     pub(super) end: Millis,
-    /// The highest resource version of the slices that the controller found at its start. 0.5.0 does not log it.
+    /// The highest resource version of the slices that the controller found at its start. Release 0.5.0 does not log it.
     pub(super) found: Option<u64>,
-    /// The highest resource version of the slices that it found or wrote.
+    /// The highest resource version of the slices that the controller found or wrote.
     pub(super) newest: u64,
-    /// The times at which the host's clock stepped back. How much time passed there is unknown.
+    /// The times at which the host's clock stepped back. How much time really passed at each step is unknown.
     pub(super) clock_steps: Vec<Millis>,
-    /// The previous term of its source, if resource versions show that it came first.
+    /// The previous term in the same source, if resource versions show that it really ran before this term.
     predecessor: Option<usize>,
     /// The time of the controllers' latest line.
     clock: Millis,
@@ -45,7 +46,8 @@ pub(super) struct Term {
 }
 
 impl Term {
-    /// Advances the clock to a line of the controllers. It takes two lines to tell a step of the host's clock from one wrong time.
+    /// Advances the term's clock to the time of a line that the controllers logged. A step of the host's clock is assumed only after two
+    /// consecutive lines are behind, because a single line may just have a wrong time.
     fn advance(&mut self, logged: Millis) -> Millis {
         let first_behind = self.behind.take();
         if self.is_behind(logged) {
@@ -62,18 +64,18 @@ impl Term {
     }
 
     const fn is_behind(&self, logged: Millis) -> bool {
-        logged + self.stepped_back < self.clock - DISORDER
+        logged + self.stepped_back < self.clock - MAX_LOG_REORDERING
     }
 }
 
 #[derive(Clone, Debug)]
 struct Source {
-    /// Its latest term.
+    /// The index of the source's latest term.
     term: Option<usize>,
-    /// When another process appeared, if the controllers have logged nothing since. The lines after it may be that process's.
+    /// When another process appeared, if the controllers have logged nothing since. Later lines may come from that other process.
     boundary: Option<Millis>,
     last_line: Millis,
-    /// The highest resource version of the slices that it wrote, or 0.
+    /// The highest resource version of the slice writes that this source logged, or 0.
     written: u64,
 }
 
@@ -111,7 +113,8 @@ impl Terms {
         let boundary = source.boundary.take();
         let continued = source.term.filter(|index| {
             let term = &self.terms[*index];
-            // A controller that logged its start would log a restart too, so the boundary was another process's.
+            // A controller that logged its start would log a restart too, so a startup message without such a line came from another
+            // process.
             let is_restart = is_start || (boundary.is_some() && term.found.is_none());
             // `kubectl logs` prints the logs of several pods in any order. Unlike a clock, resource versions do not step back.
             let is_earlier_log = term.is_behind(line.at) && (1..term.newest).contains(&written);
@@ -131,13 +134,14 @@ impl Terms {
         TermTime { term: Some(index), at: term.advance(line.at) }
     }
 
-    /// Moves each term back that a step of the clock has left later than its successor's start.
+    /// Corrects for a clock that stepped back between two terms. If a term appears to end after its successor started, the term is moved
+    /// back in time.
     pub(super) fn aligned(mut self) -> Self {
         for index in (0..self.terms.len()).rev() {
             let Term { start, stepped_back, predecessor, .. } = self.terms[index];
             let start = start - stepped_back;
             if let Some(earlier) = predecessor.map(|index| &mut self.terms[index])
-                && earlier.clock - earlier.stepped_back > start + DISORDER
+                && earlier.clock - earlier.stepped_back > start + MAX_LOG_REORDERING
             {
                 earlier.stepped_back = earlier.end - start;
                 earlier.clock_steps.push(earlier.end);
@@ -146,7 +150,8 @@ impl Terms {
         self
     }
 
-    /// Converts a time to the host's latest clock, so the lines before a step move back with it.
+    /// Converts a time to the host's clock as it was after its last step. Lines that were logged before a step move back by the size of
+    /// that step.
     pub(super) fn resolve(&self, time: TermTime) -> Millis {
         time.at - time.term.map_or(0, |index| self.terms[index].stepped_back)
     }
@@ -155,7 +160,7 @@ impl Terms {
         self.sources.values().map(|source| source.last_line).max()
     }
 
-    /// The terms in order. If `now` is given, the last one lasts until then.
+    /// The terms in order. If `now` is given, the last term lasts until then.
     pub(super) fn in_order(&self, now: Option<Millis>) -> Vec<Term> {
         let resolve = |term: &Term| Term {
             start: term.start - term.stepped_back,

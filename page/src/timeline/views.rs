@@ -9,7 +9,7 @@ use super::spans::best_of;
 const GROUPS: usize = 6;
 
 impl Timeline {
-    /// The part between two times. An outage that overlaps it keeps its own start and end.
+    /// Returns the part of the timeline between two times. An outage that overlaps this part keeps its own start and end.
     #[must_use]
     pub fn between(mut self, start: Option<Millis>, end: Option<Millis>) -> Self {
         let (from, until) = (start.unwrap_or(Millis::MIN), end.unwrap_or(Millis::MAX));
@@ -28,7 +28,8 @@ impl Timeline {
         self
     }
 
-    /// Merges rows until at most `limit` remain. Pods that failed keep their rows first, and then the other unusual ones.
+    /// Merges rows until at most `limit` remain. Failed pods have the highest priority for a row of their own, followed by the other
+    /// unusual pods.
     #[must_use]
     pub fn grouped(mut self, limit: usize) -> Self {
         let limit = limit.max(2);
@@ -39,7 +40,7 @@ impl Timeline {
             std::mem::take(&mut self.rows).into_iter().partition(|row| row.unusual);
         let for_unusual = limit - (limit / 4).max(1).min(ordinary.len());
         if unusual.len() > for_unusual {
-            // A rare reason must not disappear among many pods with a common one.
+            // A rare reason must not disappear among many pods with a common reason.
             let mut reasons = BTreeSet::new();
             let (first, others): (Vec<Row>, Vec<Row>) = unusual
                 .into_iter()

@@ -20,14 +20,14 @@ use tokio::{
 
 use crate::args::OpenPath;
 
-/// How long a result is cached. This is the default of upstream's flags for it.
+/// How long a result is cached. kube-controller-manager's flags for its authentication and authorization caches have the same default.
 const CACHE_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of cached results.
 const MAX_CACHED: usize = 256;
 /// The maximum number of concurrent reviews. Further requests wait.
-const REVIEWS: usize = 4;
+const MAX_CONCURRENT_REVIEWS: usize = 4;
 /// The timeout of a review.
-const REVIEW: Duration = Duration::from_secs(10);
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 const ANONYMOUS: &str = "system:anonymous";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 
@@ -87,7 +87,7 @@ impl fmt::Debug for Access {
 impl Access {
     /// Creates a checker that sends its reviews with `client`. Requests for the `open` paths are allowed without a review.
     pub fn new(client: Client, open: Vec<OpenPath>) -> Self {
-        Self { client, open, cache: Mutex::default(), reviews: Semaphore::new(REVIEWS) }
+        Self { client, open, cache: Mutex::default(), reviews: Semaphore::new(MAX_CONCURRENT_REVIEWS) }
     }
 
     /// Checks whether a request is allowed.
@@ -109,9 +109,9 @@ impl Access {
             let _permit = self.reviews.acquire().await;
             self.review(&key).await
         };
-        let outcome = timeout(REVIEW, reviewed)
+        let outcome = timeout(REVIEW_TIMEOUT, reviewed)
             .await
-            .unwrap_or_else(|_| Err(Denied::Unknown(format!("no response within {REVIEW:?}"))));
+            .unwrap_or_else(|_| Err(Denied::Unknown(format!("no response within {REVIEW_TIMEOUT:?}"))));
         if !matches!(outcome, Err(Denied::Unknown(_))) {
             let mut cache = self.cache.lock();
             cache.retain(|_, (at, _)| now.duration_since(*at) < CACHE_TTL);

@@ -79,7 +79,7 @@ impl Certificate {
         Ok(Arc::new(Self { files: None, current: RwLock::new(Arc::new(generated)) }))
     }
 
-    /// Loads a certificate chain and its key from two files. An expired certificate is logged and used, because the kubelet's probes
+    /// Loads a certificate chain and its key from two files. An expired certificate is logged but still used, because the kubelet's probes
     /// and most scrapers do not verify it.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Arc<Self>, CertificateError> {
         let files =
@@ -94,7 +94,7 @@ impl Certificate {
         self.server_config_with(|_| true)
     }
 
-    /// Like [`server_config`](Self::server_config), with only those cipher suites of TLS 1.2 whose IANA names are allowed.
+    /// Like [`server_config`](Self::server_config), but offers a TLS 1.2 cipher suite only if `allows` accepts its IANA name.
     pub fn server_config_with(
         self: &Arc<Self>,
         allows: impl Fn(&str) -> bool,
@@ -111,7 +111,7 @@ impl Certificate {
         Ok(Arc::new(config))
     }
 
-    /// Reloads the certificate's files, if it has any, and warns before it expires. Never returns.
+    /// Reloads the certificate's files, if it has any, and warns before the certificate expires. Never returns.
     pub async fn keep_fresh(self: Arc<Self>) {
         let Some(files) = &self.files else { return std::future::pending().await };
         reload::every(reload::FILE_PERIOD, || self.reload(files)).await;

@@ -40,14 +40,14 @@ pub struct BindError {
     source: io::Error,
 }
 
-/// Binds the port. As for kube-controller-manager, `0.0.0.0` and `::` both mean all addresses of both IP families. On a system without
+/// Binds the port. As with kube-controller-manager, `0.0.0.0` and `::` both mean all addresses of both IP families. On a system without
 /// IPv6, they mean all IPv4 addresses.
 pub async fn bind(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Bound, BindError> {
     let (listener, address) = listen_with_address(ip, port, "--secure-port").await?;
     Ok(Bound { listener, tls, address })
 }
 
-/// Like [`bind`], but other processes of the same user may bind the port too. Each connection reaches one of them.
+/// Like [`bind`], but other processes of the same user may bind the port too. Each connection reaches one of those processes.
 pub fn bind_shared(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Bound, BindError> {
     let listen = |ip: IpAddr| {
         let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;

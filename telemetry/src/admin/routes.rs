@@ -53,7 +53,8 @@ pub(super) fn router(mut shown: Shown) -> Router {
         .with_state(shown);
     let Some(page) = page else { return guarded };
     let handler = any(move |mut request: Request| {
-        // axum keeps path parameters in an extension, and the inner router would add its own to this one's.
+        // axum keeps path parameters in an extension, and the inner router would add its own parameters to the parameters of the outer
+        // router.
         request.extensions_mut().clear();
         page.oneshot(request)
     });
@@ -61,7 +62,7 @@ pub(super) fn router(mut shown: Shown) -> Router {
     paths.into_iter().fold(guarded, |all, path| all.route(path, handler.clone()))
 }
 
-/// Passes an allowed request on, and responds to any other with the reason for its denial.
+/// Passes an allowed request on, and responds to any other request with the reason for its denial.
 async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     match access.check(request.method(), request.uri().path(), request.headers()).await {
         Ok(()) => next.run(request).await,

@@ -26,7 +26,8 @@ async fn get(address: SocketAddr, path: &str) -> String {
     send(address, &format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")).await
 }
 
-/// Binds a port on which the comma-separated paths in `open` are open. All others are denied, because the API server has no review APIs.
+/// Binds a port on which the comma-separated paths in `open` are open. All other paths are denied, because the API server has no review
+/// APIs.
 async fn bound(ip: &str, open: &str) -> (Bound, Shown) {
     let nothing = service_fn(|_: Request<Body>| async {
         let body = Bytes::from_static(br#"{"kind":"Status","code":404,"reason":"NotFound"}"#);

@@ -9,7 +9,8 @@ use crate::levels::{ControllerLevel, Level};
 pub struct LoggingArgs {
     /// `-v`
     pub verbosity: u8,
-    /// The entries of `--vmodule` that name original controllers. The argument `vmodule` has all of them, as [`Level`]s.
+    /// The entries of `--vmodule` that name controllers of the first release. The clap argument `vmodule` has the entries for all
+    /// controllers, as [`Level`]s.
     pub vmodule: Vec<ControllerLevel>,
     /// `--log-format`
     pub log_format: LogFormat,

@@ -5,7 +5,8 @@ pub(super) fn name_in(text: &str) -> &str {
     let authority = match text.split_once("://") {
         // gRPC's targets have a third slash.
         Some((_, rest)) => rest.trim_start_matches('/').split(['/', '?']).next().unwrap_or_default(),
-        // Without a scheme, a slash starts a path only after a port or a Service's full name. Otherwise it follows a namespace or a kind.
+        // Without a scheme, a slash starts a path only after a port or a Service's full name. Any other slash separates a namespace or a
+        // kind from a name.
         None => text
             .split_once('/')
             .map(|(host, _)| host)
@@ -19,7 +20,7 @@ pub(super) fn name_in(text: &str) -> &str {
 
 /// The namespace and the name of the Service that a DNS name would resolve to within a cluster.
 ///
-/// The name of a pod of a headless Service, and that of an SRV record, end in the name of their Service.
+/// The DNS names of SRV records, and of the pods of a headless Service, end in the DNS name of their Service.
 pub(super) fn service_of(host: &str) -> Option<(String, String)> {
     let host = host.to_ascii_lowercase();
     let labels: Vec<&str> = host.split('.').collect();

@@ -10,7 +10,7 @@ use super::address;
 /// A parsed log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// When it was written.
+    /// When the line was written.
     pub time: Timestamp,
     /// Its severity.
     pub level: tracing::Level,
@@ -27,7 +27,7 @@ impl Line {
         self.fields.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Adds a field, unless it has one of that name.
+    /// Adds a field, unless the line already has a field of that name.
     pub(super) fn add(&mut self, name: &str, value: String) {
         if self.field(name).is_none() {
             self.fields.push((name.to_owned(), value));

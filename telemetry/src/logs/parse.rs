@@ -8,8 +8,8 @@ use tracing::Level;
 use super::Line;
 use crate::logfmt::unquoted;
 
-/// The length of a time with nanoseconds and an offset.
-const MAX_TIME: usize = 35;
+/// The length of an RFC 3339 timestamp with nanoseconds and an offset.
+const MAX_TIMESTAMP_LENGTH: usize = 35;
 
 /// The fields of the text format whose values may lack quotes. Such a value ends where the next field begins.
 const FIELDS: &[&str] = &[
@@ -100,7 +100,8 @@ pub(super) struct Header<'a> {
 }
 
 impl<'a> Header<'a> {
-    /// Reads the header at the start of `text`. This is tried at every position of a prefix, so it fails quickly.
+    /// Reads the header at the start of `text`. This is tried at every position of the text that precedes a log line, so it must fail
+    /// quickly.
     pub(super) fn read(text: &'a str) -> Option<Self> {
         if let Some(rest) = text.strip_prefix("ts=") {
             let (time, rest) = leading_time(rest)?;
@@ -125,7 +126,7 @@ pub(super) fn leading_time(text: &str) -> Option<(Timestamp, &str)> {
     if !matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, b'T', ..]) {
         return None;
     }
-    let length = text.bytes().take(MAX_TIME).take_while(|byte| *byte != b' ').count();
+    let length = text.bytes().take(MAX_TIMESTAMP_LENGTH).take_while(|byte| *byte != b' ').count();
     let (time, rest) = text.split_at_checked(length)?;
     Some((time.parse().ok()?, rest))
 }
@@ -197,7 +198,7 @@ fn is_name(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '.')
 }
 
-/// Accepts only upper case, because journalctl prints a host's name after the time, and that may be `debug`.
+/// Accepts only upper case, because journalctl prints a host's name after the time, and a host may be named `debug`.
 fn level(name: &str) -> Option<Level> {
     [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE]
         .into_iter()

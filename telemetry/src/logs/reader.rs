@@ -7,10 +7,10 @@ use super::Line;
 use super::records::{Joiner, MAX_RECORD};
 use super::scan::find_lines;
 
-/// One of our log lines, or the bytes of a record that contains none.
+/// One of our log lines, or the bytes of a record that contains no such line.
 pub type Entry = Result<Line, Vec<u8>>;
 
-/// Reads a log in any of our formats, also from within the output of another program.
+/// Reads a log in any of our formats, even if the log is embedded in the output of another program.
 #[derive(Debug)]
 pub struct Reader<R> {
     input: BufReader<R>,
@@ -86,7 +86,7 @@ mod tests {
         [format!("2026-11-30T14:59:58.1+01:00 {stream_and_tag} ").as_bytes(), content, b"\n"].concat()
     }
 
-    /// `LINE` stands for the line, `STRING` for it as a JSON string, and `BYTES` for it as a JSON array.
+    /// `LINE` stands for the line, `STRING` for the line as a JSON string, and `BYTES` for the line as a JSON array of bytes.
     #[rstest]
     #[case::journal_short("Nov 30 13:59:58 cp-1 scm[812]: LINE")]
     #[case::journal_host_named_like_a_level("2026-11-30T13:59:58+0000 debug scm[81]: LINE")]

@@ -29,7 +29,7 @@ struct Fragment {
 }
 
 impl Fragment {
-    /// Reads the CRI's format: `TIME STREAM TAG CONTENT`, where the tag is `P` for a partial line and `F` for its end.
+    /// Reads the CRI's format: `TIME STREAM TAG CONTENT`, where the tag is `P` for a partial line and `F` for the final part of a line.
     fn of_cri(line: &[u8]) -> Option<Self> {
         let mut words = line.splitn(4, |byte| *byte == b' ');
         let time = str::from_utf8(words.next()?).ok()?;
@@ -107,7 +107,7 @@ impl Joiner {
             records.push(line);
             return records;
         };
-        // grep may have dropped the end of the previous record, which must not swallow this one.
+        // grep may have dropped the end of the previous record, and that incomplete record must not absorb this new log line.
         if fragment.starts_a_log_line() {
             records.extend(self.incomplete.remove(&fragment.stream));
         }

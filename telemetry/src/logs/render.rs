@@ -59,7 +59,7 @@ pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
 }
 
 /// The fields that have a fixed position in the text format. All others are appended as `key=value`.
-const PLACED: [&str; 19] = [
+const FIXED_POSITION_FIELDS: [&str; 19] = [
     "controller",
     "namespace",
     "service",
@@ -103,7 +103,9 @@ fn text(line: &Line, colours: bool) -> String {
     if let Some(decision) = line.field("decision") {
         let _ = write!(message, ": {decision}");
     }
-    for (name, value) in line.fields.iter().filter(|(name, _)| !PLACED.contains(&name.as_str())) {
+    for (name, value) in
+        line.fields.iter().filter(|(name, _)| !FIXED_POSITION_FIELDS.contains(&name.as_str()))
+    {
         let _ = logfmt::pair(&mut message, name, value);
     }
     out.push_str(&printable(&message));
@@ -115,7 +117,7 @@ fn text(line: &Line, colours: bool) -> String {
     out
 }
 
-/// Formats the second line. The result is empty if the line has none of its fields.
+/// Formats the second line. The result is empty if the log line has none of the fields that the second line shows.
 fn behind(line: &Line) -> String {
     let of = |name: &str, word: &str| line.field(name).map(|value| format!("{word}{value}"));
     let objects = line.field("slices").or_else(|| line.field("objects"));

@@ -1,7 +1,7 @@
 //! Finds our log lines in the output of other programs.
 //!
-//! One rule covers journald, container runtimes, kubectl, stern and grep: a line starts at the first place where one of our
-//! formats begins. A JSON string or array of bytes on the way there is decoded and searched in the same way.
+//! One rule covers journald, container runtimes, kubectl, stern and grep: a line starts at the first place where one of our formats begins.
+//! A JSON string or array of bytes that comes before that place is decoded and searched in the same way.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ pub fn parse(text: &str) -> Option<Line> {
     find_lines(text).into_iter().next()
 }
 
-/// Returns all of our log lines in one record. Only a JSON document can hold several.
+/// Returns all of our log lines in one record. Only a JSON document can hold several lines.
 pub(super) fn find_lines(record: &str) -> Vec<Line> {
     let text = without_colours(record);
     let mut rest = text.trim_end();
@@ -41,7 +41,7 @@ pub(super) fn find_lines(record: &str) -> Vec<Line> {
             && let Some((json, after)) = leading_json::<Value>(rest)
             && let Ok(json) = serde_json::from_value::<JsonLine>(json)
         {
-            // `Value` limits the depth, without which nested objects would take quadratic time.
+            // Parsing into `Value` limits the nesting depth. Without that limit, nested objects would take quadratic time.
             lines.extend(json.into_line());
             rest = after;
         } else {

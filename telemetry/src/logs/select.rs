@@ -88,7 +88,7 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
-    /// Whether it has the form `node/NAME`.
+    /// Whether the name has the form `node/NAME`.
     #[must_use]
     pub fn is_node(&self) -> bool {
         self.namespace
@@ -96,13 +96,13 @@ impl ObjectName {
             .is_some_and(|prefix| NODE_KINDS.iter().any(|kind| prefix.eq_ignore_ascii_case(kind)))
     }
 
-    /// Whether it has the form `KIND/NAME` for a kind that log lines name without a namespace.
+    /// Whether the name has the form `KIND/NAME` for a kind that log lines name without a namespace.
     #[must_use]
     pub fn is_cluster_scoped(&self) -> bool {
         self.is_node() || self.cluster_kind().is_some()
     }
 
-    /// The IP address, if it has the form `ADDRESS` or `ipaddress/ADDRESS`.
+    /// The IP address, if the name has the form `ADDRESS` or `ipaddress/ADDRESS`.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
         self.name.parse().ok().filter(|_| self.namespace.is_none() || self.cluster_kind() == Some(IP_ADDRESS))
@@ -125,7 +125,7 @@ impl FromStr for ObjectName {
         if let Some(address) = address::parse(text.trim()) {
             return Ok(Self { namespace: None, name: address.to_string() });
         }
-        // An IPv6 address after a kind has no port, although it may seem to end in one.
+        // An IPv6 address after a kind has no port, although it may seem to end in a port.
         let is_address = text.split_once('/').is_some_and(|(_, name)| name.parse::<IpAddr>().is_ok());
         let text = if is_address { text } else { host::name_in(text.trim()) };
         let (namespace, name) = match text.split_once('/') {
@@ -149,14 +149,14 @@ impl fmt::Display for ObjectName {
     }
 }
 
-/// The name of the object that a request of a line is about.
+/// The name of the object that is the target of the API request in a line.
 fn request_target(line: &Line) -> Option<&str> {
     line.field("object").and_then(|object| Some(object.split_once('/')?.1))
 }
 
 /// The cluster-scoped objects, addresses and ports of a line.
 fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
-    // With their kinds: `ipaddresses/10.96.0.5, nodeports/30005`.
+    // This field lists objects with their kinds: `ipaddresses/10.96.0.5, nodeports/30005`.
     let objects = line.field("objects").into_iter().flat_map(|objects| objects.split([',', ' ']));
     let of_kinds =
         objects.filter_map(|object| object.split_once('/')).filter(|(kind, _)| *kind != "services");
@@ -184,7 +184,7 @@ fn endpoints(line: &Line) -> impl Iterator<Item = &str> {
     lists.flat_map(|list| list.split(", "))
 }
 
-/// The Nodes of a line: those of its endpoints, its trigger and its field `node`.
+/// The Nodes that a line names in its endpoints, in its trigger and in its field `node`.
 fn nodes(line: &Line) -> impl Iterator<Item = &str> {
     let of_endpoints = endpoints(line).filter_map(|endpoint| {
         let after_reason = endpoint.rsplit(')').next()?;
@@ -226,7 +226,8 @@ impl FromIterator<ObjectName> for ObjectNames {
     fn from_iter<I: IntoIterator<Item = ObjectName>>(all: I) -> Self {
         let mut names = Self::default();
         for object in all {
-            // A kind is also a valid namespace, and an address or a DNS name is a valid name, so every reading matches.
+            // A kind is also a valid namespace, and an address or a DNS name is a valid name, so the name is added under every possible
+            // interpretation.
             let kind = object.cluster_kind();
             if let Some(address) = object.address() {
                 names.0.entry(Scope::Addresses).or_default().insert(address.to_string());
@@ -249,7 +250,7 @@ impl FromIterator<ObjectName> for ObjectNames {
 }
 
 impl ObjectNames {
-    /// Whether one of them is the name of this Service.
+    /// Whether the set contains the name of this Service.
     #[must_use]
     pub fn has_service(&self, namespace: &str, service: &str) -> bool {
         self.0.iter().any(|(scope, names)| match scope {
@@ -259,7 +260,7 @@ impl ObjectNames {
         })
     }
 
-    /// Whether a line is about one of them. A name without a namespace matches in every namespace.
+    /// Whether a line is about an object in the set. A name without a namespace matches in every namespace.
     #[must_use]
     pub fn are_in(&self, line: &Line) -> bool {
         self.0.iter().any(|(scope, names)| match scope {
@@ -269,7 +270,7 @@ impl ObjectNames {
                     && namespaced(line).any(|name| names.contains(name))
             }
             Scope::Nodes => nodes(line).any(|name| names.contains(name)),
-            // A port that Services share by protocol has one object for each, named like `30080-udp`.
+            // A port that Services share by protocol has one NodePort object for each protocol, named like `30080-udp`.
             Scope::Kind(kind) if *kind == NODE_PORT => kind.names_in(line).any(|name| {
                 names.contains(name) || name.split_once('-').is_some_and(|(port, _)| names.contains(port))
             }),
@@ -297,7 +298,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Whether the selection names a subject, and so excludes unrecognized lines.
+    /// Whether the selection names an object, namespace, controller or reconcile, and so excludes unrecognized lines.
     #[must_use]
     pub fn is_about_something(&self) -> bool {
         self.objects.is_some() || self.namespace.is_some() || self.controller.is_some() || self.id.is_some()

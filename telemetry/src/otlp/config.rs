@@ -5,7 +5,7 @@
 use serde::Deserialize;
 
 /// The default endpoint, on OTLP's port for gRPC.
-const ENDPOINT: &str = "localhost:4317";
+const DEFAULT_ENDPOINT: &str = "localhost:4317";
 /// The sampling rate at which all traces are kept.
 const MILLION: i32 = 1_000_000;
 
@@ -24,7 +24,7 @@ pub enum TracingConfigError {
     /// The file is not valid YAML, or has unknown fields.
     #[error("{0}")]
     Yaml(String),
-    /// It is another kind of object.
+    /// The file contains another kind of object.
     #[error("{api_version} {kind} is not apiserver.config.k8s.io/v1 TracingConfiguration (or v1beta1)")]
     Kind {
         /// The file's `apiVersion`.
@@ -58,7 +58,7 @@ impl TracingConfig {
         Self::parse_with(text, || None)
     }
 
-    /// Like [`parse`](Self::parse). If the file has no endpoint, that of `fallback` takes precedence over the default.
+    /// Like [`parse`](Self::parse). If the file has no endpoint, the endpoint from `fallback` takes precedence over the default.
     pub(super) fn parse_with(
         text: &str,
         fallback: impl FnOnce() -> Option<String>,
@@ -75,7 +75,7 @@ impl TracingConfig {
         let rate = file.sampling_rate_per_million.unwrap_or(0);
         let sampling_rate_per_million =
             u32::try_from(rate).ok().filter(|_| rate <= MILLION).ok_or(TracingConfigError::Rate(rate))?;
-        let endpoint = url(file.endpoint.or_else(fallback).as_deref().unwrap_or(ENDPOINT))?;
+        let endpoint = url(file.endpoint.or_else(fallback).as_deref().unwrap_or(DEFAULT_ENDPOINT))?;
         Ok(Self { endpoint, sampling_rate_per_million })
     }
 

@@ -1,6 +1,7 @@
 //! The OpenTelemetry variables that kube-apiserver honours, and for which our own defaults would otherwise override the SDK.
 //!
-//! The SDK itself reads those for headers, compression, the batch size and the resource. As in kube-apiserver, an invalid value is ignored.
+//! The SDK itself reads the variables for headers, compression, the batch size and the resource. As in kube-apiserver, an invalid value is
+//! ignored.
 
 use std::time::Duration;
 
@@ -9,11 +10,13 @@ use super::config;
 /// In both lists, the first variable that is set takes precedence.
 const ENDPOINT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
 const TIMEOUT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT"];
-/// The SDK allocates its whole queue at the start, with several hundred bytes for each span. Go's needs only a pointer for each, so
-/// a size that suits kube-apiserver could exceed our memory limit.
+/// The upper limit for the queue size.
+///
+/// The Rust SDK allocates its whole queue at the start, with several hundred bytes for each span. The Go SDK needs only a pointer for each
+/// span, so a size that suits kube-apiserver could exceed our memory limit.
 const MAX_QUEUE_SIZE: usize = 65_536;
 
-/// Looks variables up with a function, so that tests need not change those of the process.
+/// Looks variables up with a function, so that tests need not change the environment of the process.
 pub(super) struct Environment(fn(&str) -> Option<String>);
 
 impl Environment {
@@ -24,7 +27,7 @@ impl Environment {
     /// The URL of the collector.
     pub(super) fn endpoint(&self) -> Option<String> {
         ENDPOINT_VARIABLES.into_iter().find_map(|variable| {
-            // A password would not be sent, and the endpoint appears in the log.
+            // Reject a URL with credentials. The exporter would not send them, and they would appear in the log as part of the endpoint.
             let url = config::url(&self.text(variable)?).ok().filter(|url| !url.contains('@'));
             if url.is_none() {
                 // The value is not logged, because a URL can contain a password.
@@ -41,7 +44,7 @@ impl Environment {
         TIMEOUT_VARIABLES.into_iter().find_map(|variable| self.positive(variable)).map(Duration::from_millis)
     }
 
-    /// The longest that a span waits for its batch.
+    /// The longest time that a span waits for its batch.
     pub(super) fn batch_delay(&self) -> Option<Duration> {
         self.positive("OTEL_BSP_SCHEDULE_DELAY").map(Duration::from_millis)
     }

@@ -30,7 +30,7 @@ pub use reconciles::Reconciles;
 
 /// The default for the maximum number of queued spans. Further spans are dropped.
 const QUEUE_SIZE: usize = 4096;
-/// The default for the longest that a span waits for its batch.
+/// The default for the longest time that a span waits for its batch.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// The default timeout of an export request, and the longest wait for the last spans at shutdown.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -149,7 +149,7 @@ pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
     Ok((Spans { processor: Arc::clone(&processor), queue_size, counts }, Sending(processor)))
 }
 
-/// Our default attributes, overridden by those `detected` from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`.
+/// Our default attributes, overridden by the `detected` attributes, which come from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`.
 fn resource(detected: &Resource) -> Resource {
     let instance = std::env::var("HOSTNAME").unwrap_or_else(|_| uuid::Uuid::new_v4().to_string());
     // The SDK fills in a placeholder when no service name is configured.
@@ -162,7 +162,8 @@ fn resource(detected: &Resource) -> Resource {
         .build()
 }
 
-/// Exports on the Tokio runtime, which gRPC needs and the SDK's thread lacks, and logs each outage once.
+/// Runs each export on the Tokio runtime, because gRPC needs a runtime and the SDK's thread has none. Logs each outage of the collector
+/// once.
 #[derive(Debug)]
 struct Exporter {
     otlp: Arc<SpanExporter>,

@@ -1,6 +1,6 @@
-//! The trace of a reconcile: from the first event to the last response, with a span for each part and each write.
+//! The trace of a reconcile: from the first event to the last response, with a span for each phase and each write.
 //!
-//! The trace ID is the reconcile ID, which the log line and the Events have too.
+//! The trace ID is the reconcile ID, which also appears in the log line and in the Events.
 
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
@@ -47,7 +47,7 @@ impl Listener for Reconciles {
     }
 }
 
-/// The spans of a reconcile that has ended now; the first is the root.
+/// The spans of a reconcile that ended at `now`. The first span is the root.
 fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) -> Vec<SpanData> {
     let Times { gathering, queued, planning, writing } = reconcile.times;
     let of = Trace { id: reconcile.id, scope };
@@ -79,7 +79,7 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
     }
     for written in reconcile.written {
         let name = format!("{} {}", written.verb.name(), written.resource.plural());
-        // The span that the request's `traceparent` named.
+        // This span must have the ID that the request sent in its `traceparent` header.
         let (sent, number) = (planning_began + written.sent, WRITES + written.place);
         let times = (at(sent), at(sent + written.took));
         spans.push(of.span(

@@ -27,12 +27,12 @@ use tokio::{process::Command, task::JoinSet, time::sleep};
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 const CONNECTIONS: usize = 8;
-const PATIENCE: Duration = Duration::from_mins(2);
+const COLD_START_TIMEOUT: Duration = Duration::from_mins(2);
 /// Pods are replaced in `STEPS` steps of `STEP` pods each. The pods with higher numbers are never replaced.
 const STEPS: usize = 80;
 const STEP: usize = 25;
 /// The controllers count as idle after this long without using CPU.
-const QUIET: Duration = Duration::from_millis(1500);
+const IDLE_AFTER: Duration = Duration::from_millis(1500);
 
 const HELP: &str = "usage: tools bench_controllers BINARY [--controllers=NAMES] [medium] [medium1ns] [large] [huge] [limit]   (default: all)
 Environment variables: FLIP_SECONDS=60, FLIPS_A_SECOND=50, IDLE_SECONDS=30, and SERVER_BINARY, which runs the API server
@@ -89,7 +89,7 @@ impl Running {
         Ok(())
     }
 
-    /// Waits until no more CPU is used.
+    /// Waits until the controllers are idle, and returns their total CPU time.
     async fn settle(&self) -> Outcome<Duration> {
         let (mut last, mut since) = (self.cpu()?, Instant::now());
         loop {
@@ -97,7 +97,7 @@ impl Running {
             let now = self.cpu()?;
             if now.saturating_sub(last) > Duration::from_millis(15) {
                 (last, since) = (now, Instant::now());
-            } else if since.elapsed() > QUIET {
+            } else if since.elapsed() > IDLE_AFTER {
                 return Ok(now);
             }
         }
@@ -188,7 +188,7 @@ impl Bench<'_> {
         Ok((millis(cpu) / changes as f64, delays, lost))
     }
 
-    /// Sends status updates that affect no endpoint for 15 s, and returns the CPU time per update.
+    /// For 15 s, sends pod status updates that affect no endpoint. Returns the CPU time per update.
     async fn irrelevant(&self, running: &Running, per_second: u32) -> Outcome<f64> {
         let before = running.settle().await?;
         let (workload, updates) = (self.workload, usize::try_from(per_second)? * 15);
@@ -223,7 +223,7 @@ impl Bench<'_> {
         let started = Instant::now();
         let cold = self.run("cold").await?;
         let pods = self.workload.all_pods();
-        if !seen.until_ready(pods, PATIENCE).await {
+        if !seen.until_ready(pods, COLD_START_TIMEOUT).await {
             return Err(format!("only {} of {pods} endpoints were published", seen.ready()).into());
         }
         let elapsed = started.elapsed();

@@ -62,7 +62,7 @@ async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outco
     Ok(seen)
 }
 
-/// Sends requests at a fixed rate, or without `rate` as fast as the server responds. Returns the time at which each was sent.
+/// Sends requests at a fixed rate, or as fast as the server responds if `rate` is `None`. Returns the time at which each request was sent.
 async fn send(target: &Target, requests: Vec<LoadRequest>, rate: Option<u32>) -> Outcome<Vec<Instant>> {
     let begun = Instant::now();
     let share = requests.len().div_ceil(CONNECTIONS);

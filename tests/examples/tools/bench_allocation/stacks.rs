@@ -1,6 +1,8 @@
-//! Compares two whole stacks: kube-apiserver with etcd, and a lab that does not allocate with the allocation controller.
+//! Compares two whole stacks. The first is kube-apiserver with etcd. The second is the allocation controller, running against a lab whose
+//! own allocation is turned off.
 //!
-//! One client creates a NodePort Service, waits until a watch shows its cluster IP and node port, and deletes it. The stacks take turns.
+//! One client creates a NodePort Service, waits until a watch shows its cluster IP and node port, and deletes the Service. The stacks take
+//! turns.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -23,7 +25,7 @@ use super::{CONNECTIONS, NAMESPACE, Outcome, cpu_until_idle, load, start};
 const ROUNDS: usize = 5;
 const SERVICES_PER_ROUND: usize = 200;
 
-/// A Service range and a node port range, and the numbers of Services that exist while a row is measured.
+/// A Service range and a node port range, and the numbers of Services that exist while each row of the printed table is measured.
 struct Scenario {
     cidr: &'static str,
     node_ports: &'static str,
@@ -43,7 +45,7 @@ const SCENARIOS: [Scenario; 2] = [
     },
 ];
 
-/// The processes of a stack. They are killed when it is dropped.
+/// The processes of a stack. They are killed when this value is dropped.
 enum Processes {
     Upstream(RealServer),
     Ours { lab: Box<Lab>, controller: Process, _dir: TempDir },
@@ -57,7 +59,7 @@ struct Stack {
     allocated: mpsc::UnboundedReceiver<(String, Instant)>,
 }
 
-/// What one stack used for the Services of one row.
+/// The CPU time and latencies of one stack, for one row of the printed table.
 #[derive(Clone, Default)]
 struct Cost {
     cpu: Duration,
