@@ -1,6 +1,7 @@
 //! Blocking one-to-one style SCTP sockets. Once created, they can be used through the TCP listener and stream types.
 //!
-//! Many kernels have no SCTP, or only after its module is loaded. Every call then returns an error that explains this.
+//! Many kernels do not support SCTP, or support it only after the `sctp` module is loaded. Without that support, every call returns an
+//! error that explains the cause.
 
 use std::{
     io,

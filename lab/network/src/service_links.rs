@@ -3,7 +3,7 @@
 use serde_json::Value;
 use service_lab_apiserver::registry::object::meta;
 
-/// The variables of a Service. There are none without a cluster IP.
+/// Returns the environment variables for a Service. A Service without a cluster IP has no variables.
 pub(crate) fn variables(service: &Value) -> Vec<(String, String)> {
     let spec = &service["spec"];
     let Some(ip) = spec["clusterIP"].as_str().filter(|ip| !matches!(*ip, "" | "None")) else {

@@ -1,6 +1,6 @@
 //! The ports on which a pod listens, and their responses. Pure.
 //!
-//! No image runs. A port responds with the pod's name, unless the lab emulates the image.
+//! The lab does not run container images. A port responds with the pod's name, unless the lab emulates the image.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const HTTPS_PORT: u16 = 443;
 pub(crate) enum ResponseMode {
     /// `hello from <pod>`.
     Hello,
-    /// That line, and `client_address=<address>`.
+    /// `hello from <pod>`, followed by the line `client_address=<address>`.
     ClientAddress,
     /// The pod's host name and a newline.
     HostnameLine,
@@ -40,7 +40,7 @@ pub(crate) enum Protocol {
     Http,
     /// HTTP over TLS.
     Https,
-    /// Plain TCP. The server responds to the connection itself, and then closes it.
+    /// Plain TCP. The server responds as soon as a client connects, and then closes the connection.
     Tcp,
     /// UDP datagrams.
     Udp,
@@ -68,7 +68,7 @@ pub(crate) struct Listen {
     pub port: u16,
     /// How the port responds.
     pub response_mode: ResponseMode,
-    /// The path and query that replace those of every request (`--http-override`).
+    /// The path and query that replace the path and query of every request (`--http-override`).
     pub instead: Option<String>,
 }
 
@@ -77,7 +77,7 @@ impl Listen {
         Self { protocol, port, response_mode, instead: None }
     }
 
-    /// Two servers with the same socket cannot run in one pod.
+    /// Returns the transport protocol and the port number. Two servers in one pod cannot have the same pair.
     pub(crate) const fn socket(&self) -> (u8, u16) {
         (self.protocol.transport(), self.port)
     }
@@ -107,7 +107,7 @@ pub(crate) fn container_port(container: &Value, port: &Value) -> Option<u16> {
     u16::try_from(number).ok()
 }
 
-/// The container that serves the ports of probes and Services in a pod that declares no ports.
+/// For a pod that declares no ports, returns the container that listens on the ports to which probes and Services connect.
 pub(crate) fn default_server(pod: &Value) -> Option<&Value> {
     let containers = pod["spec"]["containers"].as_array()?;
     let has_own_ports = |container: &Value| {
@@ -119,7 +119,7 @@ pub(crate) fn default_server(pod: &Value) -> Option<&Value> {
     containers.iter().find(|container| agnhost(container).is_none() && program(pod, container).is_none())
 }
 
-/// The ports of a [`default_server`]: those of its probes, and the target ports of the Services that select the pod's labels.
+/// The ports of a [`default_server`]: the ports of its probes, and the target ports of the Services that select the pod's labels.
 pub(crate) fn undeclared(container: &Value, labels: &Value, services: &[Value]) -> Vec<Listen> {
     let selects = |spec: &&Value| {
         let selector = spec["selector"].as_object().filter(|selector| !selector.is_empty());
@@ -143,7 +143,7 @@ fn named(container: &Value) -> Vec<Listen> {
         .collect()
 }
 
-/// The server of an image that Kubernetes' tutorials use.
+/// Returns the emulated server if the container's image is one of the images that Kubernetes' tutorials use.
 fn emulated(container: &Value) -> Option<Listen> {
     match name_of_image(container["image"].as_str()?) {
         "echoserver" => Some(Listen::new(Protocol::Http, 8080, ResponseMode::ClientAddress)),
@@ -176,7 +176,7 @@ fn uses_tls(container: &Value, port: u16) -> bool {
         .map_or(port == HTTPS_PORT, |probe| probe["scheme"] == "HTTPS")
 }
 
-/// The handlers of one type among a container's probes.
+/// Returns the handlers of one type, such as `httpGet`, from all of a container's probes.
 fn probes<'a>(container: &'a Value, handler: &'a str) -> impl Iterator<Item = &'a Value> {
     let names = ["startupProbe", "readinessProbe", "livenessProbe"];
     names.into_iter().filter_map(move |name| container[name].get(handler))

@@ -45,7 +45,7 @@ pub(crate) fn boundary(content_type: &str) -> Option<&str> {
     (!value.is_empty()).then_some(value)
 }
 
-/// The content of the form's field (RFC 7578).
+/// Returns the content of the field `name` in a multipart form (RFC 7578).
 pub(crate) fn field(form: &Bytes, boundary: &str, name: &str) -> Option<Bytes> {
     let delimiter = format!("--{boundary}");
     let wanted = format!("name=\"{name}\"");

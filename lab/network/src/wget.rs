@@ -15,12 +15,11 @@ use axum::http::Uri;
 pub const NAME: &str = "wget";
 /// The default timeout in seconds, as in busybox.
 const DEFAULT_TIMEOUT_SECONDS: u64 = 900;
-const LARGEST: u64 = 64 << 20;
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
 /// Fetches the URL in the arguments and returns the output.
 ///
-/// # Errors
-/// Returns the error output.
+/// # Errors Returns the text to print on standard error.
 pub fn run(words: &[String]) -> Result<String, String> {
     let options = Options::of(words)?;
     let body = fetch(&options)?;
@@ -114,7 +113,7 @@ fn send_request(options: &Options, host: &str, to: SocketAddr) -> io::Result<Vec
     // An HTTP/1.0 response ends when the connection closes.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {named}\r\nUser-Agent: Wget\r\nConnection: close\r\n\r\n")?;
     let mut response = Vec::new();
-    stream.take(LARGEST).read_to_end(&mut response)?;
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
     Ok(response)
 }
 

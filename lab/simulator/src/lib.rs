@@ -24,8 +24,8 @@ pub mod workloads;
 #[cfg(test)]
 mod testing;
 
-/// Runs the simulated nodes and the workload controllers until `closing` is cancelled. Without nodes, it returns immediately. With a
-/// prober, the pods really run and the prober executes their probes.
+/// Runs the simulated nodes and the workload controllers until `closing` is cancelled. Without nodes, it returns immediately. A prober is
+/// given if the pods really run (`lab --network`), and it executes their probes.
 pub async fn run(
     api: Arc<Api>,
     simulated_nodes: Vec<SimulatedNode>,

@@ -1,5 +1,5 @@
-//! Benchmarks of the store: a put in memory and on disk, a large list, a fan-out to watches, and startup with 100,000 records. The names
-//! include the sizes. A Service is about 1.6 KB with its managed fields, and an IPAddress about 0.9 KB.
+//! Benchmarks of the store: a put in memory and on disk, a large list, a fan-out to watches, and startup with 100,000 records. The
+//! benchmark names include the object counts. A Service is about 1.6 KB with its managed fields, and an IPAddress about 0.9 KB.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -47,7 +47,7 @@ fn padded(kind: &str, namespace: Option<&str>, name: &str, bytes: usize) -> Valu
     object
 }
 
-/// A Service and its IPAddress, renamed from a template.
+/// Templates of a Service and its IPAddress. Each pair of objects is a renamed copy of them.
 struct Templates {
     service: Value,
     address: Value,

@@ -1,7 +1,7 @@
 //! The store itself, which has one writer at a time and any number of readers, and defines the steps of a commit.
 //!
-//! A transaction holds the writer's mutex, which does not block readers. Its batch is written to disk with no other lock held. Then, under
-//! the state's write lock, it becomes visible and is appended to the event log, and the watches are woken.
+//! A transaction holds the writer's mutex, which does not block readers. Its changes are written to disk with no other lock held. Then,
+//! under the state's write lock, the changes become visible and are appended to the event log, and the watches are woken.
 
 use std::{
     sync::{
@@ -29,19 +29,19 @@ use super::{
     watch::Watch,
 };
 
-/// The revision of a store in which nothing was ever written. Not 0, which in the API means "any".
+/// The revision of a store in which nothing was ever written. It is not 0, because in the API the resource version 0 means "any version".
 const FIRST_REVISION: u64 = 1;
 
 /// The delay between attempts to recover from a disk failure.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a transaction blocks its runtime thread before that thread's other tasks are moved to another thread.
 const MAX_BLOCKING_TIME: Duration = Duration::from_millis(1);
 
-/// How long a transaction waits for earlier ones. They take milliseconds, unless the disk hangs.
+/// How long a transaction waits for earlier transactions. A transaction takes only milliseconds, unless the disk hangs.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Objects, their history and the state derived from them. Clones are the same store.
+/// Holds objects, their history, and the state derived from the objects. A clone is another handle to the same store.
 pub struct Store<I> {
     inner: Arc<StoreInner<I>>,
 }
@@ -102,7 +102,8 @@ impl<I: Index> Store<I> {
         Ok(Self { inner })
     }
 
-    /// Returns why the store is not writable, if it is not. Reads and watches continue, and the store tries to recover by itself.
+    /// Returns why the store is not writable, or `None` if it is writable. During a failure, reads and watches continue, and the store
+    /// tries to recover by itself.
     pub fn trouble(&self) -> Option<String> {
         let slow = || "timed out waiting for a disk write".to_owned();
         self.inner.failure_state.cause().or_else(|| self.inner.slow.load(Ordering::Relaxed).then(slow))
@@ -284,7 +285,7 @@ fn recover<I: Index>(inner: &Weak<StoreInner<I>>, failure_state: &FailureState) 
         drop(inner);
         if let Err(error) = recovered {
             tracing::debug!(%error, "the store is still not writable");
-            if !failure_state.pause(RETRY) {
+            if !failure_state.pause(RETRY_DELAY) {
                 return;
             }
         }

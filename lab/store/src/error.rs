@@ -82,7 +82,7 @@ pub enum StoreError {
         /// The last acknowledged revision.
         answered: u64,
     },
-    /// The directory has objects of a resource that this program does not serve. They are kept.
+    /// The directory has objects of a resource that this program does not serve. Those objects are kept.
     #[error("{path} has objects of the unknown resource {resource:?}; use the program that wrote them")]
     UnknownResource {
         /// The database.
@@ -126,7 +126,7 @@ impl StoreError {
         }
     }
 
-    /// Classifies an error of the database in `path` in the same way.
+    /// Classifies an error of the database in `path` by what the user can do about it.
     pub(super) fn database(path: &Path, action: &'static str, error: fjall::Error) -> Self {
         use fjall::{Error, LsmError};
         match error {
@@ -173,7 +173,7 @@ pub enum ObjectError {
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// The resource is not one the store was opened for.
+    /// The resource is not among the resources that the store was opened with.
     #[error("unknown resource number {0}")]
     UnknownResource(u16),
     /// The object to delete does not exist.

@@ -1,4 +1,4 @@
-//! Tracks whether the store is writable, and notifies the repair thread and all subscribers.
+//! Tracks whether the store is writable, and notifies the recovery thread and all subscribers.
 //!
 //! This module does no disk I/O.
 
@@ -28,7 +28,7 @@ impl Default for FailureState {
 }
 
 impl FailureState {
-    /// Records a failure. If one is already recorded, the first is kept.
+    /// Records a failure. If a failure is already recorded, the earlier failure is kept.
     pub(super) fn begin(&self, cause: &str) {
         let mut state = self.state.lock();
         if state.cause.is_none() {

@@ -19,10 +19,10 @@ use super::{
 pub(super) struct StoreInner<I> {
     pub(super) state: RwLock<State<I>>,
     pub(super) writer: Mutex<Writer>,
-    /// One per resource; carries the revision of its last change.
+    /// One channel per resource, which wakes that resource's watches. It carries the revision of the resource's last change.
     pub(super) wake: Vec<watch::Sender<u64>>,
     pub(super) failure_state: Arc<FailureState>,
-    /// Whether a transaction timed out waiting for the previous one.
+    /// Whether a transaction timed out waiting for the previous transaction.
     pub(super) slow: AtomicBool,
 }
 
@@ -35,7 +35,7 @@ impl<I> Drop for StoreInner<I> {
 /// The state that only the single writer accesses.
 pub(super) struct Writer {
     pub(super) workspace: Workspace,
-    /// `None` for an in-memory store, during a repair, and after the store is closed.
+    /// `None` for an in-memory store, during a recovery, and after the store is closed.
     pub(super) backend: Option<Box<dyn Backend>>,
     pub(super) recovering: bool,
     pub(super) closed: bool,
@@ -59,7 +59,7 @@ impl<I: Index> StoreInner<I> {
         state.logs.get(usize::from(resource.0)).map_or(Ok(Vec::new()), |log| log.after(revision, limit))
     }
 
-    /// The store's revision if the resource has no event after `revision`.
+    /// Returns the store's current revision if the resource has no event after `revision`, and `None` otherwise.
     pub(super) fn drained_at(&self, resource: ResourceId, revision: u64) -> Option<u64> {
         let state = self.state.read();
         state.logs.get(usize::from(resource.0))?.drained(revision).then_some(state.revision)

@@ -4,10 +4,11 @@ use std::{collections::HashSet, sync::Arc};
 
 use serde_json::Value;
 
-/// A label set as stored: sorted as in the object, shared between equal sets.
+/// A stored label set, in the same order as in the object. Objects with equal labels share one allocation.
 pub(super) type Labels = Arc<[(Arc<str>, Arc<str>)]>;
 
-/// Unused entries are swept when the number of entries has doubled since the last sweep, but never below this number.
+/// The minimum number of entries for a sweep, which removes the unused entries. Above this minimum, a sweep runs whenever the number of
+/// entries has doubled since the last sweep.
 const SWEEP_FLOOR: usize = 1024;
 
 /// The strings (namespaces, label keys and values) and label sets in use.

@@ -1,8 +1,8 @@
-//! The store below the API: objects by resource, one revision counter, a bounded event log, atomic transactions.
+//! The storage layer of the lab's API server. It keeps objects by resource, with one revision counter, a bounded event log and atomic
+//! transactions.
 //!
-//! It owns ordering (every write gets its own revision), atomicity (a transaction's puts and deletes become visible,
-//! durable and watchable together or not at all) and gapless watches. HTTP, kinds and validation
-//! belong to the API server.
+//! The store guarantees ordering (every write gets its own revision), atomicity (a transaction's puts and deletes become visible, durable
+//! and watchable together or not at all) and gapless watches. The API server, not the store, handles HTTP, kinds and validation.
 //!
 //! ```text
 //! Store::write -> Tx (sees its own puts) -> disk batch -> State (tables, index, event logs) -> wake watches

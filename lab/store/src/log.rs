@@ -43,12 +43,12 @@ impl Log {
         Self { events: VecDeque::new(), limits, bytes: 0, oldest: revision }
     }
 
-    /// The oldest revision after which the log has every event.
+    /// The oldest revision from which a watch can start. The log has every event after this revision.
     pub(super) fn oldest(&self) -> u64 {
         self.oldest
     }
 
-    /// Returns the number of events, and the number of bytes that only they keep in memory.
+    /// Returns the number of events, and the number of bytes that stay in memory only because of those events.
     pub(super) fn size(&self) -> (usize, usize) {
         (self.events.len(), self.bytes)
     }
@@ -73,7 +73,7 @@ impl Log {
         Ok(self.events.range(from..).take(limit).cloned().collect())
     }
 
-    /// Whether nothing has happened after `revision`.
+    /// Whether the log has no event after `revision`.
     pub(super) fn drained(&self, revision: u64) -> bool {
         self.events.back().is_none_or(|event| event.revision <= revision)
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 /// The resources of a store, and how they are stored.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// The stable on-disk name of each resource, such as `services`; `ResourceId(n)` is the n-th.
+    /// The stable on-disk name of each resource, such as `services`. `ResourceId(n)` refers to the name at index `n`.
     pub resource_names: Vec<String>,
     /// The data directory. With `None`, the store is only in memory.
     pub data_dir: Option<PathBuf>,

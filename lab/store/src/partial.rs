@@ -1,4 +1,5 @@
-//! Parses an object at load without its `metadata.managedFields`, which make up about half of its size and which no index needs.
+//! Parses an object that is loaded from disk, without its `metadata.managedFields`, which make up about half of its size and which no index
+//! needs.
 
 use std::fmt;
 

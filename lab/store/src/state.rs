@@ -56,7 +56,7 @@ impl<I: Index> State<I> {
         Ok(())
     }
 
-    /// Continues at `revision`, with an empty history.
+    /// Sets the store's revision to `revision`, and empties the event logs.
     pub(super) fn start_at(&mut self, revision: u64, history: History) {
         self.revision = revision;
         self.logs = self.tables.iter().map(|_| Log::new(history, revision)).collect();
@@ -96,7 +96,7 @@ impl<'a, I: Index> View<'a, I> {
         self.state.revision
     }
 
-    /// The derived state.
+    /// The index, which holds the state that is derived from the objects.
     pub fn index(&self) -> &'a I {
         &self.state.index
     }
@@ -106,8 +106,8 @@ impl<'a, I: Index> View<'a, I> {
         self.state.table(resource)?.get(namespace, name)
     }
 
-    /// The objects of one namespace (or of all) in list order, from just after the key `after` = (namespace, name),
-    /// which need not exist any more. An unknown resource has none.
+    /// The objects of one namespace (or of all) in list order. The list starts just after the (namespace, name) key `after`, whose object
+    /// need not exist any more. For an unknown resource, the list is empty.
     pub fn list(
         &self,
         resource: ResourceId,
@@ -148,11 +148,11 @@ impl<'a, I: Index> View<'a, I> {
 /// The sizes of one resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResourceStats {
-    /// Live objects.
+    /// The number of live objects.
     pub objects: usize,
-    /// Bytes of their JSON.
+    /// The total size of the live objects' JSON, in bytes.
     pub object_bytes: usize,
-    /// Events in the log.
+    /// The number of events in the log.
     pub events: usize,
     /// Bytes of object versions that only the log keeps.
     pub event_bytes: usize,

@@ -1,4 +1,4 @@
-//! The live objects of one resource, in the order upstream lists them. No locking, no revisions.
+//! The live objects of one resource, in the order upstream lists them. This module takes no locks and assigns no revisions.
 
 use std::{
     cmp::Ordering,
@@ -12,7 +12,7 @@ use super::types::Stored;
 
 type Names = BTreeMap<Arc<str>, Arc<Stored>>;
 
-/// Objects by namespace and name. An empty namespace has no entry.
+/// Objects by namespace and name. A namespace without objects has no entry.
 #[derive(Default)]
 pub(super) struct Table {
     /// Sorted by [`namespace_order`].
@@ -21,8 +21,8 @@ pub(super) struct Table {
     body_bytes: usize,
 }
 
-/// The order of namespaces in a list over all of them: that of etcd's keys `namespace/name`, in which the slash sorts
-/// after `-`, so that `kube-system` comes before `kube`.
+/// Compares namespaces for a list across all namespaces. The order is the same as for etcd's `namespace/name` keys: the slash sorts after
+/// `-`, so `kube-system` comes before `kube`.
 fn namespace_order(left: &str, right: &str) -> Ordering {
     left.bytes().chain([b'/']).cmp(right.bytes().chain([b'/']))
 }
@@ -47,7 +47,7 @@ impl Table {
         self.position(namespace).map_or(0, |at| self.namespaces[at].1.len())
     }
 
-    /// Bytes of JSON of all objects.
+    /// The total size of all objects' JSON, in bytes.
     pub(super) fn body_bytes(&self) -> usize {
         self.body_bytes
     }

@@ -1,11 +1,12 @@
-//! Serializes objects with `kind` and `apiVersion` first, so that a list response can strip them by their length.
+//! Serializes objects with `kind` and `apiVersion` first, so that a list response can strip those two fields by skipping a prefix of known
+//! length.
 
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::Value;
 
 const FIRST: [&str; 2] = ["kind", "apiVersion"];
 
-/// Serializes an object with its keys in the stored order.
+/// Serializes an object with `kind` and `apiVersion` first, which is the order in which objects are stored.
 pub(super) struct KindFirst<'a>(pub(super) &'a Value);
 
 impl Serialize for KindFirst<'_> {

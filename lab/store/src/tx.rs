@@ -1,4 +1,5 @@
-//! A transaction in progress, which collects a list of changes and offers reads that see them. It does not modify the store itself.
+//! A transaction in progress, which collects a list of changes and offers reads that include those changes. It does not modify the store
+//! itself.
 
 use std::{
     collections::HashMap,
@@ -51,12 +52,12 @@ impl<'a, I: Index> Tx<'a, I> {
         self.pending
     }
 
-    /// The revision of the last change, those of this transaction included.
+    /// The revision of the last change, including this transaction's own changes.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The derived state as the last transaction left it: it does not contain this transaction's own changes.
+    /// The index, as the last committed transaction left it. It does not contain this transaction's own changes.
     pub fn index(&self) -> &'a I {
         &self.state.index
     }
@@ -95,8 +96,8 @@ impl<'a, I: Index> Tx<'a, I> {
         merged.list(None, None).cloned().collect()
     }
 
-    /// Creates or replaces the object that `metadata` names, under the next revision, which is written into
-    /// `metadata.resourceVersion`. Returns the new version.
+    /// Creates or replaces the object with the namespace and name in `object`'s metadata. The write gets the next revision, which is stored
+    /// in `metadata.resourceVersion`. Returns the new version.
     pub fn put(&mut self, resource: ResourceId, object: Value) -> Result<Arc<Stored>, ObjectError> {
         let (namespace, name) = key_of(&object)?;
         let hash = self.hash(resource, &namespace, &name);
@@ -105,7 +106,8 @@ impl<'a, I: Index> Tx<'a, I> {
         self.record(hash, ty, resource, old, (&namespace, &name), object)
     }
 
-    /// Deletes the object. `last` is the state that watches receive. It is stamped with the revision of the delete and returned.
+    /// Deletes the object. `last` is the final state of the object, which watches receive. Its `resourceVersion` is set to the revision of
+    /// the delete, and the result is returned.
     pub fn delete(
         &mut self,
         resource: ResourceId,
@@ -168,7 +170,7 @@ impl<'a, I: Index> Tx<'a, I> {
         self.workspace.hasher.hash_one((resource, namespace, name))
     }
 
-    /// The last change of that object in this transaction.
+    /// Returns the index in `pending` of this transaction's last change to the object.
     fn pending_for(&self, hash: u64, resource: ResourceId, namespace: &str, name: &str) -> Option<usize> {
         self.by_key.get(&hash)?.iter().rev().map(|at| *at as usize).find(|at| {
             let object = &self.pending[*at].event.object;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::text::KindFirst;
 
-/// Position of a resource in the registry's table; dense and fixed for the life of the process.
+/// The position of a resource in the registry's table. The positions have no gaps, and do not change while the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ResourceId(pub u16);
 
@@ -40,8 +40,8 @@ impl Stored {
         serde_json::from_slice(&self.body)
     }
 
-    /// Whether putting `candidate` would change only the resource version. This sets `metadata.resourceVersion` of `candidate` to that of
-    /// this version, which a put would replace anyway. It compares while serializing, so it needs no buffer.
+    /// Whether putting `candidate` would change only the resource version. This sets `metadata.resourceVersion` of `candidate` to this
+    /// version's revision, which is harmless because a put overwrites that field. It compares while serializing, without a buffer.
     pub fn is_same_but_version(&self, candidate: &mut Value) -> bool {
         let Some(metadata) = candidate.get_mut("metadata").and_then(Value::as_object_mut) else {
             return false;
@@ -84,14 +84,14 @@ pub struct ObjectChange<'a> {
     pub resource: ResourceId,
     /// The previous version, if there was one.
     pub old: Option<&'a Arc<Stored>>,
-    /// The new version, parsed, or `None` for a delete. At load, `metadata.managedFields` is omitted.
+    /// The new version, parsed, or `None` for a delete. When the object is loaded from disk, `metadata.managedFields` is omitted.
     pub new: Option<&'a Value>,
 }
 
 /// State that is derived from the objects and updated within the write transaction, such as allocations, owners and counts.
 ///
-/// The index is called once per object at load, and then once per change in commit order, under the store's write lock. It must neither
-/// fail nor block.
+/// The index is called once per object when the store is loaded from disk, and then once per change in commit order, under the store's
+/// write lock. It must neither fail nor block.
 pub trait Index: Send + Sync + 'static {
     /// Applies one change.
     fn apply(&mut self, change: &ObjectChange<'_>);

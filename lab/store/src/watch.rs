@@ -1,5 +1,5 @@
-//! A watch, which is a cursor into the event log of one resource. It has no queue of its own, so a slow reader uses no extra memory and
-//! risks only losing its own position.
+//! A watch, which is a cursor into the event log of one resource. It has no queue of its own, so a slow reader uses no extra memory. Its
+//! only risk is that the log evicts events that it has not read yet.
 
 use std::sync::Arc;
 
@@ -55,8 +55,8 @@ impl<I: Index> Watch<I> {
         Ok(events)
     }
 
-    /// Returns the revision up to which all events have been delivered, which is the revision for a bookmark. While no event is pending, it
-    /// advances with the store's revision, including changes to other resources.
+    /// Returns the revision up to which all events have been delivered, which is the revision for a bookmark. While no event is pending,
+    /// this revision follows the store's revision, so changes to other resources also advance it.
     pub fn progress(&mut self) -> u64 {
         if let Some(revision) = self.inner.drained_at(self.resource, self.position) {
             self.position = revision;

@@ -1,6 +1,6 @@
-//! The commit that `service-controller-manager --version` names.
+//! Provides the Git commit that `service-controller-manager --version` prints.
 //!
-//! It is a macro because a build script would recompile the manager's library, and every test, after each commit. The macro
+//! The commit comes from a macro because a build script would recompile the manager's library, and every test, after each commit. The macro
 //! is expanded only in `main.rs`.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
@@ -31,12 +31,12 @@ pub fn checked_out(_: TokenStream) -> TokenStream {
 
 struct Head {
     commit: String,
-    /// Existing files, at least one of which changes when another commit is checked out or made.
+    /// The Git files that Cargo must watch. All of them exist, and at least one changes when another commit is checked out or created.
     files: Vec<String>,
 }
 
 impl Head {
-    /// `None` without Git, or if `root` is not the root of a checkout of this project.
+    /// Reads the checked-out commit. Returns `None` if Git is not installed, or if `root` is not the root of a checkout of this project.
     fn of(root: &Path) -> Option<Self> {
         git(root, &["cat-file", "-e", &format!("HEAD:{LANDMARK}")])?;
         let commit = git(root, &["rev-parse", "--short=12", "HEAD"])?;
@@ -44,7 +44,7 @@ impl Head {
             let path = root.join(git(root, &["rev-parse", "--git-path", name])?);
             path.to_str().filter(|_| path.is_file()).map(str::to_owned)
         };
-        // A packed branch has no file until its next commit, which the reflog records.
+        // A packed branch has no ref file until its next commit, so watch the reflog instead, which also records that commit.
         let branch = git(root, &["symbolic-ref", "--quiet", "HEAD"])
             .and_then(|branch| file(&branch).or_else(|| file("logs/HEAD")));
         let files = [file("HEAD"), branch, file("reftable/tables.list")].into_iter().flatten().collect();
@@ -52,7 +52,7 @@ impl Head {
     }
 }
 
-/// The output of a successful command. `--git-dir` keeps Git from searching the directories above `root`.
+/// Runs Git and returns its output, or `None` if it fails. `--git-dir` keeps Git from searching the directories above `root`.
 fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").current_dir(root).arg("--git-dir=.git").args(arguments).output().ok()?;
     let text = String::from_utf8(output.stdout).ok().filter(|_| output.status.success())?;

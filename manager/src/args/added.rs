@@ -1,6 +1,8 @@
-//! The place for new flags of the subcommands whose released argument types cannot gain a field.
+//! New flags for the subcommands whose argument structs are part of the released public API, where adding a field would be a breaking
+//! change.
 //!
-//! Add the flag to the group in [`AddedFlags`] that its subcommands already have. Only a new group needs a line in `declare` and `read`.
+//! To add a flag, put it in the group of [`AddedFlags`] that the flag's subcommands already use. Only a new group needs a line in `declare`
+//! and `read`.
 
 use clap::{ArgMatches, Args, FromArgMatches as _};
 use service_allocators::NodePortRange;
@@ -48,13 +50,13 @@ pub(crate) struct AddedFlags {
     pub(crate) optional: OptionalFlags,
     pub(crate) webhook: WebhookFlags,
     pub(crate) output: Option<ExplainFormat>,
-    /// All of `--vmodule`, of which the released struct holds only the original controllers.
+    /// All entries of `--vmodule`. The released argument struct holds only the entries for the original set of controllers.
     pub(crate) levels: Vec<crate::levels::Level>,
 }
 
 impl AddedFlags {
     pub(crate) fn declare(subcommand: clap::Command) -> clap::Command {
-        // Otherwise the help would list these flags under the last heading of the released ones.
+        // Otherwise the help would list these flags under the last heading of the released flags.
         let subcommand = subcommand.next_help_heading(None);
         match subcommand.get_name() {
             "explain" => ExplainFlags::augment_args(subcommand),

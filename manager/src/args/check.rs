@@ -1,4 +1,4 @@
-//! `check`: the findings for every Service of a cluster, a dump or a set of manifests.
+//! The flags of `check`, which reports the findings for every Service of a cluster, a dump or a set of manifests.
 
 use std::{num::NonZeroUsize, path::PathBuf};
 
@@ -90,7 +90,7 @@ impl CheckArgs {
     }
 }
 
-/// Shells complete a directory as `./name/`.
+/// Parses an `--exclude` pattern. A leading `./` and a trailing `/` are removed, because shells complete a directory as `./name/`.
 fn pattern(text: &str) -> Result<glob::Pattern, glob::PatternError> {
     glob::Pattern::new(text.trim_start_matches("./").trim_end_matches('/'))
 }

@@ -1,4 +1,4 @@
-//! Usage errors in one line.
+//! Formats each usage error as a single line.
 
 use std::{
     error::Error,
@@ -13,7 +13,7 @@ use clap::{
 
 use super::upstream;
 
-/// The cause of a clap error and its suggestions; the usage text is left to `--help`.
+/// Formats the cause of a clap error and clap's suggestions as one line. The usage text is omitted, because `--help` shows it.
 pub fn one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let (cause, rest) = text.split_once("\n\n").unwrap_or((&text, ""));
@@ -25,7 +25,8 @@ pub fn one_line(error: &clap::Error) -> String {
     line
 }
 
-/// [`one_line`] with a next step: a correction that clap does not offer, or else the command's help.
+/// Like [`one_line`], but also tells the user what to do next: it adds a correction that clap does not offer, or else refers to the
+/// command's help.
 pub(crate) fn usage_error(error: &clap::Error, root: &Command, arguments: &[OsString]) -> String {
     if let Some(correction) = upstream::correction(root, arguments) {
         return correction;
@@ -59,7 +60,8 @@ fn plain_cause(cause: &(dyn Error + 'static)) -> String {
     }
 }
 
-/// Recognises a long flag with too few dashes, a flag before its command, a file without `-f`, and a Service for `check`.
+/// Suggests a correction for these mistakes: a long flag with too few dashes, a flag before its command, a file without `-f`, and a Service
+/// name that is passed to `check`.
 fn correction(error: &clap::Error, command: &Command, words: &[&str]) -> Option<String> {
     let unexpected = match error.kind() {
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg)?.to_string(),

@@ -128,14 +128,15 @@ impl Controller {
     }
 }
 
-/// The controllers that run only by name, and that the exhaustive [`Controller`] lacks.
+/// The controllers that run only if `--controllers` names them, and that have no variant in [`Controller`]. That public enum is exhaustive,
+/// so adding a variant would be a breaking change.
 const OPTIONAL: [ControllerId; 2] = [ControllerId::LoadBalancer, ControllerId::EndpointHealth];
 
 fn optional(name: &str) -> Option<ControllerId> {
     OPTIONAL.into_iter().find(|id| id.name() == name || id.name().strip_suffix("-controller") == Some(name))
 }
 
-/// Whether an unknown name can be that of a newer upstream controller, rather than a misspelling of one of ours.
+/// Whether an unknown name may belong to a newer upstream controller, rather than being a misspelled name of one of our controllers.
 fn may_be_upstreams(name: &str) -> bool {
     let stem = name.trim_end_matches("-controller");
     let is_close = |ours: &str| {
@@ -148,8 +149,9 @@ fn may_be_upstreams(name: &str) -> bool {
     name.split('-').all(is_word) && !name.starts_with("endpoint") && !names().into_iter().any(is_close)
 }
 
-/// Controllers of kube-controller-manager that a list may enable, without effect. Any other can only be disabled.
-const OTHERS: &[&str] = &[
+/// The controllers of kube-controller-manager that this project does not implement. `--controllers` may enable them, which has no effect. A
+/// name that this project does not know at all can only be disabled.
+const UPSTREAM_ONLY: &[&str] = &[
     "bootstrap-signer-controller",
     "certificatesigningrequest-approving-controller",
     "certificatesigningrequest-cleaner-controller",
@@ -196,8 +198,8 @@ const OTHERS: &[&str] = &[
     "volumeattributesclass-protection-controller",
 ];
 
-/// The legacy names of those controllers, which kube-controller-manager still accepts.
-const OTHERS_BEFORE: &[&str] = &[
+/// The legacy names of the controllers in `UPSTREAM_ONLY`, which kube-controller-manager still accepts.
+const UPSTREAM_ONLY_LEGACY_NAMES: &[&str] = &[
     "attachdetach",
     "bootstrapsigner",
     "cloud-node-lifecycle",
@@ -235,7 +237,7 @@ const OTHERS_BEFORE: &[&str] = &[
     "ttl-after-finished",
 ];
 
-/// An invalid list.
+/// Why a `--controllers` list is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectionError {
     /// A name is unknown.
@@ -275,7 +277,8 @@ impl ControllerSelection {
             .map(|entry| !entry.starts_with('-'))
     }
 
-    /// Whether the list enables a controller that kube-controller-manager lacks, so that it cannot have been copied from there.
+    /// Whether the list enables a controller that kube-controller-manager lacks, which shows that the list was not copied from the flags of
+    /// kube-controller-manager.
     pub(crate) fn enables_extension(&self) -> bool {
         Controller::BY_NAME.into_iter().any(|controller| self.enables(controller))
             || OPTIONAL.into_iter().any(|controller| self.mention(controller) == Some(true))
@@ -291,7 +294,7 @@ impl ControllerSelection {
         self.enabled.iter().copied()
     }
 
-    /// Names that deserve a warning: upstream's controllers that are enabled, and unknown ones that are disabled.
+    /// The names that deserve a warning: enabled controllers that only upstream implements, and disabled controllers that are unknown.
     pub fn not_ours(&self) -> &[String] {
         &self.not_ours
     }
@@ -331,7 +334,7 @@ impl FromStr for ControllerSelection {
                     }
                 }
                 _ if optional(name).is_some() => {}
-                _ if OTHERS.contains(&name) || OTHERS_BEFORE.contains(&name) => {
+                _ if UPSTREAM_ONLY.contains(&name) || UPSTREAM_ONLY_LEGACY_NAMES.contains(&name) => {
                     if enable {
                         selection.not_ours.push(name.to_owned());
                     }

@@ -82,7 +82,7 @@ pub enum SubjectError {
         "unknown kind {0:?}: expected service, pod, endpointslice, ip, node-port, servicecidr, nodeportrange or servicepool before the name, as in `explain service NAME`"
     )]
     Kind(String),
-    /// A kind without a name.
+    /// A kind was given without a name.
     #[error("a name is required, as in `explain {0} {1}`")]
     NoName(String, &'static str),
     /// An invalid IP address.
@@ -91,10 +91,10 @@ pub enum SubjectError {
     /// An invalid port.
     #[error("{0:?} is not a port from 1 to 65535")]
     Port(String),
-    /// Both a name and a selector.
+    /// Both a name and a selector were given.
     #[error("name cannot be provided when a selector is specified")]
     NameAndSelector,
-    /// A selector for a kind that does not support one.
+    /// A selector was given for a kind that does not support selectors.
     #[error("--selector works for services and pods, not {0}")]
     Unlabelled(String),
     /// The namespace in the name conflicts with `--namespace`.
@@ -114,7 +114,7 @@ impl ExplainArgs {
         }
     }
 
-    /// Whether the target is Services without a name.
+    /// Whether the target is only the kind `services` (or an alias of it), without a name.
     pub(crate) fn all_services(&self) -> bool {
         matches!(self.target.as_slice(), [kind] if ["service", "services", "svc"].contains(&kind.to_lowercase().as_str()))
     }
@@ -176,7 +176,7 @@ impl ExplainArgs {
             [port] if port.parse::<u64>().is_ok() => ("node-port", port.as_str()),
             [name] if !is_kind(name) && !name.contains(['/', '.', ':']) => ("service", name.as_str()),
             [both] => match both.split_once('/') {
-                // As for `probe`, NAMESPACE/NAME is a Service.
+                // As in the `probe` command, NAMESPACE/NAME refers to a Service.
                 Some((first, name)) if !is_kind(first) && !name.is_empty() && !name.contains('/') => {
                     ("service", both.as_str())
                 }
@@ -202,7 +202,7 @@ impl ExplainArgs {
     }
 }
 
-/// Whether a word is one of the kinds that `explain` takes, or one that a user of kubectl may try.
+/// Whether a word is one of the kinds that `explain` takes, or another kind that a user of kubectl may try.
 fn is_kind(word: &str) -> bool {
     const KINDS: [&str; 24] = [
         "service",

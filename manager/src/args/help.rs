@@ -192,7 +192,7 @@ pub(crate) fn arrange(root: Command, arguments: &[OsString]) -> Command {
         })
 }
 
-/// Only the arguments of the summary, and two examples that fit a line.
+/// Lays out `-h`, which shows only the arguments in the summary, and two examples that each fit on one line.
 fn short(command: Command, summary: &Summary) -> Command {
     let all = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let fits = |line: &&str| line.len() <= WIDTH && line.starts_with("  ") && !line.starts_with("  #");
@@ -225,7 +225,7 @@ fn positional_help(argument: &Arg) -> String {
     if names.is_empty() { sentence.to_owned() } else { format!("{sentence}: {}", names.join(", ")) }
 }
 
-/// Every argument with its wrapped description, starting with those of the summary.
+/// Lays out `--help`, which shows every argument with its wrapped description. The arguments in the summary come first.
 fn long(command: Command, summary: &Summary) -> Command {
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     command.about(summary.about).long_about(wrap(&about, WIDTH)).mut_args(|argument| {
@@ -286,7 +286,7 @@ mod tests {
             for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(Arg::get_long) {
                 assert!(text.contains(&format!("--{flag}")), "{flag}: {text}");
             }
-            // clap lays out the lists of possible values, and examples are to be copied.
+            // Two kinds of line may be too long: the lists of possible values, which clap lays out, and the examples, which users copy.
             let (flags, _) = text.split_once("Examples:").unwrap();
             let too_long = |line: &&str| line.len() > WIDTH && !line.trim_start().starts_with(['-', '[']);
             assert_eq!(flags.lines().find(too_long), None);

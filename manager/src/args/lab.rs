@@ -10,7 +10,7 @@ use service_allocators::{NodePortRange, PortSharing};
 
 use super::{ControllersArg, GoDuration, LoggingArgs, ServiceRanges, SyncArgs};
 
-/// The minimum length of a token. A shorter one would be too easy to guess.
+/// The minimum length of a token. A shorter token would be too easy to guess.
 const SHORTEST_TOKEN: usize = 4;
 
 /// Flags of `lab`.

@@ -44,7 +44,8 @@ pub struct LogsArgs {
     pub output: LinesFormat,
 }
 
-// The flags that `LogsArgs` cannot gain. A doc comment would replace the command's description.
+// The flags that cannot be added to `LogsArgs`, because that struct is part of the released public API. This is not a doc comment, because
+// clap would use a doc comment as the command's description.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct LogsFlags {
     /// Show only lines up to this time, in the same forms as --since.
@@ -82,7 +83,7 @@ impl LogsFlags {
         if flags.since.zip(flags.until).is_some_and(|(since, until)| since.at(now) > until.at(now)) {
             return conflict("--since is later than --until, so no line can match");
         }
-        // clap's own rules would also apply to SCM_TIMELINE=false.
+        // The conflicts of --timeline are checked here, because clap's conflict rules would also apply when SCM_TIMELINE=false is set.
         if !flags.timeline {
             return Ok(flags);
         }
@@ -123,7 +124,7 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // The log's times are in UTC, so a time without an offset is too.
+        // The log's times are in UTC, so a time without an offset is also read as UTC.
         let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
         if let Some(time) = text.parse::<Timestamp>().ok().or_else(in_utc) {
             return Ok(Self::At(time));

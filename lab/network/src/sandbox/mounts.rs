@@ -1,4 +1,4 @@
-//! Bind mounts, and making a tree of them read-only.
+//! Creates bind mounts, and makes a tree of mounts read-only.
 
 use std::{
     ffi::OsString,
@@ -18,14 +18,15 @@ pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("failed to mount {}: {error}", source.display())))
 }
 
-/// Makes every mount below `root` read-only. A remount is not recursive, so each one needs its own.
+/// Makes every mount below `root` read-only. A remount is not recursive, so each mount is remounted separately.
 pub(super) fn protect_below(root: &Path) -> io::Result<()> {
     let table = fs::read("/proc/thread-self/mountinfo")?;
     let mounts = table.split(|byte| *byte == b'\n').filter_map(parse);
     for (path, restrictions) in mounts.filter(|(path, _)| path.starts_with(root) && path != root) {
         let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | restrictions;
         match mount(None::<&str>, &path, None::<&str>, flags, None::<&str>) {
-            // Another mount hides this one, or it is in a user's FUSE mount. The container cannot reach it either.
+            // These errors mean that the mount is hidden by another mount, or is inside a user's FUSE mount. They are harmless, because the
+            // container cannot reach such a mount either.
             Ok(()) | Err(Errno::ENOENT | Errno::ENOTDIR | Errno::EINVAL | Errno::EACCES) => {}
             Err(error) => {
                 let path = path.strip_prefix(root).unwrap_or(&path).display();
@@ -36,7 +37,7 @@ pub(super) fn protect_below(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The mount point in a line of `mountinfo`, and the restrictions that a remount must repeat.
+/// Parses a line of `mountinfo`. Returns the mount point, and the restrictions (such as `nosuid`) that a remount must specify again.
 fn parse(line: &[u8]) -> Option<(PathBuf, MsFlags)> {
     let mut fields = line.split(|byte| *byte == b' ').skip(4);
     let path = unescape(fields.next()?);
@@ -49,7 +50,7 @@ fn parse(line: &[u8]) -> Option<(PathBuf, MsFlags)> {
     Some((path, restrictions.collect()))
 }
 
-/// The kernel writes white space and backslashes as a backslash and three octal digits.
+/// Decodes a path in `mountinfo`, where the kernel writes white space and backslashes as a backslash and three octal digits.
 fn unescape(field: &[u8]) -> PathBuf {
     let mut parts = field.split(|byte| *byte == b'\\');
     let mut path = parts.next().unwrap_or_default().to_vec();

@@ -1,7 +1,7 @@
 //! A container's root directory: a tmpfs that holds the host's directories read-only.
 //!
-//! Images are not unpacked. Every container has this program as `/agnhost`, the applets of the host's busybox, and an `nslookup`. An image
-//! named `busybox` also has our `wget`, and prefers these programs to the host's.
+//! Images are not unpacked. Every container has this program as `/agnhost`, the applets of the host's busybox, and an `nslookup`. A
+//! container whose image is named `busybox` also has our `wget`, and its `PATH` lists these programs before the host's programs.
 
 use std::{
     ffi::OsString,
@@ -24,8 +24,9 @@ const RESOLVER: &str = "/etc/resolv.conf";
 const BUSYBOX: &str = "busybox";
 const PROGRAMS: &str = "lab-programs";
 const UPLOADS: &str = "uploads";
-/// Directories that do not come from the host. A read-only mount would not protect its disks in `/dev`, or its daemons' sockets in `/run`.
-const PRIVATE: [&str; 7] = ["dev", "dev/shm", "proc", "run", "tmp", PROGRAMS, UPLOADS];
+/// Directories that do not come from the host. A read-only mount would not protect the host's disks in `/dev`, or the sockets of the host's
+/// daemons in `/run`.
+const PRIVATE_DIRECTORIES: [&str; 7] = ["dev", "dev/shm", "proc", "run", "tmp", PROGRAMS, UPLOADS];
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 const TMPFS_OPTIONS: &str = "size=256m,mode=755";
 /// The kernel's limit for a chain of symbolic links.
@@ -33,11 +34,11 @@ const MAX_SYMLINKS: usize = 40;
 
 /// Builds a root directory and returns its path. The calling thread must have its own mount namespace.
 pub(super) fn assemble(image: &str) -> io::Result<PathBuf> {
-    // With propagation, a file system that the host mounts later would appear here, and be writable.
+    // With mount propagation, a file system that the host mounts later would appear here, and be writable.
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
     let root = fs::canonicalize(LOCK_DIRECTORY)?;
     mount(Some("tmpfs"), &root, Some("tmpfs"), MsFlags::empty(), Some(TMPFS_OPTIONS))?;
-    for name in PRIVATE {
+    for name in PRIVATE_DIRECTORIES {
         fs::create_dir(root.join(name))?;
     }
     fs::set_permissions(root.join("tmp"), Permissions::from_mode(0o1777))?;
@@ -48,7 +49,8 @@ pub(super) fn assemble(image: &str) -> io::Result<PathBuf> {
     Ok(root)
 }
 
-/// Makes `root` the root of the mount namespace, and detaches the host's. Without a `resolver`, the container gets a copy of the host's.
+/// Makes `root` the root of the mount namespace, and detaches the host's root. `resolver` is the content of the container's
+/// `/etc/resolv.conf`. If it is `None`, the container gets a copy of the host's file.
 pub(super) fn enter(root: &Path, resolver: Option<String>) -> io::Result<()> {
     let resolver = resolver.or_else(|| fs::read_to_string(RESOLVER).ok());
     std::env::set_current_dir(root)?;
@@ -66,7 +68,7 @@ pub(super) fn search_path(image: &str) -> io::Result<OsString> {
     std::env::join_paths(directories).map_err(io::Error::other)
 }
 
-/// Writes the pod's new uploads. The calling thread must be in the sandbox.
+/// Writes the pod's uploaded files to `/uploads`, unless they are already there. The calling thread must be in the sandbox.
 pub(super) fn add_uploads(uploads: &Uploads) -> io::Result<()> {
     let directory = Path::new("/").join(UPLOADS);
     for (name, content) in uploads.all() {
@@ -79,13 +81,14 @@ pub(super) fn add_uploads(uploads: &Uploads) -> io::Result<()> {
     Ok(())
 }
 
-/// Links are resolved, because they may lead through a private directory, as on NixOS.
+/// Returns the directories in the host's `PATH`. Symbolic links are resolved, because a link may lead through a directory that the
+/// container does not get from the host, such as `/run` on NixOS.
 fn host_path() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).filter_map(|directory| directory.canonicalize().ok()).collect()
 }
 
-/// Whether the name exists, even as a dangling link.
+/// Whether the path exists, even as a dangling link.
 fn is_taken(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
@@ -125,20 +128,21 @@ fn add_devices(directory: &Path) -> io::Result<()> {
 fn add_programs(root: &Path, image: &str) -> io::Result<()> {
     static APPLETS: OnceLock<Option<(PathBuf, Vec<String>)>> = OnceLock::new();
     let executable = std::env::current_exe()?;
-    // A rebuild deletes the file of a running lab. The host's programs should still work then.
+    // A rebuild deletes the executable of a running lab. The container should still be able to run the host's programs in that case.
     if executable.exists() {
         add_file(&executable, &root.join(agnhost::NAME))?;
     }
-    let ours = Path::new("/").join(agnhost::NAME);
+    let lab_program = Path::new("/").join(agnhost::NAME);
     let link = |program: &Path, name: &str| {
         let path = root.join(PROGRAMS).join(name);
         if is_taken(&path) { Ok(()) } else { symlink(program, path) }
     };
     if name_of_image(image) == BUSYBOX {
-        link(&ours, wget::NAME)?;
+        link(&lab_program, wget::NAME)?;
     }
-    // Since version 1.29, the applet does not search for a name with a dot, such as `kubernetes.default`.
-    link(&ours, nslookup::NAME)?;
+    // Since version 1.29, the `nslookup` applet of busybox does not apply the search domains to a name with a dot, such as
+    // `kubernetes.default`.
+    link(&lab_program, nslookup::NAME)?;
     if let Some((busybox, names)) = APPLETS.get_or_init(find_busybox) {
         names.iter().try_for_each(|name| link(busybox, name))?;
     }
@@ -153,7 +157,7 @@ fn find_busybox() -> Option<(PathBuf, Vec<String>)> {
     Some((program, names))
 }
 
-/// Replaces `/etc/resolv.conf`. On many hosts it is a link into `/run`, which is empty here.
+/// Replaces `/etc/resolv.conf`. On many hosts it is a link into `/run`, which is empty in the container.
 fn set_resolver(text: &str) -> io::Result<()> {
     let mut path = PathBuf::from(RESOLVER);
     for _ in 0..MAX_SYMLINKS {
@@ -167,7 +171,7 @@ fn set_resolver(text: &str) -> io::Result<()> {
         return bind(file, &path);
     }
     match path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text)) {
-        // The host has no such file, so there is nothing to mount over. Commands still work with addresses.
+        // The host has no such file, so there is nothing to mount over. Commands that use IP addresses instead of names still work.
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
         written => written,
     }

@@ -1,5 +1,5 @@
-//! `/dial` of `agnhost netexec`: one pod sends requests to another and reports the responses. The functions block, so they need their own
-//! thread.
+//! `/dial` of `agnhost netexec`: one pod sends requests to another pod and reports the responses. The functions in this module block, so
+//! they need their own thread.
 
 use std::{
     collections::HashMap,
@@ -15,9 +15,9 @@ use super::{DATAGRAM, OUTPUT};
 use crate::{namespace::Namespace, sctp};
 
 /// The timeout for connecting to the target, and for reading its response.
-const DIAL: Duration = Duration::from_secs(5);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum value of the parameter `tries`.
-const TRIES: usize = 100;
+const MAX_TRIES: usize = 100;
 
 /// The parameters of a `/dial` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,8 +58,8 @@ impl DialRequest {
             "" => 1,
             text => text.parse().map_err(|_| format!("tries: {text:?} is not a number"))?,
         };
-        if !(1..=TRIES).contains(&tries) {
-            return Err(format!("tries: {tries} is not between 1 and {TRIES}"));
+        if !(1..=MAX_TRIES).contains(&tries) {
+            return Err(format!("tries: {tries} is not between 1 and {MAX_TRIES}"));
         }
         Ok(Self { host: host.to_owned(), port, request: request.to_owned(), over, tries })
     }
@@ -94,7 +94,8 @@ pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (S
     (last, reply)
 }
 
-/// Checks that the pods in the comma-separated list `ips` see one of this pod's addresses as the source of its requests.
+/// Checks that the pods in the comma-separated list `ips` see one of this pod's addresses as the source address of the requests that this
+/// pod sends to them.
 pub(super) fn check_source_address(
     namespace: &Namespace,
     own: &[IpAddr],
@@ -121,8 +122,8 @@ fn address(wanted: &DialRequest) -> io::Result<SocketAddr> {
 }
 
 fn dial_http(to: SocketAddr, request: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&to, DIAL)?;
-    stream.set_read_timeout(Some(DIAL))?;
+    let mut stream = TcpStream::connect_timeout(&to, DIAL_TIMEOUT)?;
+    stream.set_read_timeout(Some(DIAL_TIMEOUT))?;
     let path: Uri = format!("/{}", request.trim_start_matches('/')).parse().map_err(io::Error::other)?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {to}\r\n\r\n")?;
     let mut reply = String::new();
@@ -138,7 +139,7 @@ fn dial_http(to: SocketAddr, request: &str) -> io::Result<String> {
 fn dial_udp(to: SocketAddr, request: &str) -> io::Result<String> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = std::net::UdpSocket::bind((any, 0))?;
-    socket.set_read_timeout(Some(DIAL))?;
+    socket.set_read_timeout(Some(DIAL_TIMEOUT))?;
     socket.send_to(request.as_bytes(), to)?;
     let mut buffer = [0; DATAGRAM];
     let (length, _) = socket.recv_from(&mut buffer)?;
@@ -146,8 +147,8 @@ fn dial_udp(to: SocketAddr, request: &str) -> io::Result<String> {
 }
 
 fn dial_sctp(to: SocketAddr, request: &str) -> io::Result<String> {
-    let mut stream = sctp::connect(to, DIAL)?;
-    stream.set_read_timeout(Some(DIAL))?;
+    let mut stream = sctp::connect(to, DIAL_TIMEOUT)?;
+    stream.set_read_timeout(Some(DIAL_TIMEOUT))?;
     stream.write_all(request.as_bytes())?;
     let mut buffer = [0; DATAGRAM];
     let length = stream.read(&mut buffer)?;

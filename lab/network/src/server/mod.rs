@@ -37,14 +37,14 @@ use crate::{
 };
 
 /// Paths that return 404 on every pod, so that a probe can be made to fail. Simulated nodes use the same paths.
-const ABSENT: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
+const NOT_FOUND_PATHS: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
 /// The maximum number of bytes read from a dialed pod's response or a command's output.
 const OUTPUT: usize = 1 << 20;
 const DATAGRAM: usize = 2048;
 /// How long `agnhost liveness` reports healthy.
 const HEALTHY_FOR: Duration = Duration::from_secs(10);
 
-/// A termination in a pod.
+/// The exit of a container, or the eviction of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
     /// A container exited by itself.
@@ -58,7 +58,7 @@ pub enum Ended {
     Evicted(String),
 }
 
-/// The namespace and name of a pod, and a termination in it.
+/// The namespace and name of a pod, and the container exit or eviction to report for that pod.
 pub(crate) type PodTermination = (String, String, Ended);
 
 /// The data about a container that its servers need.
@@ -66,7 +66,7 @@ pub(crate) type PodTermination = (String, String, Ended);
 pub(crate) struct Served {
     /// The environment in which the container's commands run.
     pub place: Place,
-    /// The pod's namespace in the API.
+    /// The pod's Kubernetes namespace.
     pub namespace: Arc<str>,
     /// The pod's name.
     pub name: Arc<str>,
@@ -106,12 +106,12 @@ impl std::ops::Deref for ContainerServer {
 }
 
 impl Served {
-    /// Returns the termination of this container with an exit code.
+    /// Returns the value that reports that this container exited with `code`.
     pub(crate) fn ended(&self, code: i64) -> Ended {
         Ended::Container { name: self.container.to_string(), code }
     }
 
-    /// Reports a termination. The ports are closed when the pod's status shows it.
+    /// Reports a container exit or an eviction. The ports are closed later, when the pod's status shows the termination.
     pub(crate) fn report_termination(&self, ended: Ended) {
         let _ = self.exits.send((self.namespace.to_string(), self.name.to_string(), ended));
     }
@@ -168,7 +168,7 @@ fn https(
     let config = streams::tls(addresses)?;
     let (closing, closed) = (server.closing.clone(), server.closed.clone());
     let router = Router::new().fallback(answer).with_state(server);
-    // The pod's own grace period ends the task.
+    // The server needs no shutdown timeout, because the task is stopped when the pod's grace period ends.
     let options = service_tls::server::Options { grace: Duration::MAX, ..Default::default() };
     tasks.spawn(async move {
         service_tls::server::serve(listener, move || Arc::clone(&config), router, options, closing).await;
@@ -187,7 +187,7 @@ fn http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer)
     });
 }
 
-/// Sends each client the hostname, or closes its connection after reading one byte.
+/// Sends the pod's hostname to each client. In `ResponseMode::Reset`, it instead reads one byte and closes the connection.
 async fn tcp(listener: TcpListener, server: ContainerServer) {
     loop {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
@@ -204,7 +204,7 @@ async fn reset_connection(mut stream: TcpStream) {
     let _ = tokio::time::timeout(HEALTHY_FOR, stream.read(&mut [0])).await;
 }
 
-/// Responds to each message of an SCTP association as to a UDP datagram.
+/// Responds to each message of an SCTP association in the same way as to a UDP datagram.
 async fn sctp(listener: TcpListener, server: ContainerServer) {
     loop {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
@@ -283,7 +283,7 @@ async fn answer(
     let peer = canonical(peer);
     let (method, path) = (request.method(), request.uri().path());
     server.log.write(format!("{} {peer} {method} {path}", log_timestamp()));
-    if ABSENT.contains(&path.trim_end_matches('/')) {
+    if NOT_FOUND_PATHS.contains(&path.trim_end_matches('/')) {
         return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
     }
     match &server.listen.response_mode {
@@ -321,7 +321,7 @@ async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Respon
     }
 }
 
-/// Returns the response of `agnhost liveness`, on `/healthz` or any other path, when it has run for `after`.
+/// Returns the response of `agnhost liveness`, on `/healthz` or any other path. `after` is how long the server has been running.
 fn liveness(after: Duration) -> (StatusCode, String) {
     if after > HEALTHY_FOR {
         (StatusCode::INTERNAL_SERVER_ERROR, format!("error: {}", after.as_secs_f64()))

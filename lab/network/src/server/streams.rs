@@ -44,7 +44,7 @@ fn authority() -> Option<&'static Authority> {
     AUTHORITY.get_or_init(|| Authority::generate().ok()).as_ref()
 }
 
-/// The TLS configuration of a pod, with a certificate for these addresses and the loopback ones.
+/// The TLS configuration of a pod, with a certificate for `addresses` and for the loopback addresses.
 pub(super) fn tls(addresses: &[IpAddr]) -> io::Result<Arc<ServerConfig>> {
     let authority = authority().ok_or_else(|| io::Error::other("failed to generate a key"))?;
     let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];

@@ -1,4 +1,4 @@
-//! Frames of SPDY/3.1 on the wire.
+//! Encodes and decodes SPDY/3.1 frames.
 
 use std::io;
 
@@ -12,11 +12,11 @@ const PING: u16 = 6;
 const GO_AWAY: u16 = 7;
 const CONTROL: u8 = 0x80;
 const FIN: u8 = 0x01;
-const STREAM: u32 = 0x7fff_ffff;
+const STREAM_ID_MASK: u32 = 0x7fff_ffff;
 /// The status code that rejects a stream.
 const REFUSED_STREAM: u32 = 3;
 /// The maximum frame size. No client sends larger frames.
-const LARGEST: usize = 1 << 20;
+const MAX_FRAME_BYTES: usize = 1 << 20;
 
 /// A frame. Its headers are still compressed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,8 +51,8 @@ pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opti
     let [first, second, third, fourth, flags, length @ ..] = head;
     let length = usize::try_from(u32::from_be_bytes([0, length[0], length[1], length[2]]))
         .map_err(|_| malformed("frame is too large"))?;
-    if length > LARGEST {
-        return Err(malformed(&format!("frame of {length} bytes exceeds the limit of {LARGEST}")));
+    if length > MAX_FRAME_BYTES {
+        return Err(malformed(&format!("frame of {length} bytes exceeds the limit of {MAX_FRAME_BYTES}")));
     }
     let mut body = vec![0; length];
     from.read_exact(&mut body).await?;
@@ -77,13 +77,13 @@ fn control(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> {
         // The stream ID, an associated stream ID, a priority and a slot precede the headers.
         SYN_STREAM => {
             let headers = body.get(10..).ok_or_else(|| malformed("truncated stream frame"))?.to_vec();
-            Frame::SynStream { stream: number()? & STREAM, fin, headers }
+            Frame::SynStream { stream: number()? & STREAM_ID_MASK, fin, headers }
         }
         SYN_REPLY => {
-            let stream = number()? & STREAM;
+            let stream = number()? & STREAM_ID_MASK;
             Frame::SynReply { stream, headers: body.get(4..).unwrap_or_default().to_vec() }
         }
-        RST_STREAM => Frame::RstStream { stream: number()? & STREAM },
+        RST_STREAM => Frame::RstStream { stream: number()? & STREAM_ID_MASK },
         PING => Frame::Ping(number()?),
         GO_AWAY => Frame::GoAway,
         _ => Frame::Other,

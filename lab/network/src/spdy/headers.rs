@@ -1,4 +1,4 @@
-//! Stream headers. Each direction of a connection uses one compression context for all of them.
+//! Stream headers. Each direction of a connection uses one compression context for the headers of all streams.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, 
 use super::dictionary::dictionary;
 
 /// The maximum decompressed size of one stream's headers, in bytes.
-const LARGEST: usize = 64 * 1024;
+const MAX_HEADER_BYTES: usize = 64 * 1024;
 const CHUNK: usize = 4096;
 
 /// Lowercase header names and their values.
@@ -40,8 +40,8 @@ impl Reader {
             };
             let took = usize::try_from(self.0.total_in() - taken).map_err(malformed)?;
             compressed = &compressed[took..];
-            if plain.len() > LARGEST {
-                return Err(malformed(format_args!("more than {LARGEST} bytes")));
+            if plain.len() > MAX_HEADER_BYTES {
+                return Err(malformed(format_args!("more than {MAX_HEADER_BYTES} bytes")));
             }
             let idle = took == 0 && plain.len() == produced && status == Status::BufError;
             if idle || (compressed.is_empty() && plain.len() < plain.capacity()) {
@@ -134,7 +134,7 @@ mod tests {
         assert!(Reader::new().read(&[0x78, 0xbb, 1, 2, 3, 4, 0]).is_err());
         assert!(Reader::new().read(b"no headers at all").is_err());
         let mut writer = Writer::new().unwrap();
-        let large = writer.write(&headers(&[("a", &"b".repeat(LARGEST))])).unwrap();
+        let large = writer.write(&headers(&[("a", &"b".repeat(MAX_HEADER_BYTES))])).unwrap();
         assert!(Reader::new().read(&large).is_err());
     }
 }

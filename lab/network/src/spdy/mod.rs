@@ -1,8 +1,8 @@
 //! The server side of SPDY/3.1, limited to what Kubernetes clients use: streams that the client opens, with headers and data in both
 //! directions.
 //!
-//! A session owns one connection and its streams, and does not interpret their content. There is no flow control, because the clients have
-//! none either. A stream that is not read therefore blocks the whole connection.
+//! A session owns one connection and its streams, and does not interpret their content. There is no flow control, because the clients do
+//! not implement it either. A stream that is not read therefore blocks the whole connection.
 
 mod dictionary;
 mod frame;
@@ -24,14 +24,14 @@ use tokio::{
 use frame::Frame;
 use headers::Reader;
 
-/// The protocol in a request's `Upgrade`.
+/// The protocol name in a request's `Upgrade` header.
 pub(crate) const SPDY: &str = "SPDY/3.1";
 /// The header with which client and server negotiate the subprotocol.
 pub(crate) const VERSION_HEADER: &str = "x-stream-protocol-version";
 /// The number of frames that are buffered for each stream's reader, and for the connection's writer.
 const CHANNEL_CAPACITY: usize = 8;
 /// The maximum number of concurrently open streams.
-const STREAMS: usize = 256;
+const MAX_STREAMS: usize = 256;
 
 /// Returns the response that switches the connection to SPDY with the subprotocol `protocol`.
 pub(crate) fn switching(protocol: &'static str) -> Response {
@@ -63,7 +63,7 @@ pub(crate) struct Stream {
     pub outgoing: Outgoing,
 }
 
-/// The server's direction of a stream.
+/// The server-to-client direction of a stream.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     stream: u32,
@@ -111,15 +111,15 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         Ok(Self { from, headers: Reader::new(), open: HashMap::new(), out, writing })
     }
 
-    /// Returns the next stream that the client opens, or `None` once it has disconnected. This method also reads the data of all streams,
-    /// so the caller must keep calling it while any stream is open.
+    /// Returns the next stream that the client opens, or `None` once the client has disconnected. This method also reads the data of all
+    /// streams, so the caller must keep calling it while any stream is open.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Stream>> {
         while let Some(frame) = frame::read(&mut self.from).await? {
             match frame {
                 Frame::SynStream { stream, fin, headers } => {
                     let headers = self.headers.read(&headers)?;
                     self.open.retain(|_, reader| !reader.is_closed());
-                    if self.open.len() < STREAMS {
+                    if self.open.len() < MAX_STREAMS {
                         return Ok(Some(self.accept_stream(stream, fin, headers).await));
                     }
                     self.send_frame(Out::Frame(Frame::RstStream { stream })).await;
@@ -161,7 +161,7 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
 
     /// Closes the connection once everything has been sent. All streams must be finished or dropped first.
     pub(crate) async fn close(mut self) {
-        // The writer task exits when the last sender is dropped, so drop the session's own.
+        // The writer task exits when the last sender is dropped, so drop the session's own sender.
         self.out = mpsc::channel(1).0;
         let _ = (&mut self.writing).await;
     }
@@ -230,7 +230,7 @@ pub(crate) mod testing {
 mod tests {
     use super::*;
 
-    /// Returns a session, and the connection of a client that has opened these streams and then sent these frames.
+    /// Returns a session, and the connection of a client that has opened `streams` and then sent the frames in `after`.
     async fn opened(
         streams: &[(u32, &str)],
         after: &[Frame],
@@ -286,13 +286,13 @@ mod tests {
     #[tokio::test]
     async fn a_stream_over_the_limit_is_rejected() {
         let streams: Vec<(u32, &str)> =
-            (0..=u32::try_from(STREAMS).unwrap()).map(|n| (2 * n + 1, "data")).collect();
+            (0..=u32::try_from(MAX_STREAMS).unwrap()).map(|n| (2 * n + 1, "data")).collect();
         let (mut session, mut client) = opened(&streams, &[Frame::GoAway]).await;
         let mut taken = Vec::new();
         while let Some(stream) = session.next().await.unwrap() {
             taken.push(stream);
         }
-        assert_eq!(taken.len(), STREAMS);
+        assert_eq!(taken.len(), MAX_STREAMS);
         let mut last = Frame::Other;
         for _ in 0..streams.len() {
             last = frame::read(&mut client).await.unwrap().unwrap();

@@ -1,4 +1,5 @@
-//! The bands that the demo's cluster IPs and node ports are in.
+//! Shows which band of its range each of the demo's cluster IPs and node ports is in. The allocators use the upper band first, and leave
+//! the lower band for Services that request a specific value.
 
 use std::io::Write;
 
@@ -13,7 +14,7 @@ use crate::local::GroupResource;
 const SERVICE_CIDRS: GroupResource = ("networking.k8s.io", "servicecidrs");
 const PORT_RANGES: GroupResource = (crds::GROUP, "nodeportranges");
 
-/// The namespace and name of a Service, a field, and whether the Service requested its value.
+/// The rows of the table: a Service's namespace and name, the path of a field, and whether the Service requested that field's value.
 const SHOWN: [(&str, &str, &str, &str); 5] = [
     ("default", "kubernetes", "/spec/clusterIP", "yes"),
     (NAMESPACE, "hello-lb", "/spec/clusterIP", "no"),

@@ -17,11 +17,11 @@ const POOLS: GroupResource = (crds::GROUP, "loadbalancerpools");
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LoadBalancers {
-    /// Nothing.
+    /// The lab does nothing, so the Services stay pending.
     Pending,
     /// load-balancer-controller assigns addresses.
     Assigned,
-    /// The nodes also announce them.
+    /// load-balancer-controller assigns addresses, and the nodes announce those addresses.
     Announced,
 }
 
@@ -71,7 +71,7 @@ fn address(service: &Value) -> Option<IpAddr> {
     service["status"]["loadBalancer"]["ingress"][0]["ip"].as_str()?.parse().ok()
 }
 
-/// The Service's condition of this name in our group, or null.
+/// Returns the Service's condition whose type is `name` prefixed with this project's API group, or null if there is no such condition.
 fn condition<'a>(service: &'a Value, name: &str) -> &'a Value {
     let type_ = format!("{}/{name}", crds::GROUP);
     let mut conditions = service["status"]["conditions"].as_array().into_iter().flatten();

@@ -48,7 +48,7 @@ pub enum DemoError {
     Refused {
         /// The kind and the name.
         what: String,
-        /// The response.
+        /// The API server's error response.
         reason: ApiError,
     },
     /// The text could not be printed.
@@ -67,8 +67,7 @@ pub struct Access<'a> {
 
 /// Creates the demo's objects and prints them.
 ///
-/// # Errors
-/// If the lab rejects an object that does not exist yet, or the output is closed.
+/// # Errors Fails if the lab rejects an object for any reason other than that it already exists, or if the output is closed.
 pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
     tour(api, access, out).await?;
     suggest(out, access, "service-controller-manager", None)
@@ -86,7 +85,7 @@ pub async fn tour(
     tour_with(api, access, LoadBalancers::Pending, out).await.map(|_| ())
 }
 
-/// [`tour`] in a lab that may have load balancers. Returns the LoadBalancer Service's address if a node announces it.
+/// Like [`tour`], but for a lab that may have load balancers. Returns the LoadBalancer Service's address if a node announces it.
 ///
 /// # Errors
 /// As [`run`].
@@ -137,7 +136,7 @@ pub fn suggest(
     suggest_with(out, access, program, link, None)
 }
 
-/// [`suggest`] with the address that [`tour_with`] returned.
+/// Like [`suggest`], but if `announced` has the address that [`tour_with`] returned, it suggests connecting to that address.
 ///
 /// # Errors
 /// When the output is closed.
@@ -177,7 +176,7 @@ The lab keeps serving until Ctrl-C. Three things to try in another terminal:
     Ok(out.flush()?)
 }
 
-/// A path as one word of a shell command that works in any directory.
+/// Formats a path as one word of a shell command. The path is made absolute, so that the command works in any directory.
 pub fn shell_path(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string();
     if path.chars().all(|character| character.is_alphanumeric() || "/._-+".contains(character)) {
@@ -188,7 +187,7 @@ pub fn shell_path(path: &Path) -> String {
 
 struct Demo {
     local: Local,
-    /// The limit of each wait.
+    /// The timeout of each wait.
     wait_timeout: Duration,
 }
 
@@ -212,7 +211,8 @@ impl Demo {
         }
     }
 
-    /// An earlier lab may have stopped while it deleted the namespace, so this waits for that deletion to finish.
+    /// Creates a namespace. An earlier lab may have stopped while it was deleting the namespace, so this first waits for that deletion to
+    /// finish.
     async fn create_namespace(&self, name: &str) -> Result<(), DemoError> {
         let is_terminating = |namespace: &Value| {
             meta(namespace, "name") == name && !meta(namespace, "deletionTimestamp").is_empty()
@@ -257,7 +257,7 @@ impl Demo {
         {
             return self.explain_missing_endpoints(out);
         }
-        // The first node shares its zone with the third, so both zones keep a ready endpoint.
+        // Delete the pod on the first node. That node shares its zone with the third node, so both zones keep a ready endpoint.
         let pods = self.local.list(PODS, Some(NAMESPACE));
         let first =
             pods.iter().filter(|pod| is_ready(pod)).min_by_key(|&pod| pod["spec"]["nodeName"].as_str());
@@ -291,7 +291,7 @@ impl Demo {
     async fn replace_pod(&self, out: &mut (impl Write + Send), pod: &Value) -> Result<(), DemoError> {
         let name = meta(pod, "name");
         let uid = meta(pod, "uid");
-        // In a reused data directory, the Service may have no preference, or the nodes no zones.
+        // In a reused data directory, the Service may have no `trafficDistribution`, or the nodes may have no zones.
         let slices = self.local.list(SLICES, Some(NAMESPACE));
         let has_hints = endpoints(&slices).any(|endpoint| endpoint["hints"].is_object());
         let preference =
@@ -378,7 +378,7 @@ fn is_ready(pod: &Value) -> bool {
             .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// Ready endpoints of Service `hello`.
+/// Counts the ready endpoints of Service `hello`.
 fn ready_endpoints(slices: &[Value]) -> usize {
     endpoints(slices).filter(|endpoint| endpoint.pointer("/conditions/ready") == Some(&json!(true))).count()
 }
@@ -387,7 +387,7 @@ fn endpoints(slices: &[Value]) -> impl Iterator<Item = &Value> {
     endpoints_of(slices, "hello")
 }
 
-/// Whether the demo's Services list the same pods. Each is reconciled separately.
+/// Whether the demo's Services list the same pods. They can differ briefly, because each Service is reconciled separately.
 fn have_same_pods(slices: &[Value]) -> bool {
     let pods = |service| -> BTreeSet<_> {
         endpoints_of(slices, service).map(|endpoint| endpoint["targetRef"]["uid"].as_str()).collect()

@@ -1,4 +1,4 @@
-//! The objects of the demo: a Deployment, a Service of every type, and the endpoints of the one without a selector.
+//! The objects of the demo: a Deployment, a Service of every type, and the endpoints of the Service without a selector.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ fn labels() -> Value {
     json!({"app.kubernetes.io/name": "hello", "app.kubernetes.io/instance": "hello"})
 }
 
-/// Three pods that serve `http`.
+/// A Deployment of three pods that have a port named `http`.
 pub(super) fn deployment() -> Value {
     json!({
         "metadata": {"name": "hello", "labels": labels()},
@@ -22,7 +22,7 @@ pub(super) fn deployment() -> Value {
     })
 }
 
-/// One Service of every type, of which one requests its node port.
+/// One Service of every type. The NodePort Service requests a specific node port.
 pub(super) fn services() -> [Value; 6] {
     let ports = json!([{"name": "http", "port": 80, "targetPort": "http", "protocol": "TCP"}]);
     let plain = json!([{"name": "http", "port": 80, "targetPort": 8080, "protocol": "TCP"}]);
@@ -49,7 +49,7 @@ pub(super) fn services() -> [Value; 6] {
     ]
 }
 
-/// More pods than fit in one EndpointSlice. They have their addresses a second before they are ready.
+/// A Deployment with more pods than fit in one EndpointSlice. The pods have their addresses a second before they are ready.
 pub(super) fn large_deployment(replicas: usize) -> Value {
     json!({
         "metadata": {"name": "large"},
@@ -67,7 +67,7 @@ pub(super) fn large_service() -> Value {
     json!({"metadata": {"name": "large"}, "spec": {"selector": {"app": "large"}, "ports": [{"port": 80, "targetPort": 8080}]}})
 }
 
-/// Addresses on the nodes' network, so that the host reaches them under `--network`.
+/// A LoadBalancerPool. Its addresses are on the nodes' network, so that the host can reach them when the lab runs with `--network`.
 pub(super) fn pool() -> Value {
     json!({"metadata": {"name": "demo"}, "spec": {
         "addresses": ["192.168.10.200-192.168.10.249", "fd00:192:168:10::200/120"],

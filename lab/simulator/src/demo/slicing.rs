@@ -12,9 +12,9 @@ use crate::local::{DEPLOYMENTS, PODS};
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
 
-/// A namespace of its own keeps these pods out of the lists in `demo`.
+/// A separate namespace, so that these many pods do not appear when a user lists the namespace `demo`.
 const NAMESPACE: &str = "demo-large";
-/// One more than a slice holds. This leaves room on the nodes for the demo's suggestions.
+/// One more pod than a slice holds. The number is no higher, so that the nodes have room for the pods that the demo suggests adding.
 const REPLICAS: usize = 101;
 
 /// Creates the Service and its pods, and prints the size of each of its slices. This needs two nodes.
@@ -25,7 +25,8 @@ pub async fn show_slicing(api: &Arc<Api>, out: &mut (impl Write + Send)) -> Resu
     let demo = Demo { wait_timeout: Duration::from_mins(1), ..Demo::new(api) };
     demo.create_namespace(NAMESPACE).await?;
     demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &objects::large_deployment(REPLICAS))?;
-    // Pods that arrive in several batches could start a second slice before the first is full.
+    // Create the Service only once all pods are ready. If the controller saw the pods in several batches, it could start a second slice
+    // before the first slice is full.
     let is_ready = |deployment: &Value| {
         deployment["spec"]["replicas"] == deployment["status"]["readyReplicas"].as_u64().unwrap_or(0)
     };

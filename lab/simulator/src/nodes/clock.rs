@@ -1,12 +1,12 @@
 //! The clock of a simulated pod, which follows the wall clock but never goes back.
 //!
-//! A pod's state is a function of the time since its start. If that time shrank, a starting pod would wait for the whole step, and a
-//! running one would become pending again.
+//! A pod's state is a function of the time since its start. If that time shrank because the wall clock was set back, a starting pod would
+//! be delayed by the size of the clock change, and a running pod would become pending again.
 
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-/// The latest time of one pod.
+/// The last reading of one pod's clock, and the instant at which it was taken.
 pub(super) struct Clock {
     time: Timestamp,
     read_at: Instant,
@@ -25,7 +25,7 @@ impl Clock {
         self.time
     }
 
-    /// The instant at which the pod's time reaches `time`, at the latest.
+    /// Returns the latest instant at which the pod's clock can reach `time`. It gets there earlier if the wall clock jumps forward.
     pub(super) fn instant_of(&self, time: Timestamp) -> Option<Instant> {
         self.read_at.checked_add(time.duration_since(self.time).try_into().unwrap_or_default())
     }

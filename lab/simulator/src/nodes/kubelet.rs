@@ -1,8 +1,8 @@
 //! The kubelets of the simulated nodes. They assign pod addresses, report the status that [`super::lifecycle`] computes, and complete the
 //! deletion of pods.
 //!
-//! If a node's `Ready` condition is `False`, its kubelet stops reporting pod status but still completes deletions. If it is `Unknown`, the
-//! kubelet does neither. Kubelets never schedule pods.
+//! If a node's `Ready` condition is `False`, its kubelet stops reporting pod status but still completes deletions. If the condition is
+//! `Unknown`, the kubelet does neither. Kubelets never schedule pods.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ pub(super) struct Kubelets {
     /// For each node, the offset at which the search for a free address resumes, so that a released address is not reused immediately.
     last: Vec<u32>,
     load: Vec<usize>,
-    /// Whether probes really run. `due_probes` holds the probes that are due.
+    /// Whether probes are executed instead of simulated. If so, `due_probes` holds the probes that are due.
     runs_probes: bool,
     due_probes: Vec<DueProbe>,
 }
@@ -67,7 +67,7 @@ pub(super) struct DueProbe {
     pub probe: Value,
 }
 
-/// A node has no address left for a pod.
+/// The error for a node that has no address left for a pod.
 pub(super) struct Full;
 
 impl Kubelets {
@@ -236,7 +236,8 @@ impl Kubelets {
             self.due_probes.extend(collect_due_probes(probing, (key, pod), &moment, now));
             moment.next = [moment.next, probing.next()].into_iter().flatten().min();
         }
-        // A pod that a finalizer keeps must first get a status that shows its containers as terminated. Other pods are deleted directly.
+        // A deleted pod that remains because of a finalizer must first get a status that shows its containers as terminated. A pod without
+        // finalizers is removed without that status update.
         if moment.ended && meta_list(pod, "finalizers").is_empty() || has_ended(pod) {
             if moment.ended {
                 self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&known.uid))?;
@@ -320,9 +321,9 @@ fn merge(pod: &mut Value, moment: &PodState) {
             pod["status"][field] = value.clone();
         }
     }
-    let ours = moment.status["conditions"].as_array().cloned().unwrap_or_default();
+    let kubelet_conditions = moment.status["conditions"].as_array().cloned().unwrap_or_default();
     let mut all: Vec<Value> = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    for mut condition in ours {
+    for mut condition in kubelet_conditions {
         match all.iter_mut().find(|known| known["type"] == condition["type"]) {
             Some(known) => {
                 if known["status"] == condition["status"] {

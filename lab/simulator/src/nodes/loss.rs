@@ -99,7 +99,7 @@ enum PodAction {
     Evicted,
 }
 
-/// The actions that the state of its node requires for a pod.
+/// The actions to take for a pod because of the state of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Decision {
     /// Whether the pod must be marked unready, because it reports ready on a lost node.
@@ -133,7 +133,8 @@ struct NodeLossController {
     nodes: HashMap<String, NodeState>,
     /// The pods by node name, whether or not that Node exists.
     pods: HashMap<String, BTreeSet<Key>>,
-    /// The scheduled checks of pods. Every watch event checks its pod, so this is a set that keeps one entry for each time and pod.
+    /// The scheduled checks of pods. Every watch event of a pod can schedule the same check again, so this is a set, which keeps only one
+    /// entry for each time and pod.
     wakes: BTreeSet<(Timestamp, Key)>,
 }
 
@@ -210,8 +211,11 @@ impl NodeLossController {
     }
 
     fn time_to_wake(&self, now: Timestamp) -> std::time::Duration {
-        const LONG: i64 = 3_600_000;
-        let wait = self.wakes.first().map_or(LONG, |(at, _)| at.as_millisecond() - now.as_millisecond() + 1);
+        const IDLE_WAIT_MILLIS: i64 = 3_600_000;
+        let wait = self
+            .wakes
+            .first()
+            .map_or(IDLE_WAIT_MILLIS, |(at, _)| at.as_millisecond() - now.as_millisecond() + 1);
         std::time::Duration::from_millis(u64::try_from(wait).unwrap_or_default())
     }
 
@@ -245,7 +249,8 @@ impl NodeLossController {
             PodAction::Keep(Some(again)) => {
                 self.wakes.insert((again, key.clone()));
             }
-            // When a Node is recreated, a pod's watch event may arrive before the Node's, so check the store.
+            // When a Node is recreated, a pod's watch event may arrive before the Node's watch event, so check in the store whether the
+            // Node exists.
             PodAction::Orphaned if self.local.get(NODES, "", name).is_some() => {}
             PodAction::Orphaned => {
                 let why = ("DeletionByPodGC", "PodGC: node no longer exists");

@@ -2,8 +2,9 @@
 //!
 //! A pod that is bound to a simulated node gets an address from the node's pod range. It starts, becomes ready, fails, flaps and terminates
 //! on a timeline that its annotations specify. No process runs and no port is open. A pure function ([`lifecycle`]) computes the pod's
-//! state at any time. This module calls it on each watch event or timer, and writes the result through the same verbs that HTTP requests
-//! use. If pods really run, a [`Prober`] executes their probes, and its results take precedence.
+//! state at any time. This module calls that function on each watch event or timer, and writes the result through the same verbs that HTTP
+//! requests use. If pods really run (`lab --network`), a [`Prober`] executes their probes, and its results take precedence over the
+//! timeline.
 
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 /// The paths that no simulated container serves. All other paths return 200.
-const ABSENT: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
+const NOT_FOUND_PATHS: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
 
 /// The restart backoff of a terminated container, in milliseconds.
 pub(super) const BACK_OFF: i64 = 10_000;
@@ -33,7 +33,7 @@ impl ProbeKind {
         }
     }
 
-    /// Returns the name with which Event messages start.
+    /// Returns the probe's name as it appears at the start of an Event message.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
@@ -48,7 +48,7 @@ impl ProbeKind {
 pub(super) enum Probe {
     /// The probe passes after this time. A missing probe passes immediately.
     PassesAfter(i64),
-    /// It can never pass.
+    /// The probe can never pass.
     NeverPasses(Failing),
 }
 
@@ -110,7 +110,7 @@ pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
 fn fails(probe: &Value) -> Option<FailureKind> {
     if let Some(path) = probe.pointer("/httpGet/path").and_then(Value::as_str) {
         let path = path.split('?').next().unwrap_or_default().trim_end_matches('/');
-        return ABSENT.contains(&path).then_some(FailureKind::NotFound);
+        return NOT_FOUND_PATHS.contains(&path).then_some(FailureKind::NotFound);
     }
     let command = probe.pointer("/exec/command").and_then(Value::as_array)?;
     let word = command.last().and_then(Value::as_str).unwrap_or_default().trim();

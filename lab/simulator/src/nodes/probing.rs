@@ -1,7 +1,7 @@
 //! Schedules the probes of a pod that really runs, and evaluates their results. Pure.
 //!
-//! A container is probed once it runs: first by its startup probe, and by the other probes after that has passed. A failed liveness or
-//! startup probe kills and restarts the container. This module does not execute the probes.
+//! A container is probed once it runs: first by its startup probe, and by the other probes after the startup probe has passed. A failed
+//! liveness or startup probe kills and restarts the container. This module does not execute the probes.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -17,7 +17,7 @@ pub enum Found {
     Failed(String),
 }
 
-/// A termination in a pod that really runs.
+/// The exit of a container or the eviction of a pod, for a pod that really runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// A container exited by itself.
@@ -38,7 +38,7 @@ pub(super) struct Due {
     pub container: usize,
     /// The type of the probe.
     pub kind: ProbeKind,
-    /// The run of the container that is probed.
+    /// Which run of the container is probed. The number starts at 0 and increases each time the container terminates.
     pub run: i64,
 }
 
@@ -78,7 +78,8 @@ struct ProbeState {
     /// The initial delay in milliseconds. `period` has the same unit.
     delay: i64,
     period: i64,
-    /// The number of consecutive successes that the probe needs to pass. `failures` is the threshold for failing.
+    /// The number of consecutive successes that the probe needs to pass. `failures` is the number of consecutive failures after which the
+    /// probe counts as failed.
     successes: i64,
     failures: i64,
     /// When the probe runs next, or `None` while it is disabled or in flight.
@@ -146,7 +147,7 @@ impl ProbeState {
         (self.next, self.streak, self.passes, self.since) = (None, 0, None, None);
     }
 
-    /// Counts a result. If it changes whether the probe passes, returns the new state.
+    /// Counts a result. If the result changes whether the probe passes, returns whether it passes now.
     fn count(&mut self, found: &Found, now: Timestamp) -> Option<bool> {
         let passed = *found == Found::Passed;
         if let Found::Failed(why) = found {
@@ -293,7 +294,7 @@ impl Probing {
         self.eviction.get_or_insert_with(|| (now, why.to_owned()));
     }
 
-    /// When the pod was evicted, if it was, and why.
+    /// When and why the pod was evicted, or `None` if it was not evicted.
     pub(super) const fn eviction(&self) -> Option<&(Timestamp, String)> {
         self.eviction.as_ref()
     }

@@ -1,8 +1,8 @@
 //! Manages the Node objects of the simulated nodes. It creates them at startup, updates existing ones to match the current flags, and
 //! completes a Node that a user creates manually.
 //!
-//! The flags of the latest start take precedence. A node that they no longer request is deleted, as a cloud provider would do, and its pods
-//! are handled like those of any lost node. Manual changes are preserved.
+//! The flags of the latest start take precedence. A node that the flags no longer request is deleted, as a cloud provider would do, and its
+//! pods are handled like the pods of any lost node. Manual changes are preserved.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::registry::error::ApiError;
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
 
-/// The simulated nodes that an earlier start left in the data directory. Without `families`, each keeps its own.
+/// Returns the simulated nodes that an earlier start left in the data directory. If `families` is `None`, each node keeps the IP families
+/// of its stored pod CIDRs.
 pub fn stored(api: Arc<Api>, families: Option<&[Family]>) -> Vec<SimulatedNode> {
     let local = Local::new(api, "kubelet");
     let resume = |number| {
@@ -59,7 +60,8 @@ pub(super) fn register(
     Ok(())
 }
 
-/// Sets or removes the label of nodes without a network. A data directory may be used with and without `--network`.
+/// Sets or removes the label that marks nodes without a network. Both are needed, because the same data directory may be used first with
+/// `--network` and then without it, or the reverse.
 ///
 /// # Errors
 /// Fails if the API server rejects an update.

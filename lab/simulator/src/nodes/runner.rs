@@ -38,7 +38,7 @@ pub struct ProbeRequest {
     pub pod: String,
     /// The container, as in the pod's spec.
     pub container: Value,
-    /// The probe, as in the container.
+    /// The probe, as in the container's spec.
     pub probe: Value,
 }
 
@@ -47,11 +47,11 @@ pub trait Prober: Send + Sync {
     /// Runs a probe once, within the probe's own timeout.
     fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found>;
 
-    /// Waits for the next termination, and returns it with the pod's namespace and name.
+    /// Waits for the next container exit or eviction, and returns it with the pod's namespace and name.
     fn ended(&self) -> BoxFuture<'_, (String, String, Ended)>;
 }
 
-/// Runs the nodes until `stop` completes. With a prober, pods really run and their probes are executed. Without one, they follow a
+/// Runs the nodes until `stop` completes. With a prober, pods really run and their probes are executed. Without a prober, pods follow a
 /// simulated timeline.
 ///
 /// # Errors
@@ -74,7 +74,7 @@ pub async fn run(
         for node in &nodes {
             simulation.see_node(parse(&node.body), Timestamp::now());
         }
-        // The kubelets must know every address that is in use before they assign one.
+        // The kubelets must know every address that is in use before they assign a new address, so sync the pods that have addresses first.
         let mut pods: Vec<Value> = pods.iter().map(|pod| parse(&pod.body)).collect();
         pods.sort_by_key(|pod| pod["status"]["podIPs"][0].is_null());
         for pod in pods {
@@ -140,7 +140,7 @@ async fn run_probe(prober: Arc<dyn Prober>, due_probe: DueProbe) -> (DueProbe, F
     (due_probe, found)
 }
 
-/// Waits for the next termination. Without a prober, it never completes.
+/// Waits for the next container exit or eviction. Without a prober, it never completes.
 async fn ended(prober: Option<&dyn Prober>) -> (String, String, Ended) {
     match prober {
         Some(prober) => prober.ended().await,
@@ -328,7 +328,7 @@ impl Simulation {
     }
 }
 
-/// Sets the condition `PodScheduled`.
+/// Sets the pod's `PodScheduled` condition to `False`.
 fn mark_unschedulable(pod: &mut Value, message: &str, now: Timestamp) {
     let conditions = &mut pod["status"]["conditions"];
     if !conditions.is_array() {

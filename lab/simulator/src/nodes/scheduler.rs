@@ -1,4 +1,4 @@
-//! A trivial scheduler. It chooses the node for an unbound pod, or explains why there is none. Pure.
+//! A trivial scheduler. It chooses the node for an unbound pod, or explains why no node is suitable. Pure.
 //!
 //! Pods are assigned round-robin to the nodes that are ready, schedulable and not full, that match the pod's node selector and required
 //! node affinity, and whose taints the pod tolerates. Other resources, preferences and pod affinities are ignored.
@@ -12,7 +12,8 @@ use super::taints::{self, Readiness};
 /// A node that exists, as the scheduler sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate<'a> {
-    /// The index of the simulated node. The round-robin order uses it, so that it stays the same when Nodes are added or deleted.
+    /// The index of the simulated node. The round-robin order uses this index, so that the order stays the same when Nodes are added or
+    /// deleted.
     pub number: usize,
     /// The Node object.
     pub node: &'a Value,
@@ -61,7 +62,7 @@ pub(super) fn needs_scheduling(pod: &Value) -> bool {
         && !gated
 }
 
-/// Returns upstream's message for the reason why the pod cannot run on the node, if there is one.
+/// Returns upstream's message that says why the pod cannot run on the node, or `None` if the pod can run there.
 fn filter_reason(pod: &Value, candidate: &Candidate<'_>) -> Option<String> {
     let node = candidate.node;
     if let Some(taint) = taints::untolerated_taint(node, pod) {

@@ -25,16 +25,16 @@ pub const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
 pub const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";
 /// The label with a node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
-/// The offset of the first pod address in each of a node's ranges, and the number of pod addresses. They exclude the network address, the
-/// first address (the gateway) and the broadcast address.
-const PODS: (u32, u32) = (2, 253);
+/// The offset of the first pod address in each of a node's ranges, and the number of pod addresses. Pod addresses exclude the network
+/// address, the first address (the gateway) and the broadcast address.
+const POD_OFFSETS: (u32, u32) = (2, 253);
 
 /// The number of nodes and their zones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `--nodes`.
     pub count: usize,
-    /// `--zones`. Nodes are assigned to them round-robin. If it is empty, nodes have no zone.
+    /// `--zones`. Nodes are assigned to these zones round-robin. If the list is empty, nodes have no zone.
     pub zones: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ pub struct SimulatedNode {
     pub zone: Option<String>,
     /// The node's addresses, one for each IP family of the cluster, with the primary family first.
     pub addresses: Vec<IpAddr>,
-    /// The node's pod CIDRs, in the same order.
+    /// The node's pod CIDRs, in the same order of IP families as `addresses`.
     pub pod_ranges: Vec<IpNet>,
 }
 
@@ -186,10 +186,10 @@ impl SimulatedNode {
         })
     }
 
-    /// Finds addresses for a new pod, at the same offset in each range. It takes the first offset from `after` at which no address is in
-    /// `used`, and also returns the `after` for the next call. Returns `None` if the ranges are full.
+    /// Finds addresses for a new pod, at the same offset in each range. It searches from `after` for an offset at which no address is in
+    /// `used`, and also returns the value of `after` for the next call. Returns `None` if the ranges are full.
     pub fn pod_addresses(&self, used: &BTreeSet<IpAddr>, after: u32) -> Option<(Vec<IpAddr>, u32)> {
-        let (low, count) = PODS;
+        let (low, count) = POD_OFFSETS;
         (0..count).map(|step| (after + step) % count).find_map(|place| {
             let addresses: Vec<IpAddr> =
                 self.pod_ranges.iter().map(|range| nth(*range, low + place)).collect();

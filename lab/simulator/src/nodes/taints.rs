@@ -12,7 +12,7 @@ pub(super) const NO_SCHEDULE: &str = "NoSchedule";
 pub(super) const NO_EXECUTE: &str = "NoExecute";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-/// The node is cordoned.
+/// The taint of a cordoned node.
 pub(super) const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The taint with which an administrator declares that the node is shut down, so that its pods can be force-deleted.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -36,7 +36,7 @@ pub(super) enum Readiness {
     NotReady,
     /// `Unknown`: the node is unreachable.
     Unknown,
-    /// It has no such condition yet.
+    /// The node has no `Ready` condition yet.
     Unreported,
 }
 
@@ -65,8 +65,8 @@ pub(super) fn is_out_of_service(node: &Value) -> bool {
     readiness(node) != Readiness::Ready && of(node).iter().any(|taint| taint["key"] == OUT_OF_SERVICE)
 }
 
-/// Returns the node's taints after adding those that its state requires and removing those that it no longer requires. Returns `None` if
-/// they are already correct.
+/// Returns the node's taints after adding the taints that its state requires and removing the taints that its state no longer requires.
+/// Returns `None` if the taints are already correct.
 pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     let mut wanted: Vec<(&str, &str)> = Vec::new();
     for (kind, status, key) in CONDITIONS {
@@ -147,7 +147,7 @@ pub(crate) fn untolerated_taint(node: &Value, pod: &Value) -> Option<Value> {
     }
 }
 
-/// Returns when the node's taints evict the pod. `seen` is used for a taint without `timeAdded`.
+/// Returns when the node's taints evict the pod. A taint without `timeAdded` is assumed to have been added at `seen`.
 pub(super) fn evicted_at(node: &Value, pod: &Value, seen: Timestamp) -> Option<Timestamp> {
     let drives_out = |taint: &&Value| taint["effect"] == NO_EXECUTE;
     of(node)

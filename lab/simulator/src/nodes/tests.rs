@@ -149,7 +149,7 @@ async fn a_pod_that_waited_for_a_restart_gets_an_unused_address() {
     let cluster = TestCluster { user: Local::new(testing::api(), "user"), stop: CancellationToken::new() };
     let settings = Settings { count: 1, zones: Vec::new() };
     let have_addresses = |pods: &[Value]| pods.iter().all(|pod| pod["status"]["podIP"].is_string());
-    // The second pod is listed first.
+    // Pod `a` is created second but listed first, so the restarted kubelet sees it before pod `b`, which already has an address.
     for name in ["b", "a"] {
         let pod = json!({
             "metadata": {"name": name, "annotations": quick()},

@@ -1,7 +1,7 @@
 //! Decides which objects a controller keeps, adopts and releases, based on their labels. Pure.
 //!
-//! The source is "How a ReplicaSet works" in the Kubernetes documentation. An owner keeps the objects that it controls and its selector
-//! matches, adopts matching objects without a controller, and releases those that its selector no longer matches.
+//! The source is "How a ReplicaSet works" in the Kubernetes documentation. An owner keeps an object that it controls if its selector
+//! matches the object, and releases the object otherwise. It also adopts matching objects that have no controller.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(super) enum Claim {
     Ignore,
 }
 
-/// What `owner` (with a `spec.selector`) does with `object`.
+/// Decides what `owner` does with `object`. The owner must have a `spec.selector`.
 pub(super) fn claim(owner: &Value, object: &Value) -> Claim {
     let chosen = selector_matches(selector(owner), object);
     let deleted = |object: &Value| !meta(object, "deletionTimestamp").is_empty();
@@ -90,7 +90,7 @@ pub(super) struct Orphans {
 }
 
 impl Orphans {
-    /// Records an object's current state, or its deletion if it is `None`. Returns the owners that might adopt it.
+    /// Records an object's current state, or its deletion if `object` is `None`. Returns the owners that might adopt the object.
     pub(super) fn see(&mut self, key: &Key, object: Option<&Value>) -> Vec<Key> {
         let Some(object) = object.filter(|object| controller(object).is_none()) else {
             self.objects.remove(key);
@@ -102,7 +102,7 @@ impl Orphans {
         near.filter(|(_, selector)| selector_matches(selector, object)).map(|(key, _)| key.clone()).collect()
     }
 
-    /// Records an owner's current state, or its deletion if it is `None`.
+    /// Records an owner's current state, or its deletion if `owner` is `None`.
     pub(super) fn see_owner(&mut self, key: &Key, owner: Option<&Value>) {
         match owner {
             Some(owner) => self.owners.insert(key.clone(), selector(owner).clone()),

@@ -24,7 +24,8 @@ pub struct Plan {
     pub resize: Vec<(String, i64)>,
     /// The names of the ReplicaSets to delete, because they exceed the history limit.
     pub delete: Vec<String>,
-    /// The revision to record on the Deployment, and the name of its current ReplicaSet, which also gets it, if that already exists.
+    /// The revision to record on the Deployment, and the name of the current ReplicaSet if it already exists. The revision is also recorded
+    /// on that ReplicaSet.
     pub revision: Option<(i64, Option<String>)>,
     /// The status to report.
     pub status: Value,
@@ -111,7 +112,7 @@ impl Sizes {
         (self.replicas + self.surge - self.old_total).clamp(0, self.replicas)
     }
 
-    /// The next sizes of all sets.
+    /// Returns the name and next size of each ReplicaSet that must be resized.
     fn steps(&self, current: &Value, old: &[&Value]) -> Vec<(String, i64)> {
         let size = number(current, "/spec/replicas");
         if self.recreate {
@@ -133,7 +134,7 @@ impl Sizes {
         out
     }
 
-    /// Scales down the old ReplicaSets. Unready pods are removed immediately, and ready ones as new pods become available.
+    /// Scales down the old ReplicaSets. Unready pods are removed immediately, and ready pods are removed as new pods become available.
     fn shrink(&self, current: &Value, old: &[&Value], grown: i64) -> Vec<(String, i64)> {
         let available =
             |set: &Value| number(set, "/status/availableReplicas").min(number(set, "/spec/replicas"));
@@ -207,7 +208,7 @@ fn replica_set(deployment: &Value, hash: &str, revision: i64, size: i64) -> Valu
     })
 }
 
-/// Empty sets beyond the history limit, the oldest first.
+/// Returns the names of the empty old ReplicaSets that exceed `revisionHistoryLimit`, oldest first.
 fn outdated(deployment: &Value, old: &[&Value]) -> Vec<String> {
     let limit = deployment.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64).unwrap_or(10);
     let mut empty: Vec<&&Value> = old
@@ -261,7 +262,7 @@ fn status(deployment: &Value, current: Option<&Value>, sets: &[Value], now: &str
     out
 }
 
-/// Builds a condition. Its timestamps are kept as long as it does not change.
+/// Builds a condition. The existing timestamps are kept as long as the condition does not change.
 fn condition(deployment: &Value, kind: &str, holds: bool, reason: &str, message: &str, now: &str) -> Value {
     let status = if holds { "True" } else { "False" };
     let known = deployment.pointer("/status/conditions").and_then(Value::as_array);

@@ -22,7 +22,7 @@ const STATEFUL_SETS: GroupResource = ("apps", "statefulsets");
 const DAEMON_SETS: GroupResource = ("apps", "daemonsets");
 const JOBS: GroupResource = ("batch", "jobs");
 const VOLUME_CLAIMS: GroupResource = ("", "persistentvolumeclaims");
-/// More replicas than the largest lab can schedule: 250 nodes with 110 pods each.
+/// The maximum replicas of one workload. This is more than the largest lab can schedule, which has 250 nodes with 110 pods each.
 const MAX_REPLICAS: u64 = 30_000;
 
 /// Runs the workload controllers until `stop` completes.
@@ -108,7 +108,8 @@ impl Queues {
             self.direct.insert((kind, own));
             return;
         }
-        // A pod that its StatefulSet released still occupies the name.
+        // A pod that its StatefulSet released has no owner reference, but still occupies a name that the StatefulSet needs. So find the
+        // StatefulSet through the pod's label.
         if let Some((set, _)) = object["metadata"]["labels"][stateful_set::POD_NAME_LABEL]
             .as_str()
             .and_then(|name| name.rsplit_once('-'))
@@ -255,8 +256,8 @@ impl Runner<'_> {
         self.report(DEPLOYMENTS, &deployment, &plan.status)
     }
 
-    /// Creates a ReplicaSet. If the name is taken by one that the Deployment does not control, it increments the collision count, so that
-    /// the next reconcile tries another name.
+    /// Creates a ReplicaSet. If the name is taken by a ReplicaSet that the Deployment does not control, this increments the collision
+    /// count, so that the next reconcile tries another name.
     fn create_replica_set(&self, deployment: &Value, set: &Value) -> Result<(), ApiError> {
         let (namespace, name) = (meta(deployment, "namespace"), meta(set, "name"));
         match self.local.create(REPLICA_SETS, namespace, set) {
@@ -334,8 +335,8 @@ impl Runner<'_> {
         ignore_not_found(self.local.update_status(kind, place, |object| object["status"] = status.clone()))
     }
 
-    /// Adopts matching orphans, releases the objects that the owner's selector no longer matches, and returns the objects that it then
-    /// owns.
+    /// Adopts matching orphans, releases the objects that the owner's selector no longer matches, and returns the objects that the owner
+    /// controls afterwards.
     fn claimed(
         &self,
         kind: GroupResource,

@@ -7,14 +7,14 @@ pub(super) const HASH_LABEL: &str = "pod-template-hash";
 /// The characters of generated names. They exclude vowels and easily confused characters.
 const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Returns the hash of a pod template, ignoring its own hash label. Each value of `collisions` gives a different hash, which is needed if a
-/// name is taken.
+/// Returns the hash of a pod template, ignoring its own hash label. Each value of `collisions` gives a different hash, which is needed if
+/// the ReplicaSet name with the previous hash is taken.
 pub(super) fn hash(template: &Value, collisions: i64) -> String {
     let mut text = without_hash(template).to_string();
     if collisions > 0 {
         text.push_str(&collisions.to_string());
     }
-    // This is 32-bit FNV-1a, as upstream. The input is serialized differently, so the names differ from upstream's.
+    // This is 32-bit FNV-1a, which upstream also uses. The input is serialized differently, so the names differ from upstream's.
     let sum =
         text.bytes().fold(0x811c_9dc5_u32, |sum, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     sum.to_string().bytes().map(|digit| char::from(ALPHABET[usize::from(digit) % ALPHABET.len()])).collect()

@@ -15,7 +15,7 @@ struct FakeDiskState {
     busy: parking_lot::Mutex<()>,
     /// The number of commits that were attempted.
     commit_attempts: AtomicUsize,
-    /// The objects that the last repair wrote to the disk.
+    /// The objects that the last recovery wrote to the disk.
     recovered: parking_lot::Mutex<Vec<String>>,
 }
 

@@ -33,7 +33,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Key to (revision, created revision, size).
+/// Maps each object's key to its revision, its creation revision and its size.
 type Model = BTreeMap<(u16, String, String), (u64, u64, usize)>;
 
 fn apply(step: &Step, model: &mut Model, revision: &mut u64, tx: &mut Tx<'_, Revisions>) {

@@ -1,4 +1,4 @@
-//! Reads, order and atomicity.
+//! Tests reads, the order of lists and revisions, and the atomicity of transactions.
 
 use rstest::rstest;
 

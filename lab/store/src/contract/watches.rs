@@ -102,7 +102,7 @@ async fn a_watch_from_an_evicted_revision_is_gone(
     assert_eq!(gone.to_string(), "too old resource version: 1 (4)");
     assert_eq!(fixture.store.watch(PODS, 3).err(), Some(Gone { requested: 3, oldest: 4 }));
     assert_eq!(fixture.store.watch(PODS, 4).unwrap().poll().unwrap().len(), 4);
-    // Events of another resource do not evict the history of this one.
+    // Events of another resource do not evict the history of the watched resource.
     assert_eq!(fixture.store.watch(NODES, 1).unwrap().poll().unwrap().len(), 1);
     fixture.restart();
     if backing == Backing::Disk {

@@ -55,8 +55,8 @@ fn sync_tree(directory: &Path) -> io::Result<()> {
     sync_directory(directory)
 }
 
-/// The journal files of an open database, which always has one. Their names are private to fjall: if it changes them,
-/// syncing nothing must not pass for success.
+/// Returns the journal files of an open database, which always has at least one. The file names are internal to fjall and may change, so
+/// finding no journal is an error. Otherwise a sync would report success without having synced anything.
 pub(super) fn journals(objects: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(objects)? {

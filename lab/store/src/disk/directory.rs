@@ -8,7 +8,7 @@ use std::{
 
 use crate::error::StoreError;
 
-/// A data directory that this process holds the lock of.
+/// A data directory that this process has locked.
 pub(super) struct Directory {
     pub(super) path: PathBuf,
     /// Held only for its file lock, which is released when the file is closed or the process is killed.
@@ -58,7 +58,7 @@ impl Directory {
         self.path.join("objects")
     }
 
-    /// The path of a new database that is being built to replace a failed one.
+    /// The path of a new database that is being built to replace a failed database.
     pub(super) fn fresh(&self) -> PathBuf {
         self.path.join("objects.fresh")
     }
@@ -88,7 +88,7 @@ impl Directory {
     }
 }
 
-/// Makes the entries of a directory durable. Windows cannot open a directory for that.
+/// Makes the entries of a directory durable. This does nothing on Windows, which cannot open a directory to sync it.
 pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
@@ -107,7 +107,8 @@ pub(super) fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a directory that only its owner can access, regardless of the umask. An existing one loses its group and other permissions.
+/// Creates a directory that only its owner can access, regardless of the umask. An existing directory loses its group and other
+/// permissions.
 pub(super) fn private_directory(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
@@ -155,7 +156,8 @@ pub(super) fn restrict_permissions(directory: &Path) -> io::Result<()> {
 
 /// Rejects a directory that has other programs' files, before anything in it is changed.
 fn reject_foreign_files(path: &Path) -> Result<(), StoreError> {
-    // A store's lock holds a process ID, or nothing while that is being written. Other programs use the name too.
+    // Other programs also have files named `lock`, so check the content. A store's lock file contains a process ID, or is empty while the
+    // ID is being written.
     let has_lock = match fs::read(path.join("lock")) {
         Ok(owner) => owner.trim_ascii().iter().all(u8::is_ascii_digit),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory) => false,

@@ -1,5 +1,5 @@
 //! The head file: a small file that is overwritten after every commit and records the revision that the store has reached. The journal is
-//! checked against it, because a journal that lost its tail is otherwise indistinguishable from a shorter one.
+//! checked against this file, because a journal that lost its last entries otherwise looks like a complete journal.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::directory::{private_file, rename};
 use crate::error::StoreError;
 
-/// The format of everything in the data directory. Raise it, and add a migration, whenever an older program could not read
-/// the directory. That includes every major upgrade of fjall.
+/// The format version of everything in the data directory. Increase it, and add a migration, whenever an older program could not read the
+/// directory. That includes every major upgrade of fjall.
 pub(super) const FORMAT: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"SCMSTORE";
@@ -27,7 +27,7 @@ pub(super) type BootId = Option<[u8; 16]>;
 pub(super) enum Phase {
     /// The directory is being created, and no write has been acknowledged yet.
     Creating,
-    /// In use, or its process was killed.
+    /// The directory is in use, or the process that used it was killed.
     Open,
     /// The directory was closed cleanly, and all data is synced.
     Closed,
@@ -42,7 +42,7 @@ pub(super) struct Head {
     pub(super) committed: u64,
     /// The last revision that is known to be durable against a power loss.
     pub(super) synced: u64,
-    /// [`super::record::Summary::digest`] at `committed`.
+    /// The value of [`super::record::Summary::digest`] at the revision `committed`.
     pub(super) digest: u64,
 }
 
@@ -110,7 +110,7 @@ pub(super) struct HeadFile {
 }
 
 impl HeadFile {
-    /// Opens the head of a directory; `None` if there is none.
+    /// Opens the head file. Returns `None` if the file does not exist.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, StoreError> {
         let mut file = match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => file,
@@ -146,7 +146,7 @@ impl HeadFile {
         self.file.sync_data().map_err(|error| StoreError::io(&self.path, "sync", error))
     }
 
-    /// A second handle for [`File::sync_data`] outside of any lock.
+    /// Returns a second handle to the file, so that the caller can call [`File::sync_data`] without holding a lock.
     pub(super) fn handle(&self) -> Result<File, StoreError> {
         self.file.try_clone().map_err(|error| StoreError::io(&self.path, "open", error))
     }

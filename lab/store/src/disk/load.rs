@@ -111,12 +111,13 @@ fn read_records(
             return Ok(stored_summary);
         }
     }
-    // If this fails, the parsing thread also reports its own error.
+    // As above, this send fails only if the parsing thread has found an error, which that thread reports.
     sender.send(chunk).ok();
     Ok(stored_summary)
 }
 
-/// Checks that no acknowledged write is missing. Writes may be lost only if the machine went down, and only those after the last sync.
+/// Checks that no acknowledged write is missing. Writes may be lost only if the machine went down, and even then only the writes after the
+/// last sync.
 fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreError> {
     if head.phase == Phase::Creating || summary.revision > head.committed {
         return Ok(());

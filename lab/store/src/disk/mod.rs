@@ -52,10 +52,10 @@ use super::{
 /// The number of revisions that are skipped after a power loss, so that an acknowledged but lost revision is never reused.
 const LOST_REVISIONS: u64 = 1_000_000;
 
-/// The database's cache. Blocks are read once, at load.
+/// The size of the database's cache. It is small, because each block is read only once, at startup.
 const CACHE_BYTES: u64 = 1 << 20;
 
-/// The database's write buffer; up to four are held while the disk is slow.
+/// The size of one write buffer of the database. While the disk is slow, the database holds up to four buffers.
 const MEMTABLE_BYTES: u64 = 8 << 20;
 
 /// The limit on the total size of the journals. This is the smallest value that the database accepts.
@@ -83,7 +83,7 @@ pub(super) struct Opened {
 }
 
 impl Disk {
-    /// Opens `path` and passes every object to `take`, which can reject it with a message. `first` is the revision of a new store.
+    /// Opens `path` and passes every object to `take`, which can reject the object with a message. `first` is the revision of a new store.
     pub(super) fn open(
         path: &Path,
         names: &[String],

@@ -10,7 +10,7 @@ use crate::error::StoreError;
 
 /// How long to wait for the database to stop its threads.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The format of fjall 3.
+/// The on-disk format version that fjall 3 writes.
 const FJALL_FORMAT: u8 = 3;
 
 /// Opens a database. If fjall panics, the database counts as corrupted.
@@ -26,9 +26,9 @@ pub(super) fn open(path: &Path) -> Result<(Database, Keyspace), StoreError> {
 
 /// Checks the parts of the keyspaces that fjall reads without a check.
 ///
-/// Damage to them makes it panic while it holds a lock that its destructor needs, which aborts the process.
+/// Damage to those parts makes fjall panic while it holds a lock that its destructor needs, and that aborts the process.
 fn verify_keyspaces(keyspaces: &Path) -> Result<(), StoreError> {
-    // A new database has none, and fjall reports a directory that cannot be read.
+    // Read errors are ignored here: a new database has no keyspaces yet, and fjall itself reports a directory that cannot be read.
     for entry in fs::read_dir(keyspaces).into_iter().flatten().flatten() {
         let keyspace = entry.path();
         if !keyspace.is_dir() {
@@ -42,12 +42,12 @@ fn verify_keyspaces(keyspaces: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The file `current` holds the number of a keyspace's manifest, and then its checksum.
+/// Verifies the checksum of a keyspace's manifest. The file `current` holds the manifest's number, followed by the manifest's checksum.
 fn verify_manifest(keyspace: &Path) -> Result<(), StoreError> {
     let read = |path: &Path| fs::read(path).map_err(|error| StoreError::database(path, "read", error.into()));
     let path = keyspace.join("current");
     if !path.exists() {
-        // The process died while it created the keyspace. fjall removes it.
+        // The process died while it created the keyspace. fjall removes the incomplete keyspace.
         return Ok(());
     }
     let current = read(&path)?;
@@ -63,7 +63,8 @@ fn verify_manifest(keyspace: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The error for an intact version marker of another format. fjall reports a future format and a damaged marker alike.
+/// Returns an error if the database's version marker is intact but names another format. This check is needed because fjall reports the
+/// same error for a future format and for a damaged marker.
 fn unsupported_format(path: &Path) -> Option<StoreError> {
     let marker = fs::read(path.join("version")).ok()?;
     let [b'F', b'J', b'L', format @ 1..=u8::MAX, ..] = marker[..] else { return None };

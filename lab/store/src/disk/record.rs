@@ -5,13 +5,13 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::types::Stored;
 
-/// The key of the [`Summary`]; no resource's name begins with a NUL byte.
+/// The key of the [`Summary`]. It cannot collide with an object's key, because no resource name begins with a NUL byte.
 pub(super) const SUMMARY_KEY: &[u8] = b"\0summary";
 
 /// The length of the header that precedes the JSON: the revision, the creation revision and the checksum.
 const HEADER: usize = 24;
 
-/// `resource NUL namespace NUL name`.
+/// Builds an object's key: `resource NUL namespace NUL name`.
 pub(super) fn key(resource: &str, namespace: &str, name: &str) -> Vec<u8> {
     let mut key = Vec::with_capacity(resource.len() + namespace.len() + name.len() + 2);
     for (at, part) in [resource, namespace, name].into_iter().enumerate() {
@@ -30,7 +30,7 @@ pub(super) fn split_key(key: &[u8]) -> Option<(&str, &str, &str)> {
     parts.next().is_none().then_some(found)
 }
 
-/// The checksum of one version of one object, its key included. Their sum over all objects is [`Summary::digest`].
+/// The checksum of one version of one object, including its key. The sum of the checksums of all objects is [`Summary::digest`].
 pub(super) fn checksum(key: &[u8], revision: u64, created_revision: u64, body: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(key);
@@ -40,7 +40,7 @@ pub(super) fn checksum(key: &[u8], revision: u64, created_revision: u64, body: &
     hash.digest()
 }
 
-/// The checksum of a version under its key.
+/// The checksum of the object version `stored`, whose key is `key`.
 pub(super) fn checksum_of(key: &[u8], stored: &Stored) -> u64 {
     checksum(key, stored.revision, stored.created_revision, &stored.body)
 }
@@ -97,7 +97,7 @@ impl Summary {
         self.digest = self.digest.wrapping_sub(checksum);
     }
 
-    /// The record's value.
+    /// Encodes the summary as the value of its record.
     pub(super) fn encode(self) -> Vec<u8> {
         let words = [self.revision, self.count, self.digest];
         let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
@@ -106,7 +106,7 @@ impl Summary {
         [bytes, hash.digest().to_le_bytes().to_vec()].concat()
     }
 
-    /// Reads the record's value.
+    /// Decodes a summary from the value of its record.
     pub(super) fn decode(value: &[u8]) -> Result<Self, &'static str> {
         let [revision, count, digest, expected] = words(value).ok_or("the summary has the wrong length")?;
         let mut hash = Xxh3::new();
@@ -118,7 +118,7 @@ impl Summary {
     }
 }
 
-/// Exactly `N` little-endian words.
+/// Decodes `N` little-endian 64-bit words. Returns `None` unless `bytes` has exactly that length.
 pub(super) fn words<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
     let (chunks, rest) = bytes.as_chunks::<8>();
     let words: &[[u8; 8]; N] = chunks.try_into().ok()?;

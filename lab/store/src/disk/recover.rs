@@ -56,7 +56,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Moves the new database into the place of the failed one. If the process crashes at any point, the next startup finds one of the two.
+    /// Moves the new database into the place of the failed database. If the process crashes at any point, the next startup finds either the
+    /// new database or the failed database.
     fn swap(&self, fresh: &Path) -> Result<(), StoreError> {
         let (path, failed) = (self.directory.objects(), self.directory.failed());
         let io = |action| {

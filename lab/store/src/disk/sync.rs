@@ -16,7 +16,7 @@ use crate::{error::StoreError, failure::FailureState};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The thread, and what it shares with the writer.
+/// The sync thread, and the state that it shares with the writer.
 pub(super) struct Syncer {
     shared: Arc<SyncState>,
     thread: Option<JoinHandle<()>>,
@@ -123,8 +123,8 @@ fn sync_once(objects: &Path, head: &Mutex<HeadFile>) -> Result<(), StoreError> {
     handle.sync_data().map_err(|error| StoreError::io(objects, "sync", error))
 }
 
-/// Syncs the journal files through our own handles, because syncing through the database would block every writer. A missing journal has
-/// been flushed to tables, which are synced before a journal is removed.
+/// Syncs the journal files through our own handles, because syncing through the database would block every writer. A journal that has
+/// disappeared needs no sync: the database has flushed it to table files, and it syncs those before it removes a journal.
 fn sync_journals(objects: &Path) -> io::Result<()> {
     for path in journals(objects)? {
         match File::open(&path) {

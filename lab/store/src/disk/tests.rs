@@ -1,5 +1,5 @@
-//! Tests of data directories that are locked, foreign, damaged, outdated or in another format. Every rejection gives its reason and changes
-//! nothing.
+//! Tests of data directories that are locked, damaged, outdated, in another format or used by another program. Every rejection gives its
+//! reason and changes nothing.
 
 use std::{
     cell::Cell,
@@ -55,7 +55,7 @@ fn files(root: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The bytes of every file of the database and of the head.
+/// Returns the contents of the head file and of every file of the database.
 fn listing(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = files(root);
     files.retain(|path| !path.ends_with("lock"));
@@ -267,7 +267,7 @@ fn an_older_copy_of_the_objects_is_rejected() {
     assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 2, answered: 3, .. }));
 }
 
-/// After a power loss, unsynced writes may be missing, but synced writes may not. No revision is reused.
+/// After a power loss, unsynced writes may be missing, but synced writes must be present. No revision is reused.
 #[test]
 fn after_a_power_cut_only_unsynced_writes_may_be_missing() {
     let directory = killed(5);
@@ -295,7 +295,7 @@ fn missing_writes_are_rejected_without_a_reboot() {
     assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 6, answered: 7, .. }));
 }
 
-/// A directory with tables, sealed and active journals.
+/// Returns a directory whose database has grown enough to have table files, sealed journals and an active journal.
 fn grown() -> TempDir {
     let (alive, dead) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let store = open(alive.path()).unwrap();
@@ -310,7 +310,8 @@ fn grown() -> TempDir {
     dead
 }
 
-/// fjall does not verify its manifests. Some of these flips make it panic while it holds a lock that its destructor needs.
+/// fjall does not verify its manifests. Some of the bit flips in this test would make fjall panic while it holds a lock that its destructor
+/// needs.
 #[test]
 fn a_damaged_manifest_is_rejected() {
     let directory = killed(3);
@@ -328,7 +329,7 @@ fn a_damaged_manifest_is_rejected() {
     }
     fs::write(&path, whole).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
-    // This blocks for ever if a thread is parked in a panic hook.
+    // Check that no thread is parked in a panic hook. If one is, this call blocks forever.
     std::panic::set_hook(std::panic::take_hook());
 }
 
@@ -360,7 +361,7 @@ fn damage() -> impl Strategy<Value = Damage> {
     ]
 }
 
-/// Wherever a file is damaged, the store either reports it or has lost nothing. It never panics.
+/// Wherever a file is damaged, the store either reports the damage or has lost nothing. It never panics.
 #[test]
 fn no_damage_goes_unnoticed() {
     let pristine = grown();

@@ -18,7 +18,7 @@ pub(super) struct Ending {
     pub killed_by: Option<ProbeKind>,
 }
 
-/// The predetermined behavior of a container in each run.
+/// The predetermined behavior of a container in each run. A run lasts from a start of the container until its next termination.
 #[derive(Clone, Debug)]
 pub(super) struct Script {
     /// When the first run begins, or `None` if it never does.
@@ -29,7 +29,7 @@ pub(super) struct Script {
     pub restarts: bool,
     /// The milliseconds from the beginning of a run until the container counts as started, or `None` if it never does.
     pub started_after: Option<i64>,
-    /// The milliseconds from the beginning of a run until the container is ready, or `None` if it never is.
+    /// The milliseconds from the beginning of a run until the container is ready, or `None` if it never becomes ready.
     pub ready_after: Option<i64>,
     failing: Vec<(ProbeKind, Failing)>,
 }
@@ -79,7 +79,7 @@ pub(super) struct Failures {
     pub count: i64,
     /// How often these failures killed the container.
     pub kills: i64,
-    /// When it fails next.
+    /// When the probe fails next.
     pub next: Option<Timestamp>,
 }
 
@@ -204,7 +204,7 @@ impl Script {
         self.pause(run.restarts) == BACK_OFF
     }
 
-    /// How often each of its probes failed up to `now`.
+    /// How often each of the container's probes failed up to `now`.
     pub(super) fn failures(&self, run: &Run, now: Timestamp) -> Vec<Failures> {
         if run.state == State::Waiting {
             return Vec::new();

@@ -1,6 +1,6 @@
 //! Computes the state of a simulated pod as a pure function of the pod, its start time and the current time.
 //!
-//! Annotations with the prefix `lab.service-controller-manager.io/` control its behavior. Durations look like `500ms`, `10s` or `2m`.
+//! Annotations with the prefix `lab.service-controller-manager.io/` control the pod's behavior. Durations look like `500ms`, `10s` or `2m`.
 //!
 //! | annotation | meaning |
 //! | --- | --- |
@@ -74,8 +74,8 @@ pub(super) struct PodEvent {
     pub count: i64,
 }
 
-/// Returns the state at `now` of a pod that got its addresses on this node at `start`. Probe results come from `probing`. Without it, they
-/// are simulated from the elapsed time.
+/// Returns the state at `now` of a pod that got its addresses on this node at `start`. Probe results come from `probing`. If `probing` is
+/// `None`, the results are simulated from the elapsed time.
 pub(super) fn at(
     pod: &Value,
     simulated: &SimulatedNode,
@@ -150,7 +150,7 @@ fn ends_at(pod: &Value) -> Option<Timestamp> {
     Some(after(until, takes.min(grace) - grace))
 }
 
-/// Returns how many milliseconds the slowest container takes to terminate, if its spec specifies that.
+/// Returns how many milliseconds the slowest container takes to terminate, or `None` if no container's spec specifies a delay.
 fn shutdown_time(pod: &Value) -> Option<i64> {
     let lists = ["containers", "initContainers"].into_iter().filter_map(|list| pod["spec"][list].as_array());
     let total = |container: &Value| {

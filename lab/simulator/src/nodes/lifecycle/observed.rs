@@ -1,4 +1,4 @@
-//! The state of a container whose probes really run. Their results override the simulated timeline. Pure.
+//! The state of a container whose probes really run. The probe results override the simulated timeline. Pure.
 
 use jiff::Timestamp;
 
@@ -54,7 +54,7 @@ impl Observed {
         pause.is_some_and(|pause| pause >= BACK_OFF)
     }
 
-    /// How often each of its probes failed.
+    /// How often each of the container's probes failed.
     pub(super) fn failed(&self) -> Vec<Failures> {
         let one = |(kind, count, kills, found): &(_, i64, i64, String)| Failures {
             kind: *kind,

@@ -1,7 +1,7 @@
 //! Combines the containers of a simulated pod: when each starts, which are ready, and how the pod terminates. Pure.
 //!
-//! Init containers run in sequence. A sidecar (an init container with `restartPolicy: Always`) lets the next container begin once it has
-//! started, and runs alongside the main containers until they terminate.
+//! Init containers run in sequence. A sidecar (an init container with `restartPolicy: Always`) lets the next container begin as soon as the
+//! sidecar has started. It then runs alongside the main containers until they terminate.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -63,7 +63,7 @@ impl Member<'_> {
         }
     }
 
-    /// How often each of its probes failed up to `now`.
+    /// How often each of the container's probes failed up to `now`.
     pub(super) fn failures(&self, now: Timestamp) -> Vec<Failures> {
         match &self.observed {
             Some(observed) => observed.failed(),
@@ -256,12 +256,13 @@ impl<'a> Plan<'a, '_> {
         Member { spec, list, role, script, run, exit_code, observed }
     }
 
-    /// Returns the spec from which a container's probes are simulated. It is null if the probes really run, so that none is simulated.
+    /// Returns the spec from which a container's probes are simulated. If the probes really run, it returns null, so that no probe is
+    /// simulated.
     fn simulated_probe_spec(&self, spec: &'a Value) -> &'a Value {
         if self.probing.is_some() { &Value::Null } else { spec }
     }
 
-    /// The init containers, and when they are done.
+    /// Returns the init containers, and the time at which the main containers can begin, or `None` if they never can.
     fn init_containers(&self, start: Timestamp) -> (Vec<Member<'a>>, Option<Timestamp>) {
         let duration = |name: &str| annotation(self.pod, name).and_then(millis);
         let takes = duration("init-takes").unwrap_or(INIT_DURATION);

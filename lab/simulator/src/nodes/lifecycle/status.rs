@@ -211,7 +211,8 @@ impl Members<'_> {
     }
 }
 
-/// Reports a failed start, because `kubectl debug` waits until its container runs or has terminated.
+/// Returns the status of an ephemeral container, which the lab never runs. The status reports a failed start, because `kubectl debug` waits
+/// until its container runs or has terminated.
 fn ephemeral_status(container: &Value) -> Value {
     json!({
         "name": container["name"], "image": container["image"], "imageID": "", "ready": false, "restartCount": 0, "lastState": {},

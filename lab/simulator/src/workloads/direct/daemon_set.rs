@@ -11,7 +11,7 @@ use crate::nodes::{selects, untolerated_taint};
 use crate::registry::object::meta;
 use crate::workloads::replicas::{is_active, node};
 
-/// Taints below `node.kubernetes.io/` that every daemon pod tolerates.
+/// The key and effect of each taint that every daemon pod tolerates. The keys omit the prefix `node.kubernetes.io/`.
 const TOLERATED: [(&str, &str); 6] = [
     ("not-ready", "NoExecute"),
     ("unreachable", "NoExecute"),
@@ -31,7 +31,7 @@ pub(in crate::workloads) fn plan<'a>(set: &Value, pods: &'a [Value], nodes: &[Va
     let (mut plan, mut desired, mut current) = (Plan::default(), 0, Vec::new());
     for node in nodes.iter().filter(|node| selects(&template, node)) {
         let mut present = by_node.remove(meta(node, "name")).unwrap_or_default();
-        // A taint only keeps new pods away. The taint eviction controller evicts an existing pod.
+        // Here, a taint only prevents the creation of a new pod. Evicting an existing pod is the job of the taint eviction controller.
         let eligible = untolerated_taint(node, &template).is_none();
         if eligible && present.is_empty() {
             let mut pod = template.clone();

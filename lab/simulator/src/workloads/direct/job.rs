@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{BURST, Plan, count, new_pod};
 use crate::workloads::replicas::{is_active, restarts};
 
-/// Makes a simulated pod succeed after a while. The annotation `fail` takes precedence.
+/// The annotation that makes a simulated pod succeed after the given duration. The annotation `fail` takes precedence.
 const COMPLETE: &str = "lab.service-controller-manager.io/complete";
 
 pub(in crate::workloads) fn plan<'a>(job: &Value, pods: &'a [Value], now: &str) -> Plan<'a> {
@@ -19,7 +19,7 @@ pub(in crate::workloads) fn plan<'a>(job: &Value, pods: &'a [Value], now: &str) 
     let retries: usize = active.iter().filter_map(|pod| usize::try_from(restarts(pod)).ok()).sum();
     let remaining = match spec.get("completions") {
         Some(completions) => count(completions).saturating_sub(succeeded),
-        // A work queue is done when any pod succeeds.
+        // A Job without `completions` is a work queue. Once any pod has succeeded, it starts no more pods and waits for the active pods.
         None if succeeded > 0 => active.len(),
         None => usize::MAX,
     };

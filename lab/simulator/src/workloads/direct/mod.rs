@@ -13,7 +13,7 @@ use crate::registry::object::meta;
 
 /// The label that identifies the template from which a pod was created.
 const REVISION_LABEL: &str = "controller-revision-hash";
-/// Pods created in one pass; their events trigger the next pass.
+/// The maximum number of pods that one reconcile creates. The watch events of those pods trigger the next reconcile.
 const BURST: usize = 500;
 
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ fn is_terminating(pod: &Value) -> bool {
     !meta(pod, "deletionTimestamp").is_empty()
 }
 
-/// A count; 0 if it is missing or negative.
+/// Reads a count from a JSON value. Returns 0 if the value is missing or negative.
 fn count(value: &Value) -> usize {
     value.as_u64().and_then(|count| usize::try_from(count).ok()).unwrap_or_default()
 }

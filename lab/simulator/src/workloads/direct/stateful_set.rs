@@ -47,7 +47,8 @@ pub(in crate::workloads) fn plan<'a>(set: &Value, pods: &'a [Value]) -> Plan<'a>
         plan.delete.extend(surplus.take(at_a_time).map(|(_, pod)| *pod));
     }
     if (!ordered || (settled && plan.delete.is_empty())) && spec["updateStrategy"]["type"] != "OnDelete" {
-        // From the highest ordinal down, each pod waits until the one above it is updated and available.
+        // Pods are updated from the highest ordinal down. Each pod waits until the pod with the next higher ordinal is updated and
+        // available.
         let partition = first + count(&spec["updateStrategy"]["rollingUpdate"]["partition"]);
         let mut updating = (partition..wanted.end).rev().map_while(|ordinal| pods.get(&ordinal).copied());
         let next = updating.find(|pod| !has_revision(pod, &revision) || !is_available(pod));

@@ -10,7 +10,8 @@ fn upgrade(owner: &mut Value) {
     owner["spec"]["template"]["spec"]["containers"][0]["image"] = json!("2");
 }
 
-/// Applies plans until one is empty. New pods are ready immediately. Returns the steps, such as `+db-0 -db-0`.
+/// Computes and applies plans until nothing is left to do. New pods are ready immediately.
+/// Returns the steps, such as `+db-0 -db-0`.
 fn converge(pods: &mut Vec<Value>, plan: impl Fn(&[Value]) -> Plan<'_>) -> String {
     let id = |pod: &Value| format!("{}{}", meta(pod, "name"), replicas::node(pod));
     let mut steps = Vec::new();
