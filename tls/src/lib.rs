@@ -1,4 +1,4 @@
-//! TLS for the whole product: a local CA, certificate reloading ([`reload`]), warnings before a certificate ends ([`expiry`]) and the
+//! TLS for the whole product: a local CA, certificate reloading ([`reload`]), warnings before a certificate expires ([`expiry`]) and the
 //! HTTPS accept loop ([`server`]).
 //!
 //! The lab stores its CA in the data directory, so that a kubeconfig outlives a restart. Serving certificates are generated
@@ -147,9 +147,9 @@ impl Authority {
 
 /// Checks that clients could trust this certificate, and that it belongs to `key`.
 fn check_certificate(pem: &str, key: &KeyPair) -> Result<(), String> {
-    let none = |why: &dyn std::fmt::Display| format!("ca.crt is not a valid certificate: {why}");
-    let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| none(&error))?;
-    RootCertStore::empty().add(certificate.clone()).map_err(|error| none(&error))?;
+    let invalid = |why: &dyn std::fmt::Display| format!("ca.crt is not a valid certificate: {why}");
+    let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| invalid(&error))?;
+    RootCertStore::empty().add(certificate.clone()).map_err(|error| invalid(&error))?;
     let public = key.public_key_raw();
     if certificate.windows(public.len()).any(|part| part == public) {
         return Ok(());
@@ -165,8 +165,8 @@ fn read(path: &Path) -> Result<Option<String>, TlsError> {
     }
 }
 
-/// Returns the parameters of the CA. The name must be the same at every start, because certificates that are signed later must name the
-/// stored CA as their issuer.
+/// Returns the parameters of the CA. The CA's name must be the same at every start, because certificates that are signed later must name
+/// the stored CA as their issuer.
 fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -5,12 +5,12 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::SystemTime;
 
-/// Writes a file that only its owner can read (mode 0600), replacing an older one in one step.
+/// Writes a file that only its owner can read (mode 0600). An existing file is replaced atomically.
 ///
 /// # Errors
 /// Fails if the file cannot be created, written or renamed.
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    // The temporary file has a unique name, so that no existing file has to be removed for it.
+    // The temporary file has a unique name, so that creating it never requires removing an existing file.
     let nanoseconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
     let mut draft = path.as_os_str().to_owned();
     draft.push(format!(".{}-{nanoseconds}.new", std::process::id()));
@@ -24,7 +24,7 @@ pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(&draft, path));
     if written.is_err() {
-        // The first error is the one to report.
+        // Ignore a failure to remove the temporary file, because the caller needs the original error.
         let _ = fs::remove_file(&draft);
     }
     written

@@ -5,7 +5,8 @@ use std::{fmt::Display, time::Duration};
 /// How often certificate files are read.
 pub const FILE_PERIOD: Duration = Duration::from_mins(1);
 
-/// Calls `reload` once each period, forever. A failure leaves the current certificate in use and is logged once.
+/// Calls `reload` once each period, forever. After a failure, the current certificate stays in use. An error is not logged again while it
+/// repeats.
 pub async fn every<E: Display>(period: Duration, mut reload: impl FnMut() -> Result<(), E>) {
     let mut logged = None;
     loop {

@@ -24,8 +24,10 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// Accepts any certificate without parsing it. Checking the handshake's signature would prove nothing about a certificate that
-/// is not verified, and would reject those that webpki cannot read, such as X.509 version 1 or short RSA keys.
+/// Accepts any certificate without parsing it.
+///
+/// The handshake's signature is not checked either. That check would prove nothing, because the certificate is not verified. It would also
+/// reject certificates that webpki cannot read, such as X.509 version 1 certificates and certificates with short RSA keys.
 #[derive(Debug)]
 struct AnyCertificate;
 
@@ -97,12 +99,12 @@ pub async fn handshake(
     Ok(Box::new(connector.connect(name, stream).await?))
 }
 
-/// The connection to an address, with TLS if `secure` is set.
+/// Returns `stream` as a connection to the address `to`, and first starts TLS on it if `secure` is set.
 pub async fn connection(stream: TcpStream, to: IpAddr, secure: bool) -> io::Result<Box<dyn Connection>> {
     if !secure {
         return Ok(Box::new(stream));
     }
-    // A server that does not respond in TLS most likely speaks HTTP. The message is the kubelet's.
+    // A server that does not respond in TLS most likely speaks HTTP. The kubelet reports the same error message.
     handshake(stream, to, None).await.map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => io::Error::other("http: server gave HTTP response to HTTPS client"),
         _ => error,

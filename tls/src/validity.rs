@@ -1,4 +1,4 @@
-//! The validity period of a certificate, a chain or a CA bundle. Pure.
+//! The validity period of a certificate, a chain or a CA bundle. This module does no I/O.
 
 use jiff::Timestamp;
 use rcgen::{CertificateParams, date_time_ymd};
@@ -17,7 +17,8 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Creates a period from seconds since 1970. RFC 5280's date for "no expiry" lies beyond jiff's range, so times are clamped to it.
+    /// Creates a period from seconds since 1970. Times are clamped to jiff's range, because RFC 5280's date for "no expiry" lies beyond
+    /// that range.
     #[must_use]
     pub fn from_seconds(not_before: i64, not_after: i64) -> Self {
         let time = |second: i64| {
@@ -26,7 +27,8 @@ impl Validity {
         Self { not_before: time(not_before), not_after: time(not_after) }
     }
 
-    /// Reads the period of a certificate in DER. rustls does not expose it, and cannot parse X.509 version 1, which API servers accept.
+    /// Reads the validity period of a certificate in DER. rustls does not expose the period, and cannot parse X.509 version 1 certificates,
+    /// which API servers accept.
     #[must_use]
     pub fn of_certificate(der: &[u8]) -> Option<Self> {
         let signed_part = fields(fields(der)?.first()?)?;
@@ -36,7 +38,7 @@ impl Validity {
         Some(Self::from_seconds(seconds(times.first()?)?, seconds(times.get(1)?)?))
     }
 
-    /// The period of the certificate that ends first, because a chain needs all of them.
+    /// The period of the certificate that expires first, because a chain is valid only while all of its certificates are valid.
     #[must_use]
     pub fn of_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
         chain
@@ -45,7 +47,7 @@ impl Validity {
             .min_by_key(|period| period.not_after)
     }
 
-    /// The period of the CA that ends last, because a bundle keeps an old CA next to its successor.
+    /// The period of the CA that expires last, because a bundle keeps an old CA next to its successor.
     #[must_use]
     pub fn of_bundle(bundle: &[impl AsRef<[u8]>]) -> Option<Self> {
         bundle

@@ -1,4 +1,4 @@
-//! The lab as a process: conformance, storage faults, kubectl and other clients.
+//! Tests that run the lab as a separate process: conformance, storage faults, kubectl and other clients.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use service_tests::servers::lab::Lab;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
+const CRD_API: &str = "/apis/service-control-plane.io/v1alpha1";
 
 async fn lab(ports: &str) -> Lab {
     Lab::start(BINARY, &["10.96.0.0/24"], ports).await.unwrap_or_else(|error| panic!("{error}"))
@@ -20,7 +20,7 @@ fn node_port(more: &Value) -> Value {
 }
 
 async fn names(lab: &Lab, resource: &str) -> Vec<String> {
-    let items = lab.items(&format!("{OWN}/{resource}")).await.unwrap();
+    let items = lab.items(&format!("{CRD_API}/{resource}")).await.unwrap();
     items.iter().map(|item| item["metadata"]["name"].as_str().unwrap().to_owned()).collect()
 }
 
@@ -29,7 +29,7 @@ async fn range(lab: &Lab, name: &str, first: u16, last: u16, role: &str) -> (u16
         "apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange", "metadata": {"name": name},
         "spec": {"firstPort": first, "lastPort": last, "role": role},
     });
-    lab.client.call("POST", &format!("{OWN}/nodeportranges"), &body).await.unwrap()
+    lab.client.call("POST", &format!("{CRD_API}/nodeportranges"), &body).await.unwrap()
 }
 
 #[tokio::test]
@@ -37,7 +37,7 @@ async fn a_node_port_object_is_created_and_deleted_with_its_service() {
     let lab = lab("30000-30009").await;
     let (code, _) = lab.create("web", &node_port(&json!({"nodePort": 30005}))).await.unwrap();
     assert_eq!(code, 201);
-    let (code, port) = lab.client.get(&format!("{OWN}/nodeports/30005")).await.unwrap();
+    let (code, port) = lab.client.get(&format!("{CRD_API}/nodeports/30005")).await.unwrap();
     assert_eq!(code, 200, "{port}");
     let expected = json!({
         "parentRef": {"resource": "services", "namespace": "default", "name": "web"},
@@ -49,7 +49,7 @@ async fn a_node_port_object_is_created_and_deleted_with_its_service() {
     let more = json!({"spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30001}});
     assert_eq!(lab.patch("web", &more).await.unwrap().0, 200);
     assert_eq!(names(&lab, "nodeports").await, ["30001", "30005"]);
-    let (_, health) = lab.client.get(&format!("{OWN}/nodeports/30001")).await.unwrap();
+    let (_, health) = lab.client.get(&format!("{CRD_API}/nodeports/30001")).await.unwrap();
     assert_eq!(health["spec"]["purpose"], "HealthCheck");
 
     assert_eq!(
@@ -87,7 +87,7 @@ async fn a_user_created_node_port_blocks_allocation() {
         "apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePort", "metadata": {"name": "30000"},
         "spec": {"parentRef": {"group": "example.com", "resource": "gateways", "namespace": "a", "name": "b"}, "protocols": ["TCP"]},
     });
-    let (code, created) = lab.client.call("POST", &format!("{OWN}/nodeports"), &gateway).await.unwrap();
+    let (code, created) = lab.client.call("POST", &format!("{CRD_API}/nodeports"), &gateway).await.unwrap();
     assert_eq!(code, 201, "{created}");
     let (code, rejected) = lab.create("asks", &node_port(&json!({"nodePort": 30000}))).await.unwrap();
     assert_eq!(code, 422, "{rejected}");
@@ -96,10 +96,10 @@ async fn a_user_created_node_port_blocks_allocation() {
         30001
     );
     assert_eq!(lab.create("late", &node_port(&json!({}))).await.unwrap().0, 500);
-    lab.client.call("DELETE", &format!("{OWN}/nodeports/30000"), &Value::Null).await.unwrap();
+    lab.client.call("DELETE", &format!("{CRD_API}/nodeports/30000"), &Value::Null).await.unwrap();
     assert_eq!(lab.create("asks", &node_port(&json!({"nodePort": 30000}))).await.unwrap().0, 201);
     // Deleting the NodePort object does not release a port that its Service still has.
-    lab.client.call("DELETE", &format!("{OWN}/nodeports/30001"), &Value::Null).await.unwrap();
+    lab.client.call("DELETE", &format!("{CRD_API}/nodeports/30001"), &Value::Null).await.unwrap();
     assert_eq!(lab.create("late", &node_port(&json!({"nodePort": 30001}))).await.unwrap().0, 422);
     lab.stop().await.unwrap();
 }
@@ -155,7 +155,7 @@ async fn a_pool_allocates_its_values_to_matching_services() {
             "reservations": [{"address": "10.96.0.129", "namespace": "default", "name": "till"}],
         },
     });
-    let (code, created) = lab.client.call("POST", &format!("{OWN}/servicepools"), &pool).await.unwrap();
+    let (code, created) = lab.client.call("POST", &format!("{CRD_API}/servicepools"), &pool).await.unwrap();
     assert_eq!(code, 201, "{created}");
     let create = async |name: &str, spec: Value| {
         let body = json!({"apiVersion": "v1", "kind": "Service",

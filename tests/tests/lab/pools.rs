@@ -35,7 +35,8 @@ async fn cool_downs_survive_a_restart() {
         "nodePorts": [{"firstPort": 30050, "lastPort": 30059}]});
     let (code, response) = lab.client.call("POST", POOLS, &pool("gold", &spec)).await.unwrap();
     assert_eq!(code, 201, "{response}");
-    // Watches of different kinds have no common order, so the controller must know the pool before a value is released.
+    // Watch events of different kinds can arrive in any order. So wait until the controller has seen the pool before a Service releases its
+    // address and node port.
     until(&lab, &format!("{POOLS}/gold"), |pool| pool["status"]["conditions"].is_array()).await;
     let requesting =
         json!({"type": "NodePort", "clusterIP": "10.96.0.130", "ports": [{"port": 80, "nodePort": 30055}]});

@@ -1,5 +1,6 @@
-//! Checks the recorded cases themselves: none was edited, every case parses, and every expected response matches an instance of
-//! itself but no modified copy.
+//! Checks the recorded cases themselves: no recording was edited, and every case parses.
+//!
+//! Also checks that every expected response matches a response that is generated from it, and matches no modified copy of that response.
 
 use std::{
     collections::BTreeMap,
@@ -127,7 +128,8 @@ impl Instances {
         }
     }
 
-    /// Returns an unbound value if there is one. Otherwise returns a bound one, because a released address may be reused.
+    /// Returns the first acceptable value that is not yet bound to a placeholder name. If all acceptable values are bound, returns a bound
+    /// value, because a released address may be reused.
     fn first_new(&self, kind: &Kind, values: impl Iterator<Item = Value> + Clone, ports: PortRange) -> Value {
         let known = format!("{:?}", self.bindings);
         let quoted = |value: &Value| match value {

@@ -1,5 +1,5 @@
-//! Tests the allocation and release of values for reports P01, P03, P09 and P13 in `tests/reports`. Each test names the steps of
-//! the report that it covers.
+//! Tests the allocation and release of IP addresses and node ports for reports P01, P03, P09 and P13 in `tests/reports`. Each test names
+//! the steps of the report that it covers.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +57,7 @@ async fn p01_a_rejected_create_leaks_no_address(
     lab.stop().await.unwrap();
 }
 
-/// P01, variant: an upgrade to dual stack with a bad second address leaves the first as it was.
+/// P01, variant: an upgrade to dual stack with an invalid second address is rejected, and the Service keeps its first address.
 #[tokio::test]
 async fn p01_a_rejected_upgrade_changes_nothing() {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]).await;
@@ -101,7 +101,7 @@ async fn p03_a_duplicate_create_allocates_nothing() {
     lab.stop().await.unwrap();
 }
 
-/// P09: a Service's values are released when it is deleted, whichever request removes its last finalizer.
+/// P09: a Service's cluster IP and node ports are released when the Service is deleted, whichever request removes its last finalizer.
 #[rstest]
 #[case::status_patch("PATCH", "/status")]
 #[case::main_patch("PATCH", "")]
@@ -199,7 +199,7 @@ async fn p13_the_lower_band_is_used_last() {
     }
     let fixed = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]});
     assert_eq!(lab.create("port", &fixed).await.unwrap().0, 201);
-    // Of the 254 usable addresses, 16 are in the lower band. `kubernetes` and `static` have two of those, which leaves 14.
+    // Of the 254 usable addresses, 16 are in the lower band. The Services `kubernetes` and `static` use two of these 16, which leaves 14.
     let mut lows = 0;
     let mut number = 0;
     loop {
@@ -215,7 +215,8 @@ async fn p13_the_lower_band_is_used_last() {
     lab.stop().await.unwrap();
 }
 
-/// P13, steps 4 and 5: a full range grows by a ServiceCIDR without a restart, within its usable addresses.
+/// P13, steps 4 and 5: a new ServiceCIDR extends a full range without a restart. Only the usable addresses of the new ServiceCIDR can be
+/// allocated.
 #[tokio::test]
 async fn p13_a_full_range_grows() {
     let lab = lab(&["10.97.0.0/28"]).await;
@@ -246,7 +247,7 @@ async fn p13_a_full_range_grows() {
     lab.stop().await.unwrap();
 }
 
-/// P03, step 1: a watch of IPAddresses sees nothing of a duplicate create.
+/// P03, step 1: a duplicate create causes no event in a watch of IPAddresses.
 #[tokio::test]
 async fn p03_a_watch_sees_nothing_of_a_duplicate_create() {
     use http_body_util::BodyExt as _;
@@ -275,8 +276,8 @@ async fn p03_a_watch_sees_nothing_of_a_duplicate_create() {
     lab.stop().await.unwrap();
 }
 
-/// If a client deletes the IPAddress of a Service, it is recreated before the response. No other Service can get the address, and
-/// no Event is emitted. Upstream recreates it later, in its repair loop.
+/// If a client deletes the IPAddress of a Service, the lab recreates the IPAddress before it responds. No other Service can get the
+/// address, and no Event is emitted. Upstream recreates the IPAddress later, in its repair loop.
 #[tokio::test]
 async fn a_manually_deleted_ip_address_is_recreated() {
     let lab = lab(&["10.96.0.0/16"]).await;

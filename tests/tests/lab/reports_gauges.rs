@@ -70,7 +70,7 @@ async fn p04_gauges_are_correct_at_every_scrape() {
     let used = Gauges::expect(Some([1, 13]), [2, 65532], [1, 2767]);
     assert_eq!(Gauges::scrape(&lab).await, used, "immediately after the allocation");
 
-    // A start runs the repair pass: two restarts run it twice.
+    // The server runs the repair pass whenever it starts, so two restarts run the pass twice.
     let lab = lab.restart().await.unwrap();
     assert_eq!(Gauges::scrape(&lab).await, used, "after a restart");
     let lab = lab.restart().await.unwrap();

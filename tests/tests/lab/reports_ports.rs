@@ -31,7 +31,8 @@ const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const JSON_PATCH: &str = "application/json-patch+json";
 const APPLY: &str = "application/apply-patch+yaml";
 
-/// P05: both protocols of a Service can share a node port. Another Service cannot use it, and the error names its holder.
+/// P05: a Service can use one node port for both TCP and UDP. Another Service cannot use that node port, and the error names the Service
+/// that holds it.
 #[tokio::test]
 async fn p05_one_number_for_two_protocols() {
     let lab = lab().await;
@@ -69,7 +70,7 @@ async fn p05_one_number_for_two_protocols() {
     lab.stop().await.unwrap();
 }
 
-/// P05 with the per-protocol option: a number that one Service holds for TCP is free for another's UDP.
+/// P05 with `--node-port-sharing protocol`: if one Service holds a node port only for TCP, another Service can use it for UDP.
 #[tokio::test]
 async fn p05_services_may_share_a_number_by_protocol() {
     let more = ["--controllers", "none", "--node-port-sharing", "protocol"];
@@ -111,7 +112,8 @@ async fn p06_a_second_protocol_is_not_lost() {
     lab.stop().await.unwrap();
 }
 
-/// P06, steps 4 and 5: server-side apply keeps both, and a patch that names the protocol changes that entry only.
+/// P06, steps 4 and 5: server-side apply keeps the entries of both protocols, and a patch that names a protocol changes only the entry with
+/// that protocol.
 #[tokio::test]
 async fn p06_server_side_apply_keeps_both_protocols() {
     let lab = lab().await;
@@ -196,7 +198,7 @@ async fn p11_a_type_change_releases_all_node_ports() {
     lab.stop().await.unwrap();
 }
 
-/// P14: an update that omits a node port keeps it. Ports are matched by name or by number.
+/// P14: if an update omits a node port, the Service keeps that node port. Old and new ports are matched by name or by number.
 #[tokio::test]
 async fn p14_an_omitted_node_port_is_kept() {
     let lab = lab().await;
@@ -231,7 +233,7 @@ async fn p14_an_omitted_node_port_is_kept() {
     lab.stop().await.unwrap();
 }
 
-/// P14, last step: an update that omits the health check node port keeps it.
+/// P14, last step: if an update omits the health check node port, the Service keeps that port.
 #[rstest]
 #[case(json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]}))]
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Report P10 in `tests/reports`: servers that share a store agree on which values are free.
+//! Report P10 in `tests/reports`: servers that share a store agree on which IP addresses and node ports are free.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -29,7 +29,7 @@ async fn p10_clients_of_one_server_agree_on_what_is_free() {
     lab.stop().await.unwrap();
 }
 
-/// Two servers over one store, each with half of the clients.
+/// Two servers share one store, and each server has half of the clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn p10_two_servers_agree_on_what_is_free() {
     let first = server::build(config()).await.unwrap();
@@ -60,8 +60,10 @@ fn target(bound: &Bound) -> Target {
     Target::new(&bound.url(), trust, Some(TOKEN.to_owned())).unwrap()
 }
 
-/// Runs the report's three steps against two servers: a value released through one is free on the other, no value is allocated
-/// twice, and of two concurrent requests for one port, one succeeds and the other leaks nothing.
+/// Runs the report's three steps against two servers.
+///
+/// An address or port that is released through one server is free on the other server. Nothing is allocated twice. If two concurrent
+/// requests ask for the same port, one request succeeds and the other leaks nothing.
 async fn agree(left: &Target, right: &Target) {
     let (a, b) = (Client::new(left.clone()), Client::new(right.clone()));
     released_values_are_reusable(&a, &b).await;

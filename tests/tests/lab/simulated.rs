@@ -23,7 +23,7 @@ async fn until(lab: &Lab, line: &str, done: impl Fn(&str) -> bool) -> String {
     }
 }
 
-/// Addresses of the ready endpoints of a Service, sorted.
+/// Waits until a Service has `count` ready endpoints, and returns their addresses in sorted order.
 async fn ready(lab: &Lab, service: &str, count: usize) -> Vec<String> {
     let path = "{range.items[*].endpoints[?(@.conditions.ready==true)]}{.addresses[0]}{\"\\n\"}{end}";
     let line = format!("get endpointslices -l kubernetes.io/service-name={service} -o 'jsonpath={path}'");

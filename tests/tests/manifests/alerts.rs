@@ -15,7 +15,7 @@ use crate::{
 const EVERYTHING: &[&str] =
     &["controllers", "ledger", "webhook", "proxy", "shadow", "loadBalancer", "endpointHealth"];
 
-/// Samples by series.
+/// Maps the name of each series to its samples.
 type Series = BTreeMap<String, String>;
 type Jobs = BTreeMap<String, Series>;
 
@@ -41,7 +41,8 @@ struct Fault {
 /// The rules and series that Prometheus gets from the chart with some components enabled.
 struct Monitored {
     groups: Vec<Value>,
-    /// The healthy series of every Service that a ServiceMonitor selects, and those of other programs.
+    /// The series of each scrape job: the healthy series of every Service that a ServiceMonitor selects, and the series that other programs
+    /// export.
     jobs: Jobs,
 }
 
@@ -81,7 +82,8 @@ impl Monitored {
         self.groups.iter().flat_map(|group| group["rules"].as_array().unwrap())
     }
 
-    /// A promtool test that these alerts fire, with every label that their texts use, and that no other is even pending.
+    /// Returns a promtool test case. It checks that the alerts in `fires` fire, that each of them has every label that its annotations use,
+    /// and that no other alert is firing or pending.
     fn case(&self, jobs: &Jobs, fires: &[String]) -> Value {
         let input = jobs.iter().flat_map(|(job, series)| {
             series.iter().map(move |(name, values)| {

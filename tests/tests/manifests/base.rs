@@ -34,11 +34,11 @@ const KUSTOMIZATION: &str = include_str!("../../../manifests/kustomization.yaml"
 const KIND: &str = include_str!("../../../manifests/kind.yaml");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 const PAGE: &str = include_str!("../../../docs/on-a-cluster.md");
-/// kubeadm's default `--controllers` for kube-controller-manager, which an extra argument of the same name replaces (see kubeadm's
+/// kubeadm's default `--controllers` for kube-controller-manager. A `controllers` entry in `extraArgs` replaces this default (see kubeadm's
 /// `controlplane/manifests.go`).
 const KUBEADM_CONTROLLERS: [&str; 3] = ["*", "bootstrapsigner", "tokencleaner"];
 
-/// Decodes a manifest, and asserts that it has no unknown fields. Those would be missing when the object is encoded again.
+/// Decodes a manifest, and asserts that it has no unknown fields. An unknown field would be missing when the object is encoded again.
 fn strict<T: DeserializeOwned + Serialize>(object: &Value) -> T {
     let typed: T = serde_json::from_value(object.clone()).unwrap();
     assert_eq!(&serde_json::to_value(&typed).unwrap(), object, "a field is unknown or not in canonical form");
@@ -69,7 +69,7 @@ fn run_args() -> RunArgs {
 }
 
 /// The names of the controllers that the container's arguments enable.
-fn ours() -> BTreeSet<String> {
+fn enabled_controllers() -> BTreeSet<String> {
     run_args().controllers.selection.enabled().map(|controller| controller.name().to_owned()).collect()
 }
 
@@ -321,7 +321,7 @@ struct Argument {
     value: String,
 }
 
-/// Returns the API version and the `--controllers` list of a kubeadm configuration, whose format depends on that version.
+/// Returns the API version and the `--controllers` list of a kubeadm configuration. The format of `extraArgs` depends on the API version.
 fn parse_kubeadm_config(text: &str) -> (String, String) {
     let (version, kind, list) = if text.contains("kubeadm.k8s.io/v1beta3") {
         let patch: ClusterConfiguration<MapOfArguments> = serde_saphyr::from_str(text).unwrap();
@@ -341,7 +341,7 @@ fn parse_kubeadm_config(text: &str) -> (String, String) {
 fn assert_disables_replaced_controllers(list: &str) {
     let (off, on): (Vec<&str>, Vec<&str>) = list.split(',').partition(|name| name.starts_with('-'));
     assert_eq!(on, KUBEADM_CONTROLLERS);
-    assert_eq!(off.iter().map(|name| name[1..].to_owned()).collect::<BTreeSet<_>>(), ours());
+    assert_eq!(off.iter().map(|name| name[1..].to_owned()).collect::<BTreeSet<_>>(), enabled_controllers());
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn the_cluster_guide_matches_the_manifests() {
         let words = ["service-controller-manager", "run"].into_iter().chain(arguments.split_whitespace());
         let Command::Run(args) = Cli::try_parse_from(words).unwrap().command else { panic!("{arguments}") };
         let names = args.controllers.selection.enabled().map(|controller| controller.name().to_owned());
-        assert_eq!(names.collect::<BTreeSet<_>>(), ours());
+        assert_eq!(names.collect::<BTreeSet<_>>(), enabled_controllers());
         seen += 1;
     }
     assert!(seen > 0);

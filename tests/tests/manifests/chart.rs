@@ -1,4 +1,4 @@
-//! The Helm chart renders what the kustomize folders do, applies its values and rejects bad ones.
+//! The Helm chart renders the same objects as the kustomize folders, applies its values, and rejects invalid values.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
     sh(&format!("helm template test {CHART} {flags}")).map(|yaml| objects(&yaml))
 }
 
-/// Indexes objects by kind and name, without the standard labels, the checksums and the defaults that the chart spells out.
+/// Indexes objects by kind and name, and removes the differences that do not matter: the standard labels, the checksums, and the default
+/// settings that the chart specifies explicitly.
 fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
     let normalize = |mut object: Value| {
         for metadata in ["/metadata", "/spec/template/metadata"] {
@@ -96,7 +97,8 @@ fn a_values_file_installs_only_the_load_balancer() {
     );
 }
 
-/// `--reuse-values` replaces the chart's defaults with those of the installed release.
+/// `--reuse-values` replaces the chart's defaults with the defaults of the installed release, so the chart must render with the older
+/// defaults.
 #[rstest]
 #[ignore = "needs helm"]
 fn the_defaults_of_the_last_release_are_enough(
@@ -226,8 +228,8 @@ fn every_object_is_labelled_and_no_pod_matches_another_workloads_selector() {
     }
 }
 
-/// Returns the objects that mention kube-system. It ignores the conditions that exempt that namespace's Services, and the reference to the
-/// Namespace whose UID identifies the cluster.
+/// Returns the objects that mention kube-system. Two kinds of mention are ignored: the conditions that exempt the Services in kube-system,
+/// and the reference to the kube-system Namespace, whose UID identifies the cluster.
 fn in_kube_system(objects: &[Value]) -> Vec<String> {
     let all = objects.iter().map(Value::to_string);
     all.filter(|object| {
@@ -282,7 +284,7 @@ const WEBHOOK: &str = "Deployment/service-webhook";
 const LOAD_BALANCER: &str = "Deployment/service-load-balancer";
 const ANNOUNCER: &str = "DaemonSet/service-announcer";
 
-/// `~` stands for the pod's spec.
+/// In `field`, `~` stands for the path of the pod's spec.
 #[rstest]
 #[case("controllers.replicas=1", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!("50%"))]
 #[case("controllers.hostNetwork=true,controllers.securePort=9", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!(1))]

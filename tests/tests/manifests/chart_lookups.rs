@@ -1,4 +1,4 @@
-//! Tests the chart's lookups in the cluster. They run on kube-apiserver, which also validates every object.
+//! Tests how the chart looks up existing objects in the cluster. The tests run against kube-apiserver, which also validates every object.
 
 use service_tests::{
     eventually::eventually,
@@ -19,7 +19,7 @@ kube_proxy() {
 }
 "#;
 
-/// A shell whose kubectl and Helm use one server.
+/// A shell in which kubectl and Helm are configured for the same API server.
 pub(crate) struct Shell(tempfile::NamedTempFile);
 
 impl Shell {
@@ -59,7 +59,7 @@ async fn the_chart_takes_its_settings_from_the_cluster() {
     server.stop().await.unwrap();
 }
 
-/// Helm forgets the earlier values as soon as an upgrade sets any.
+/// If an upgrade sets any value, Helm forgets all the values that were set earlier. So an upgrade can omit a component by accident.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
 async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
@@ -104,7 +104,8 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
             shell.run(&command).unwrap();
         }
     };
-    // kube-proxy cannot start, runs on one node, runs but cannot sync, or is missing where our proxy is restarting.
+    // The cases are, in order: kube-proxy cannot start; it runs on only one node; it runs but cannot sync; it is missing from a node on
+    // which our proxy is restarting.
     for (ours, upstream) in [(2, 0), (1, 1), (2, 2), (0, 1)] {
         set_ready_pods(ours, upstream);
         shell.fails(&dry_run(&[load_balancer, health].concat()), "set proxy.enabled=false");
@@ -137,7 +138,8 @@ async fn a_node_selector_that_would_stop_every_working_pod_is_rejected() {
     server.stop().await.unwrap();
 }
 
-/// Argo CD applies the output of `helm template`, and the hook's objects before any others.
+/// Argo CD applies the output of `helm template`, and it applies the hook's objects before all other objects. So the hook must include its
+/// own permissions.
 #[tokio::test]
 #[ignore = "needs root, helm, kubectl and KUBEBUILDER_ASSETS"]
 async fn the_rendered_check_brings_the_permissions_that_the_preflight_needs() {
@@ -165,7 +167,7 @@ async fn the_rendered_check_brings_the_permissions_that_the_preflight_needs() {
         &["ServiceAccount -1 pre-upgrade", "ClusterRole -1 pre-upgrade", "Binding -1 pre-upgrade", "Job 0 pre-upgrade"],
         &["DaemonSet"],
     );
-    // The first Job still exists, and its pod is immutable.
+    // The first Job still exists and its pod template is immutable, so a changed template must create a new Job.
     shell.prints(
         "helm template test $CHART --set proxy.enabled=true,proxy.configMap=kube-proxy,proxy.resources.limits.memory=99Mi |
             kubectl apply -l app.kubernetes.io/component=proxy-check -f - | grep ^job",
@@ -265,7 +267,7 @@ fn uses_a_copy_in_another_namespace(shell: &Shell) {
     shell.run("helm rollback test 1 --namespace netplane").unwrap();
 }
 
-/// The release in `netplane` gets the webhook's workload of chart 0.3.0.
+/// Adds a StatefulSet for the webhook to the release in `netplane`, because chart 0.3.0 ran the webhook as a StatefulSet.
 fn keeps_the_previous_webhook_until_the_new_one_answers(shell: &Shell) {
     const CREATE_STATEFUL_SET: &str = r#"kubectl -n netplane get deployment service-webhook -o json |
         jq '{apiVersion, kind: "StatefulSet", metadata: (.metadata | {name, namespace, labels, annotations}),
@@ -277,7 +279,8 @@ fn keeps_the_previous_webhook_until_the_new_one_answers(shell: &Shell) {
     shell.prints(UPGRADE, &["PREVIOUS WEBHOOK", "generation 1, replicas 2;"], &[]);
     shell.run(&format!("kubectl -n netplane patch deployment {READY}")).unwrap();
 
-    // Helm uninstalls an object, and Helm 3 rolls back to it, only if the failed revision has it too.
+    // The failed revision must still contain the StatefulSet. Otherwise `helm uninstall` would not delete the StatefulSet, and Helm 3 could
+    // not roll back to a revision that contains it.
     shell.fails("upgrade netplane --reuse-values --set image.tag=absent --timeout=1s", "pre-upgrade");
     shell.prints("helm get manifest test --namespace netplane", &["kind: StatefulSet"], &[]);
 

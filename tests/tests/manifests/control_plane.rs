@@ -61,9 +61,9 @@ fn systemd_accepts_the_unit() {
     require::programs(&["systemd-analyze"]);
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("service-controller-manager.service");
-    // The program must exist.
+    // `systemd-analyze` requires that the unit's program exists.
     std::fs::write(&file, read(UNIT).replace(INSTALLED, BINARY)).unwrap();
-    // Without this flag, an unknown setting does not affect the exit status.
+    // Without `--recursive-errors=no`, an unknown setting does not affect the exit status.
     let result = sh(&format!("systemd-analyze verify --recursive-errors=no '{}'", file.display()));
     assert_eq!(result, Ok(String::new()));
 }

@@ -59,7 +59,8 @@ async fn released_objects_survive_an_upgrade_and_a_rollback() {
     run(&format!("kubectl apply -f {DEFINITIONS}")).unwrap();
     assert_eq!(stored(), before);
 
-    // An update is not validated in its unchanged fields, so create the objects again under the current schema.
+    // The API server does not validate the fields that an update leaves unchanged, so recreate the objects to validate them against the
+    // current schema.
     install().unwrap();
     run(&format!("kubectl delete {files}; kubectl create --validate=strict {files}")).unwrap();
 

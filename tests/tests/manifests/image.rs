@@ -1,4 +1,4 @@
-//! The Dockerfile's build context is complete, and its image matches the one that the cluster tests run.
+//! The Dockerfile's build context is complete, and the Dockerfile's image matches the image that the cluster tests run.
 
 use serde_json::Value;
 

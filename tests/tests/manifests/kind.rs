@@ -1,4 +1,4 @@
-//! The decisions of the kind scripts, with shell functions in place of the programs that they call.
+//! Tests the decisions that the kind scripts make. Shell functions replace the programs that the scripts call.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use crate::files::{kustomize, objects, read, sh};
 
 const REPLACED: &str = "FLAGS=-endpointslice-controller,-service-cidr-controller";
 
-/// Each fake logs its arguments to descriptor 3. The variables describe the cluster, and a command that contains `FAILS` fails.
+/// Shell functions that fake the programs. Each fake logs its arguments to file descriptor 3. Environment variables describe the cluster,
+/// and a command fails if it contains the value of `FAILS`.
 const FAKES: &str = r#"
 exec 3>&1
 record() { echo "$*" >&3; [[ $* != *"${FAILS-nothing}"* ]]; }
@@ -53,7 +54,7 @@ fn kind_up(cluster: &str, mode: &str) -> Result<String, String> {
     sh(&format!("{FAKES} {cluster} hack/kind-up.sh {mode}"))
 }
 
-/// Both outputs of a run that must fail. The last line has its exit status.
+/// Runs the script, which must fail, and returns its standard output and standard error. The last line contains the exit status.
 fn failed_kind_up(cluster: &str, mode: &str) -> String {
     kind_up(cluster, &format!("{mode} 2>&1 && exit 1 || echo \"status $?\"")).unwrap()
 }

@@ -1,4 +1,4 @@
-//! The guide's move from kube-proxy survives `kubeadm upgrade`, and its way back undoes that.
+//! The guide's steps to replace kube-proxy survive `kubeadm upgrade`, and the guide's steps to return to kube-proxy undo the replacement.
 
 use service_tests::{
     cli::guide,
@@ -8,7 +8,8 @@ use service_tests::{
 
 use crate::chart_lookups::Shell;
 
-/// What `kubeadm init` of an earlier release stores. An upgrade also reads the Node and the API server's pod.
+/// A script that creates the objects that `kubeadm init` of an earlier release stores. It also creates the Node and the API server's pod,
+/// because an upgrade reads them.
 const INSTALL: &str = r#"
 node=$(uname -n | tr A-Z a-z)
 kubectl create -f - <<END
@@ -76,7 +77,7 @@ async fn kubeadm_leaves_kube_proxy_stopped_until_the_move_back() {
     follow(&shell, "2. Start kube-proxy");
     assert_eq!(configuration(), original);
 
-    // An upgrade stores the setting in another format.
+    // An upgrade rewrites the setting that disables kube-proxy in another format, and the guide's steps must handle that format too.
     follow(&shell, "2. Stop kube-proxy");
     upgrade(&shell, "v1.34.1");
     assert_kube_proxy(&shell, "v1.34.0", false);

@@ -64,14 +64,14 @@ fn the_arguments_parse_and_the_port_selectors_and_lease_match() {
     assert!(rules.allow(&lease));
 }
 
-/// Triggers the controllers' work: it creates a NodePort Service, renames its port, and creates a NodePortRange and a ServicePool.
+/// Gives the controllers work to do: creates a NodePort Service, renames its port, and creates a NodePortRange and a ServicePool.
 async fn exercise_controllers(cluster: &ExternalControllers) {
     let web =
         service("web", &json!({"type": "NodePort", "ports": [{"name": "a", "port": 80, "nodePort": 30080}]}));
     cluster.send("POST", SERVICES, &web).await.unwrap();
     let renamed = json!({"spec": {"ports": [{"name": "b", "port": 80, "nodePort": 30080}]}});
     cluster.send("PATCH", &format!("{SERVICES}/web"), &renamed).await.unwrap();
-    // The ledger adds the finalizer on the lab, and removes that of an older release on kube-apiserver.
+    // On the lab, the ledger adds the finalizer. On kube-apiserver, the ledger removes the finalizer that an older release added.
     let finalizers = (!cluster.server.is_lab()).then_some([service_api::crds::nodeportrange::FINALIZER]);
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": "more", "finalizers": finalizers}, "spec": {"firstPort": 31000, "lastPort": 31009}});

@@ -1,4 +1,4 @@
-//! `manifests/load-balancer` keeps the user's pools, and its announcer can be upgraded without a gap.
+//! Deleting `manifests/load-balancer` does not delete the user's pools, and its announcer can be upgraded without an interruption.
 
 use serde_json::{Value, json};
 

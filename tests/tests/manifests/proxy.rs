@@ -1,4 +1,5 @@
-//! Checks that `manifests/proxy` matches the program: its flags parse, its ports are the proxy's, and its role allows the proxy's requests.
+//! Checks that `manifests/proxy` matches the program: the manifest's flags parse, its ports are the ports that the proxy serves, and its
+//! role allows the proxy's requests.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +57,8 @@ fn the_proxy_runs_on_every_node_with_host_network_and_net_admin() {
     assert_eq!(context.capabilities.unwrap().add.unwrap(), ["NET_ADMIN"]);
 }
 
-/// `/healthz` fails on a node that is being drained, and kube-proxy or its configuration may own port 10256.
+/// The probes do not use `/healthz` on port 10256. That path fails on a node that is being drained, and kube-proxy or its configuration may
+/// control that port.
 #[test]
 fn the_probes_use_the_proxys_own_port() {
     let container = container();

@@ -1,4 +1,4 @@
-//! The claims of `docs/security.md` about the installed components, tried on kube-apiserver.
+//! Checks the claims that `docs/security.md` makes about the installed components against kube-apiserver.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const INSTALL: &str = "helm upgrade --install test $CHART --namespace kube-syste
 const AS_WEBHOOK: &str = "--as=system:serviceaccount:kube-system:service-webhook";
 const CRDS: &str = "customresourcedefinitions";
 
-/// The last two cells of each row of the page's table, by the account.
+/// Returns the last two cells of each row of the table in `docs/security.md`, keyed by the row's service account.
 fn table() -> BTreeMap<String, Vec<String>> {
     let page = read("docs/security.md");
     let rows = page.lines().filter(|line| line.starts_with("| ") && line.contains("`service-"));
@@ -100,7 +100,7 @@ fn pods_run_as_the_table_says(shell: &Shell) {
 
 async fn the_webhook_changes_only_its_ca_bundle(shell: &Shell) {
     for kind in ["mutatingwebhookconfiguration", "validatingwebhookconfiguration"] {
-        // The account may update, but not patch.
+        // The webhook's account may update the configuration but not patch it, so patch a local copy and send it with `kubectl replace`.
         let change = |operation: &str, path: &str, value: Value, user: &str| {
             let patch = json!([{"op": operation, "path": path, "value": value}]);
             shell.run(&format!(

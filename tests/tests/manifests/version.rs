@@ -1,9 +1,10 @@
-//! Everything that names the product's version names the workspace's, and no release had that version.
+//! Every mention of the product's version matches the workspace's version, and that version has not been released yet.
 
 use crate::files::{objects, read, sh};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Add a version when it is released. Nodes do not pull a tag again, and `install-crds` compares versions.
+/// Add each version to this list when it is released. A released version must not be reused, because nodes do not pull the same tag again
+/// and `install-crds` compares versions.
 const RELEASED: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 #[test]

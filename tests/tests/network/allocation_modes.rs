@@ -13,7 +13,7 @@ use tokio::process::Command;
 use crate::networked::{curl, prepare, until_prints, until_responses};
 
 const SERVICES: usize = 20;
-/// The node of the only pod.
+/// The address of the node that runs the only pod.
 const NODE: &str = "192.168.10.20";
 const POD: &str = "
 apiVersion: v1
@@ -69,7 +69,7 @@ async fn new_services_that_select_a_ready_pod_respond(
     });
     let controllers = start_controllers(run, &lab.server.dir.path().join("run.log")).await.unwrap();
 
-    // The pod is ready first, so that no later change of it rewrites a slice.
+    // Wait until the pod is ready before creating the Services, so that no later change to the pod causes a slice to be rewritten.
     lab.ok_with("apply -f -", POD).await;
     until_prints(&lab, "get pod one -o jsonpath={.status.containerStatuses[0].ready}", "true").await;
     lab.ok_with("create -f -", &manifests()).await;

@@ -1,4 +1,4 @@
-//! `proxy` in place of kube-proxy.
+//! Tests `proxy` as a drop-in replacement for kube-proxy.
 
 use std::{
     net::{TcpListener, UdpSocket},
@@ -145,7 +145,7 @@ async fn a_rule_that_iptables_rejects_affects_only_its_service() {
         .replace("77", "78")
         .replace("type:", "sessionAffinity: ClientIP, type:");
     node.lab.ok_with("create -f -", &sticky).await;
-    // Like a node without the `recent` extension.
+    // Simulate a node without the iptables extension `recent`.
     sh(&format!(
         r#"cd {}; printf '#!/bin/sh\nsed "s/-m recent/-m absent/" | iptables-nft-restore "$@"' >iptables-restore; chmod +x iptables-restore"#,
         node.dir.path().display()
@@ -163,14 +163,15 @@ async fn rules_that_cannot_be_removed_are_reported() {
     let node = Node::start().await;
     node.ours("--backend=iptables").await.terminate().await.unwrap();
     sh("iptables -P FORWARD DROP; iptables-legacy -t nat -N KUBE-SERVICES");
-    // Like the image, which has no tools.
+    // Simulate the container image, which contains no iptables tools.
     let mut ours = node.spawn("env", &format!("PATH=/nonexistent {BINARY} proxy"));
     until_logged(&mut ours, "the rules are in the kernel").await;
     has(&ours.output(), &["`iptables-legacy-save` shows"]);
     assert!(from_client(NODE_PORT).is_some() && !sh("iptables-save").contains("KUBE-SVC"));
 }
 
-/// The test kernel may have no IPVS, so the interface and the chains of that mode are made by hand. `guest` has real IPVS.
+/// The test kernel may have no IPVS, so this test creates the interface and the chains of mode `ipvs` by hand. The tests in the module
+/// `guest` use real IPVS.
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
@@ -197,7 +198,7 @@ async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
 async fn a_drain_serves_no_node_port_on_a_service_address() {
     let node = Node::start().await;
     sh("ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.77/32 dev kube-ipvs0");
-    // This socket keeps the address on the interface.
+    // While this socket is open, the proxy keeps the address on kube-ipvs0.
     let client = UdpSocket::bind("0.0.0.0:0").unwrap();
     client.connect("10.96.0.77:53").unwrap();
     node.configure("mode: ipvs", "");
@@ -297,14 +298,14 @@ async fn health_follows_the_node_and_taken_ports_are_retried() {
             metrics.split_once(&format!("{name}_timestamp_seconds{{ip_family=\"IPv4\"}} ")).unwrap();
         rest.lines().next().unwrap().parse().unwrap()
     };
-    // The health port changes during the sync, and the timestamp at its end.
+    // The health check's response changes during the sync, but the timestamp changes only at the end of the sync.
     let metrics = eventually("the end of the sync", async || {
         Some(get(METRICS)).filter(|metrics| time(metrics, "last") >= time(metrics, "last_queued"))
     })
     .await;
     has(&metrics, &["no_local_endpoints_total{ip_family=\"IPv4\",traffic_policy=\"external\"} 2"]);
 
-    // The proxy exits only for an edit with which it can start again.
+    // When its configuration file is edited, the proxy exits only if it could start again with the new configuration.
     let file = node.configuration.borrow().clone();
     let original = std::fs::read_to_string(&file).unwrap();
     for (edited, cause) in [
@@ -340,7 +341,7 @@ async fn a_health_check_node_port_responds_in_both_families() {
     let _ours = node.ours("").await;
     assert_eq!([OVER_IPV4, OVER_IPV6].map(get), expected);
 
-    // A dual-stack Service reports the endpoints of each family separately, and this one has none in IPv6.
+    // The health check of a dual-stack Service reports the endpoints of each IP family separately, and this Service has no IPv6 endpoints.
     node.lab.ok(r#"patch service web -p {"spec":{"ipFamilyPolicy":"RequireDualStack"}}"#).await;
     until_status(OVER_IPV6, "503").await;
     until_status(OVER_IPV4, "200").await;

@@ -1,4 +1,4 @@
-//! `lab --network` and `proxy` with real packets, and faults on the way to the API server.
+//! Tests `lab --network` and `proxy` with real packets, and tests faults in the connection to the API server.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

@@ -1,4 +1,4 @@
-//! The proxy and its preflight on kernels that lack a part of nftables, and with other settings that cannot work.
+//! Tests the proxy and its preflight check on kernels that lack a part of nftables, and with other settings that cannot work.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ const FLAGS: &str = "--cluster-cidr=10.244.0.0/16 --probe-bind-address=127.0.0.1
 const STARTUP: &str = "127.0.0.1:10300/startupz";
 const READY: &str = "127.0.0.1:10300/readyz";
 const HASHED: &str = "10.96.0.78:80";
-/// With `web`, this Service makes the proxy use every expression that it has.
+/// Together with `web`, this Service makes the proxy use every nftables expression that it can generate.
 const EVERYTHING: &str = "
 apiVersion: v1
 kind: Service
@@ -29,7 +29,8 @@ ports: [{name: '', port: 8080}]
 endpoints: [{addresses: [10.244.1.2], nodeName: n1}, {addresses: [10.244.1.3], nodeName: n1}]
 ";
 
-/// The kernel option or the chain that the proxy must name for a part, and whether it works without it.
+/// Returns the kernel option or the chain that the proxy must report when `part` of nftables is missing, and whether the proxy still works
+/// without that part.
 fn expected(part: &str) -> (&'static str, bool) {
     match part {
         "hash" | "byteorder" => ("CONFIG_NFT_HASH", true),
@@ -69,8 +70,10 @@ fn warnings(log: &str) -> Vec<&str> {
     log.lines().filter(|line| line.contains("WARN")).collect()
 }
 
-/// The test covers every part that the proxy is observed to send. If the proxy starts to use a new expression, it needs a trial transaction
-/// for it in `nodeproxy/src/nft/features.rs` before this test passes.
+/// The test covers every part of nftables that the proxy is observed to use.
+///
+/// If the proxy starts to use a new expression, this test fails until `nodeproxy/src/nft/features.rs` has a trial transaction for that
+/// expression.
 #[rstest]
 #[tokio::test]
 #[ignore = "needs root, kubectl, Python and network tools"]
@@ -165,7 +168,7 @@ async fn the_previous_rules_stay_while_they_serve_a_rejected_service() {
     };
     set_policy("Local").await;
     node.kube_proxy().await.terminate().await.unwrap();
-    // Only the policy Local needs the expression when node ports are on the primary address.
+    // When node ports are only on the primary address, only the traffic policy Local needs the `fib` expression.
     let _ours = node.spawn_without("fib", &format!("{FLAGS} --nodeport-addresses=primary"));
     until("the Service in /readyz", || get(READY).contains("default/web")).await;
     until_status(STARTUP, "200").await;

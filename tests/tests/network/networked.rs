@@ -107,7 +107,7 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     lab.ok_with("apply -f -", PODS).await;
     // The host is not a pod: its requests to the cluster IP reach both pods, which see a node's address as the source.
     until_responses("http://10.96.0.77/", &["hello from one", "hello from two"]).await;
-    // A pod's requests keep their source address, and it can resolve Services by name.
+    // A pod's requests keep their source address, and the pod can resolve Services by name.
     let own = lab.ok("get pod client -o jsonpath={.status.podIP}").await;
     let body = lab.ok("exec client -- curl -s -m 5 http://web/").await;
     has(&body, &["hello from"]);
@@ -121,7 +121,7 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
         assert!(Instant::now() < deadline, "the pod never saw the host's address");
         curl("http://192.168.10.21:30077/").await;
     }
-    // The demo's last suggestion works, and so does a pool of the user's own.
+    // The last command that the demo suggests works. A pool that the user creates also works.
     let suggestion = "curl http://192.168.10.200:80/";
     eventually(suggestion, async || lab.server.process.output().contains(suggestion).then_some(())).await;
     let responses =
@@ -138,7 +138,7 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     lab.server.stop().await.unwrap();
     assert_eq!(network_resources(id).await, Vec::<String>::new());
 
-    // After a lab is killed, the next one removes its leftovers.
+    // After a lab is killed, the next lab removes the network resources that the killed lab left behind.
     let killed = Lab::start(BINARY, program.clone(), &["--nodes", "1", "--network"]).await;
     let id = killed.server.process.id().unwrap();
     killed.server.process.kill().await.unwrap();

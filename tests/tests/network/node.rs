@@ -105,7 +105,7 @@ pub(super) fn from_client(address: &'static str) -> Option<String> {
 pub(super) struct Node {
     pub(super) lab: Person,
     pub(super) dir: tempfile::TempDir,
-    /// The file of the last call of [`Self::configure`].
+    /// The configuration file that the last call of [`Self::configure`] wrote.
     pub(super) configuration: RefCell<PathBuf>,
 }
 
@@ -122,7 +122,8 @@ impl Node {
         node
     }
 
-    /// Makes the calling thread's network namespace a node, with a script and an API server of its own.
+    /// Turns the calling thread's network namespace into a node. It runs the script `network`, starts an API server for the node, and
+    /// creates `objects` on that server.
     pub(super) async fn with(network: &str, objects: &str) -> Self {
         require::private_namespaces();
         require::programs(&["nft", "iptables", "conntrack"]);
@@ -134,20 +135,21 @@ impl Node {
         node
     }
 
-    /// `maxPerCore: 0` keeps both proxies away from the machine-wide limits.
+    /// Writes the configuration file for proxies that start later. `maxPerCore: 0` stops both proxies from changing the machine-wide
+    /// conntrack limits.
     pub(super) fn configure(&self, fields: &str, conntrack: &str) {
         let text = format!(
             "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nhostnameOverride: N1\n\
              clientConnection: {{kubeconfig: {}}}\nconntrack: {{maxPerCore: 0, {conntrack}}}\n{fields}\n",
             self.lab.kubectl.kubeconfig.display()
         );
-        // A proxy that runs would exit if its file changed.
+        // Write a new file each time, because a running proxy would exit if its file changed.
         let (mut file, path) = tempfile::NamedTempFile::new_in(&self.dir).unwrap().keep().unwrap();
         file.write_all(text.as_bytes()).unwrap();
         self.configuration.replace(path);
     }
 
-    /// Programs in the directory come first on `PATH`.
+    /// Starts a program with the current configuration file. Programs in `self.dir` come first on `PATH`.
     pub(super) fn spawn(&self, program: &str, arguments: &str) -> Process {
         let (dir, mut command) = (self.dir.path(), Command::new(program));
         command.args(arguments.split_whitespace()).arg("--config").arg(&*self.configuration.borrow());
@@ -161,7 +163,7 @@ impl Node {
         self.spawn(script, &format!("{parts} {BINARY} proxy {flags}"))
     }
 
-    /// Makes the tools on `PATH` those of iptables-nft or legacy iptables.
+    /// Makes the iptables commands on `PATH` use `variant`, which is "nft" or "legacy".
     pub(super) fn use_iptables(&self, variant: &str) {
         sh(&format!(
             "for t in iptables ip6tables; do for s in '' -save -restore; do ln -s $(command -v xtables-{variant}-multi) {}/$t$s; done; done",
@@ -181,7 +183,8 @@ impl Node {
 
     /// Starts kube-proxy without waiting for a sync.
     pub(super) fn spawn_kube_proxy(&self) -> Process {
-        // Under another name, its process is as invisible to our proxy as it is from a pod.
+        // Start kube-proxy under another name, so that our proxy cannot find its process. A proxy that runs in a pod cannot see that
+        // process either.
         let link = self.dir.path().join("upstream");
         let _ = std::os::unix::fs::symlink(require::variable("KUBE_PROXY_BINARY"), &link);
         self.spawn(link.to_str().unwrap(), "--v=2")

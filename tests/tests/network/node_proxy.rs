@@ -1,5 +1,6 @@
-//! `proxy` as a separate process in a network namespace. It reaches the lab through a relay that the test opens and closes. The tests cover
-//! an unreachable API server, a second proxy on the same node, a Node without an address, and shutdown.
+//! Tests `proxy` as a separate process in a network namespace. The proxy reaches the lab through a relay that the test opens and closes.
+//!
+//! The tests cover an unreachable API server, a second proxy on the same node, a Node without an address, and shutdown.
 
 use std::{
     fs::File,
@@ -164,7 +165,8 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
         ["10.244.1.2 . 8080", "10.244.2.2 . 8080", "10.96.0.77 . tcp . 80", "tcp . 30077", "192.168.10.20"];
     namespace.until(&table, &both, &[]).await;
 
-    // The API server stays unreachable for many resyncs. Each repairs what another program has changed, and keeps the other rules.
+    // The API server stays unreachable for many resyncs. Each resync repairs the rules that another program has changed, and keeps the
+    // other rules.
     drop(open);
     until_logged(&mut ours, "cannot be reached").await;
     for _ in 0..3 {
@@ -178,7 +180,7 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
     let _open = start_relay(&namespace, port);
     namespace.until(&table, &["10.244.1.2 . 8080"], &["10.244.2.2 . 8080"]).await;
 
-    // A second proxy, of a Node without an address, reports that and leaves the table alone.
+    // A second proxy, whose Node has no address, reports the missing address and does not change the table.
     let other = ["--cluster-cidr", "10.245.0.0/16"];
     let mut other = proxy(&namespace, &kubeconfig, "bare", &other, &dir.path().join("other"));
     until_logged(&mut other, "the Node has no address; node ports are unreachable until it has one").await;

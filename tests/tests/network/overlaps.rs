@@ -13,7 +13,8 @@ use crate::node::{BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, connect
 
 const POD: &str = "10.100.1.2:8080";
 const PODS: &str = "clusterCIDR: 10.100.0.0/16";
-/// Traffic that works with kube-proxy's mode `iptables`: the client's namespace, or `None` for the node, and the destination.
+/// The connections that work with kube-proxy's mode `iptables`. Each entry is the client's namespace (`None` for the node itself) and the
+/// destination.
 const PATHS: [(Option<&str>, &str); 8] = [
     (Some("pod"), CLUSTER_IP),
     (Some("client"), NODE_PORT),
@@ -21,7 +22,7 @@ const PATHS: [(Option<&str>, &str); 8] = [
     (None, POD),
     // The host `client` has the cluster IP of `web`, and listens on a port that the Service does not have.
     (Some("pod"), "10.96.0.77:8080"),
-    // That host's main address is an external IP of `empty`.
+    // The main address of the host `client` is an external IP of the Service `empty`.
     (None, "192.0.2.2:8080"),
     // The node has the cluster IP of `empty`.
     (Some("client"), "10.96.0.78:8080"),
@@ -77,7 +78,7 @@ async fn a_takeover_in_mode_iptables_cuts_off_no_pod_or_host() {
     }
 }
 
-/// Release 0.5.0 wrote the rule of mode `nftables` in every mode, so the change of mode also stands for an upgrade.
+/// Release 0.5.0 wrote the drop rule of mode `nftables` in every mode, so the change of mode also simulates an upgrade from that release.
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule() {

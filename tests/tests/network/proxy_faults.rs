@@ -59,7 +59,7 @@ async fn a_proxy_is_ready_only_once_it_knows_its_node() {
     until_status(READY, "200").await;
     until("the node port opens", || from_client(NODE_PORT).is_some()).await;
 
-    // The taint shows that the proxy has seen the earlier change.
+    // Once the proxy reacts to the taint, it must also have seen the earlier removal of the addresses.
     set_addresses("").await;
     node.lab.ok("taint node n2 ToBeDeletedByClusterAutoscaler:NoSchedule").await;
     until_status(HEALTH, "503").await;

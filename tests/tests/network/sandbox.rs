@@ -1,6 +1,6 @@
 //! Commands in the pods of `lab --network` leave the host alone, and never lock the terminal.
 //!
-//! Every command aims at scratch files and processes of the test, so a regression harms nothing else.
+//! Every command targets only scratch files and processes that the test created, so a regression harms nothing else.
 
 use std::{fs, os::unix::net::UnixListener, process::Stdio, time::Duration};
 
@@ -183,7 +183,7 @@ async fn interactive_sessions_fail_with_an_alternative() {
         "run -it --rm --restart=Never named --image=busybox sh",
         "run -i --rm --restart=Never curl --image=curlimages/curl -- curl http://web/",
     ] {
-        // kubectl requests a terminal only if it has one.
+        // kubectl requests a terminal in the pod only if it runs in a terminal itself.
         let mut terminal = Command::new("script");
         terminal.args(["-qec", &format!("'{}' {line}", lab.kubectl.program.display()), "/dev/null"]);
         terminal.env("KUBECONFIG", &lab.kubectl.kubeconfig).env("KUBECACHEDIR", &lab.kubectl.cache);

@@ -57,7 +57,7 @@ async fn an_application_is_found_and_reached_without_declaring_ports() {
     until_responds(&format!("https://{ip}"), "hello from shop-").await;
     assert!(!lab.ok("exec deploy/shop -- printenv").await.contains("SHOP_"));
 
-    // One pod starts after the Service, and another gets the label later.
+    // One pod starts after the Service is created, and another pod gets the Service's label only after it has started.
     run_pod(&lab, "later", "--image=nginx --labels=app=shop").await;
     assert_eq!(lab.ok("exec later -- printenv SHOP_SERVICE_HOST").await.trim(), ip);
     until_responds(&format!("http://{ip}"), "hello from later").await;

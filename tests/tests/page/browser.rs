@@ -1,5 +1,7 @@
-//! Tests the web UI in headless Chromium. The tests open the link that the lab prints, use the mouse and the keyboard, and cover light and
-//! dark themes in narrow and wide windows. With `PAGE_PICTURES=DIR` they save screenshots.
+//! Tests the web UI in headless Chromium.
+//!
+//! The tests open the link that the lab prints, use the mouse and the keyboard, and cover light and dark themes in narrow and wide windows.
+//! With `PAGE_PICTURES=DIR` they save screenshots.
 //!
 //! They need Debian's `chromium` and `chromium-driver` packages, or the same programs from another source.
 
@@ -31,7 +33,7 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     viewer.browser.press(&["1", "0", ".", "9", "6", ".", "0", ".", "7", "7", "Enter"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.0.77') && {PANEL}.includes('default/web')")).await;
     viewer.screenshot("address-light").await;
-    // The keyboard moves to the next address, back to the allocated one, and up one level.
+    // The keys move the selection to the next address, back to the allocated address, and up one level of the map.
     viewer.browser.run("document.querySelector('.cells').focus()").await.unwrap();
     viewer.browser.press(&["ArrowRight"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.0.78') && {PANEL}.includes('Free')")).await;
@@ -214,7 +216,7 @@ async fn full_ranges_and_pools_are_shown_as_full() {
 #[ignore = "needs chromedriver"]
 async fn a_user_without_a_session_is_asked_for_a_token() {
     let viewer = Viewer::start(&[]).await;
-    // The link was cut in the middle of an escape.
+    // This link is truncated in the middle of a percent escape.
     viewer
         .browser
         .open(&format!("{}/page/#/service/default/web%2", viewer.lab.server.target.url()))
@@ -230,7 +232,8 @@ async fn a_user_without_a_session_is_asked_for_a_token() {
     viewer.browser.press(&keys).await.unwrap();
     viewer.until("document.querySelector('#state').textContent === 'live'").await;
     viewer.until_text("h1", "default/web%2").await;
-    // The server rejects the requests before the sign-in, and the invalid name. That response may arrive at any time.
+    // The server rejects the requests that were sent before the sign-in. It also rejects the invalid Service name, and that rejection may
+    // arrive at any time.
     let is_invalid_name = |error: &str| error.contains("/web%252") && error.contains("status of 400");
     viewer.end_despite(|error| error.contains("status of 401") || is_invalid_name(error)).await;
 }
@@ -311,13 +314,13 @@ async fn the_javascript_model_computes_addresses_cells_and_problems() {
     assert_eq!(viewer.browser.run(&model(parts)).await.unwrap(), json!([[2048, 53], [2048, 42], [512, 0]]));
     let shades = "[0, 1, 2, 511, 512].map((taken) => m.density(taken, 9n)).concat(m.density(1, 0n))";
     assert_eq!(viewer.browser.run(&model(shades)).await.unwrap(), json!([0, 1, 1, 4, 5, 4]));
-    let wrong = "(() => { const service = (name, ips) => [`d/${name}`, { ns: 'd', name, ips }]; \
+    let problems_script = "(() => { const service = (name, ips) => [`d/${name}`, { ns: 'd', name, ips }]; \
         const record = (ip, name) => [ip, { ip, holder: { ns: 'd', name } }]; \
         const rows = { services: new Map([service('a', ['10.0.0.1']), service('b', ['10.0.0.2']), service('c', ['10.0.0.3']), service('e', ['10.0.0.3']), service('f', ['10.0.0.5'])]), \
             ipaddresses: new Map([record('10.0.0.1', 'a'), record('10.0.0.3', 'c'), record('10.0.0.4', 'x'), record('10.0.0.5', 'y')]) }; \
         return m.addressHolders(rows, true).map((holder) => holder.problem); })()";
     let expected = json!([null, "unrecorded", "clash", "unowned", "clash"]);
-    assert_eq!(viewer.browser.run(&model(wrong)).await.unwrap(), expected);
+    assert_eq!(viewer.browser.run(&model(problems_script)).await.unwrap(), expected);
     viewer.end().await;
 }
 

@@ -61,7 +61,8 @@ async fn the_guide_admits_a_viewer_who_cannot_see_the_variables_of_a_pod() {
     };
     guide::follow(guide::section(&guide::page("page.md"), "Access control"), run);
 
-    // This role cannot get pods, so the UI lists them, and the items of a list have no kind.
+    // The controllers' role cannot `get` pods, so the UI uses `list` instead. The items of a list have no `kind` field, and the UI must
+    // still hide the pod's environment.
     let container = json!({"name": "app", "image": "app", "env": [{"name": "PASSWORD", "value": "hunter2"}]});
     let pod = json!({"metadata": {"name": "web-1"}, "spec": {"containers": [container]}});
     cluster.send("POST", PODS, &pod).await.unwrap();

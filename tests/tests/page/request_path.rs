@@ -1,4 +1,4 @@
-//! The path of a request on a Service's page, and load balancer addresses in the other views, in Chromium.
+//! Tests in Chromium the diagram of a request's path on a Service's page, and the load balancer addresses in the other views.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ fn template(version: &str) -> Value {
     json!({"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}})
 }
 
-/// Writes the status that the load balancer controller and an announcer would.
+/// Writes the status that the load balancer controller and an announcer would write.
 async fn announce(viewer: &Viewer, status: &str, message: &str) {
     let condition = |name: &str, status: &str, message: &str| {
         json!({"type": format!("service-control-plane.io/{name}"), "status": status, "message": message,
@@ -31,7 +31,7 @@ async fn announce(viewer: &Viewer, status: &str, message: &str) {
     viewer.send("PATCH", &format!("{SERVICES}/web/status"), &status).await;
 }
 
-/// A browser on a lab with a LoadBalancer Service `web` of four pods in two zones.
+/// Starts a browser and a lab. The lab has a LoadBalancer Service `web` with four pods in two zones.
 async fn viewer_with_load_balancer(host: Host) -> Viewer {
     let viewer = Viewer::start_on(host, &["--nodes=2", "--zones=a,b"]).await;
     viewer.browser.set_viewport(1400, 900, false).await.unwrap();

@@ -24,9 +24,9 @@ const PATIENCE: Duration = Duration::from_mins(1);
 /// The prefix of the link in the lab's output.
 const LINK: &str = "Web UI: ";
 
-async fn send(client: &Client, method: &str, path: &str, shown: &[(&str, &str)]) -> HttpResponse {
+async fn send(client: &Client, method: &str, path: &str, request_headers: &[(&str, &str)]) -> HttpResponse {
     let mut request = Request::builder().method(method).uri(path);
-    for (name, value) in shown {
+    for (name, value) in request_headers {
         request = request.header(*name, *value);
     }
     client.send(request.body(Bytes::new()).unwrap()).await.unwrap()
@@ -77,8 +77,8 @@ impl Events {
     }
 }
 
-/// Returns the web UI's data once these kinds are current and no other kind is still loading. A kind that finished loading later would make
-/// the UI reload all data.
+/// Returns the web UI's data once `kinds` are current and no other kind is still loading. If a kind finished loading later, the UI would
+/// reload all data.
 pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -> Value {
     loop {
         let (code, all) = client.get("/page/data").await.unwrap();

@@ -13,7 +13,7 @@ const PASSWORD: &str = "hunter2";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const OWN_GROUP: &str = "service-control-plane.io/v1alpha1";
 
-/// Each route with data, and a part of its response which shows that it has read the objects.
+/// Each route that returns data, with a string that its response must contain. The string proves that the route has read the objects.
 const ROUTES: [(&str, &str); 22] = [
     ("data", "10.96.0.77"),
     ("reconciles", "web-1"),
@@ -39,7 +39,7 @@ const ROUTES: [(&str, &str); 22] = [
     ("object/loadbalancerpools/public", "198.51.100.0/24"),
 ];
 
-/// A pod with the password wherever an application can be given one.
+/// Returns a pod that has the password in every field through which an application can receive a password.
 fn pod() -> Value {
     let command = json!(["app", format!("--password={PASSWORD}")]);
     let url = format!("postgres://admin:{PASSWORD}@web:5432/shop?password={PASSWORD}");
@@ -121,7 +121,7 @@ async fn plant_passwords(lab: &Lab) {
     send(lab, "PATCH", &format!("{PODS}/web-1/status"), &status).await;
 }
 
-/// The lab's UI may read everything, so no missing permission hides a leak.
+/// The lab's UI has permission to read everything, so a missing permission cannot hide a leak.
 #[tokio::test]
 async fn no_route_reveals_a_password() {
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &[]).await.unwrap();
@@ -150,7 +150,7 @@ async fn no_route_reveals_a_password() {
     lab.stop().await.unwrap();
 }
 
-/// A user is often named after its Service, so `USER:PASSWORD` can look like `HOST:PORT`.
+/// A user name is often the same as a Service's name, so `USER:PASSWORD` can look like `HOST:PORT`.
 #[tokio::test]
 async fn a_numeric_password_is_not_reported_as_a_port() {
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &[]).await.unwrap();

@@ -53,7 +53,7 @@ impl Viewer {
         Self { lab, browser: Browser::start().await.unwrap(), run }
     }
 
-    /// Opens the link that the lab printed, or one that `run` hands out.
+    /// Opens the link that the lab printed or, if `run` serves the web UI, a link that is requested from `run`.
     pub(crate) async fn open(&self) {
         let link = if let Some(run) = &self.run {
             let token = self.lab.server.target.token.clone();
@@ -72,7 +72,7 @@ impl Viewer {
         self.browser.run(&format!("location.hash = {}", Value::from(hash))).await.unwrap();
     }
 
-    /// Waits until a JavaScript expression is true. It may refer to elements that do not exist yet.
+    /// Waits until a JavaScript expression is true. The expression may refer to elements that do not exist yet.
     pub(crate) async fn until(&self, script: &str) -> Value {
         let absent = "if (error instanceof TypeError) return false; throw error";
         match self.browser.until(&format!("try {{ return {script} }} catch (error) {{ {absent} }}")).await {
@@ -104,7 +104,7 @@ impl Viewer {
         }
     }
 
-    /// Sends a request to the API server that must succeed.
+    /// Sends a request to the API server, and asserts that it succeeds.
     pub(crate) async fn send(&self, method: &str, path: &str, body: &Value) {
         let (code, response) = self.lab.client.call(method, path, body).await.unwrap();
         assert!(code < 300, "{method} {path}: {response}");

@@ -1,4 +1,4 @@
-//! A certificate or token that expires, and the time at which its renewal is due. Pure.
+//! A certificate or token that expires, and the time at which its renewal is due. This module does no I/O.
 
 use std::fmt;
 
@@ -6,10 +6,11 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::Validity;
 
-/// How long before its end a credential should be renewed.
+/// How long before its expiry a credential should be renewed.
 pub(super) const NOTICE_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// The longest lifetime of a credential for which a tool may wait until the notice period has begun. That includes cert-manager's
-/// default of 90 days, which it renews 30 days before the end.
+/// A credential with at most this lifetime counts as short-lived: a tool may wait until the notice period has begun before renewing it.
+///
+/// This includes cert-manager's default lifetime of 90 days. cert-manager renews such a certificate 30 days before it expires.
 const SHORT_LIFETIME: SignedDuration = SignedDuration::from_hours(100 * 24);
 
 /// What a credential is used for.
@@ -27,7 +28,7 @@ pub enum Usage {
 }
 
 impl Usage {
-    /// The value of the metrics' label.
+    /// The label value that identifies this usage in metrics.
     #[must_use]
     pub const fn label(self) -> &'static str {
         match self {
@@ -50,15 +51,15 @@ impl fmt::Display for Usage {
     }
 }
 
-/// What the source of a credential suggests about its renewal.
+/// How a credential is probably renewed, judging by its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Renewal {
-    /// An administrator usually renews it, as with a certificate inside a kubeconfig.
+    /// An administrator usually renews the credential, as with a certificate inside a kubeconfig.
     Manual,
-    /// Another program may renew it, as cert-manager and the kubelet do with files.
+    /// Another program may renew the credential, as cert-manager and the kubelet do with files.
     Unknown,
-    /// This process gets a new one from a credential plugin when it ends.
+    /// This process gets a new credential from a credential plugin when the current credential expires.
     Plugin,
 }
 
@@ -66,11 +67,11 @@ pub enum Renewal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Credential {
-    /// What it is used for.
+    /// What the credential is used for.
     pub usage: Usage,
-    /// The file that contains it, or the command of the plugin that printed it.
+    /// The file that contains the credential, or the command of the plugin that printed it.
     pub file: String,
-    /// When it is valid.
+    /// The period in which the credential is valid.
     pub validity: Validity,
     pub(super) renewal: Renewal,
 }
@@ -82,7 +83,7 @@ impl Credential {
         Self { usage, file: file.to_string(), validity, renewal }
     }
 
-    /// The time by which it should have been renewed, whether by hand or automatically.
+    /// The time by which the credential should have been renewed, whether by hand or automatically.
     #[must_use]
     pub fn renewal_due(&self) -> Timestamp {
         match self.renewal {
@@ -93,7 +94,8 @@ impl Credential {
         }
     }
 
-    /// Says why it is not valid at `now`, with its file and date.
+    /// Returns a message that explains why the credential is not valid at `now`, or `None` if it is valid. The message names the file and
+    /// the date.
     #[must_use]
     pub fn fault(&self, now: Timestamp) -> Option<String> {
         let Self { usage, file, validity: Validity { not_before, not_after }, .. } = self;

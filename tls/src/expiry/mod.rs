@@ -1,6 +1,7 @@
 //! Warns before a certificate or a token that the user supplied expires. See `docs/decisions/0052-expiry.md`.
 //!
-//! The code that loads credentials keeps them in a [`Monitor`], which logs. The metrics read [`monitored`].
+//! The code that loads credentials keeps them in a [`Monitor`], which logs the warnings. The metrics get the credentials from
+//! [`monitored`].
 
 mod credential;
 mod reminder;
@@ -38,8 +39,10 @@ impl Monitor {
             credentials.into_iter().map(|credential| Reminder::new(credential, &reminders)).collect();
     }
 
-    /// Logs each credential that has expired or expires soon, once a day. Call it every minute: a timer for the day of the first
-    /// warning would stand still while the machine is suspended.
+    /// Logs each credential that has expired or expires soon, once a day.
+    ///
+    /// Call this method every minute. A single timer that waits for the day of the first warning would not advance while the machine is
+    /// suspended.
     pub fn log(&self, now: Timestamp) {
         for reminder in self.0.lock().iter_mut() {
             let Some(notice) = reminder.take_notice(now) else { continue };

@@ -1,4 +1,4 @@
-//! Decides when the end of a credential is logged. Pure.
+//! Decides when to log that a credential expires soon or has expired. This module does no I/O.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -20,13 +20,13 @@ pub(super) enum Notice {
 #[derive(Debug, Clone)]
 pub(super) struct Reminder {
     pub(super) credential: Credential,
-    /// Whether something is known to renew it. The warnings then wait until a renewal is overdue.
+    /// Whether the credential is known to be renewed. If so, the warnings start only when a renewal is overdue.
     is_renewed: bool,
     last_notice: Option<(Notice, Timestamp)>,
 }
 
 impl Reminder {
-    /// Creates the reminder for a credential that was loaded in place of those in `previous`.
+    /// Creates the reminder for a newly loaded credential. `previous` holds the reminders of the credentials that were in use until now.
     pub(super) fn new(credential: Credential, previous: &[Self]) -> Self {
         let is_renewed = match previous.iter().find(|old| old.credential.has_same_source(&credential)) {
             Some(old) if old.credential == credential => return old.clone(),
@@ -40,7 +40,7 @@ impl Reminder {
         Self { credential, is_renewed, last_notice: None }
     }
 
-    /// Returns the notice to log at `now`, unless the same one was returned within a day.
+    /// Returns the notice to log at `now`, unless the same notice was returned within the last day.
     pub(super) fn take_notice(&mut self, now: Timestamp) -> Option<Notice> {
         let notice = self.notice(now)?;
         // The clock may have been set back since the last notice.

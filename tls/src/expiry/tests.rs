@@ -1,4 +1,4 @@
-//! Tests of the warnings. Time is an argument, so the wall clock jumps while no monotonic time passes.
+//! Tests of the expiry warnings. The tests pass the time as an argument, so the wall clock can jump while no monotonic time passes.
 
 use rstest::rstest;
 

@@ -37,14 +37,16 @@ pub type ErrorHook = Arc<dyn Fn(&io::Error, SocketAddr) + Send + Sync>;
 /// The limits of a server.
 #[derive(Clone)]
 pub struct Options {
-    /// Further clients wait in the listen queue.
+    /// The maximum number of open connections. Further clients wait in the listen queue.
     pub max_connections: usize,
-    /// How long an HTTP/1 connection may go without a complete request header. The default exceeds client-go's idle
-    /// timeout of 90 s: if the server closed first, a request could meet a closing connection.
+    /// How long an HTTP/1 connection may go without a complete request header.
+    ///
+    /// The default exceeds client-go's idle timeout of 90 s. If the server's timeout were shorter, a client could send a request on a
+    /// connection that the server is closing.
     pub idle_timeout: Duration,
     /// How long requests in flight may continue after shutdown.
     pub grace: Duration,
-    /// Once cancelled, HTTP/1 responses carry `Connection: close`, which moves clients to other replicas before shutdown.
+    /// Once this token is cancelled, HTTP/1 responses carry `Connection: close`, which moves clients to other replicas before shutdown.
     pub draining: CancellationToken,
     /// Called for each failed connection.
     pub on_error: ErrorHook,
@@ -84,7 +86,7 @@ pub async fn serve(
                 let (router, options, shutdown) = (router.clone(), options.clone(), shutdown.clone());
                 Connection { client, router, options, shutdown }.spawn(stream, config(), &mut connections);
             }
-            // Usually the process is out of file descriptors; open connections must continue.
+            // The usual cause is that the process is out of file descriptors. Do not return, because the open connections must continue.
             Err(error) => {
                 if warned.is_none_or(|at: Instant| at.elapsed() >= WARNING_PERIOD) {
                     warned = Some(Instant::now());
@@ -108,7 +110,7 @@ struct Connection {
 }
 
 impl Connection {
-    // Not generic, so that hyper's server is compiled once, in this crate.
+    // This function is not generic, so that hyper's server is compiled only once, in this crate.
     fn spawn(self, stream: TcpStream, config: Arc<ServerConfig>, tasks: &mut JoinSet<()>) {
         tasks.spawn(async move {
             if let Err(error) = self.serve(stream, config).await {

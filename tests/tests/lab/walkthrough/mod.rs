@@ -1,5 +1,6 @@
-//! Replays the session of a course about Services with the real kubectl against `lab --nodes 3`. It runs every command that needs
-//! only the API, and checks its output. Addresses, ages and generated names may vary.
+//! Replays the terminal session of a training course about Services, with the real kubectl against `lab --nodes 3`.
+//!
+//! The test runs every command that needs only the API, and checks the command's output. Addresses, ages and generated names may vary.
 
 mod manifests;
 mod session;
@@ -238,7 +239,7 @@ LAST SEEN   TYPE      REASON      OBJECT                MESSAGE
         .await;
     let undone = session.run("kubectl -n demo rollout undo deployment hello", "").await;
     assert_eq!(undone.out, "deployment.apps/hello rolled back\n", "{}", undone.err);
-    // Only newer kubectls warn.
+    // Only newer versions of kubectl print this warning.
     let warning = "Warning: resource deployments/hello was previously managed with 'kubectl apply'.";
     assert!(undone.err.lines().all(|line| line.starts_with(warning)), "{}", undone.err);
     session.eventually_shows(CONDITIONS, THREE_READY).await;
@@ -302,7 +303,7 @@ async fn traffic_policies(session: &Session) {
     session.shows(&format!("kubectl -n demo patch svc hello-lb {local}"), "service/hello-lb patched").await;
     let port = "-o jsonpath='{.spec.healthCheckNodePort}{\"\\n\"}'";
     session.shows(&format!("kubectl -n demo get svc hello-lb {port}"), "{number}").await;
-    // Only a LoadBalancer has one.
+    // Only a LoadBalancer Service has a health check node port.
     assert_eq!(session.run(&format!("kubectl -n demo get svc hello-np {port}"), "").await.out, "\n");
     for (name, more) in [
         ("hello-sticky", "sessionAffinity: ClientIP"),
@@ -397,7 +398,7 @@ pod \"client\" force deleted{from}
 ",
         )
         .await;
-    // A slice without an owner is not deleted with its Service, but the controller's slices are.
+    // The controller's slices are deleted with their Service, but a slice without an owner reference remains.
     session
         .eventually_shows_unordered(
             "kubectl -n demo get endpointslices",

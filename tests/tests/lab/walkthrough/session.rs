@@ -16,7 +16,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods and controllers may take to react to a command.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// A lab and a kubectl whose output is compared with a transcript.
+/// A running lab and a kubectl client for it. The output of kubectl is compared with a transcript.
 pub(crate) struct Session {
     pub(crate) person: Person,
 }
@@ -30,7 +30,7 @@ impl Session {
         self.person.run(line.strip_prefix("kubectl ").expect("a line of kubectl"), input).await
     }
 
-    /// Runs a command that must succeed and print `transcript`, with any warnings first.
+    /// Runs a command that must succeed and print `transcript`. Any warnings must come first in `transcript`.
     pub(crate) async fn shows(&self, line: &str, transcript: &str) {
         self.shows_with(line, "", transcript).await;
     }
@@ -43,7 +43,7 @@ impl Session {
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
     }
 
-    /// Runs a command that must fail with this error output.
+    /// Runs a command that must fail and print `transcript` to standard error.
     pub(crate) async fn fails_with(&self, line: &str, input: &str, transcript: &str) {
         let output = self.run(line, input).await;
         assert!(!output.success, "$ {line} succeeded unexpectedly\n{}", output.out);

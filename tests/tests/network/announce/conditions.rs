@@ -1,4 +1,4 @@
-//! What the announcers report, and that they write nothing else.
+//! Tests the conditions and Events that the announcers report, and checks that the announcers write nothing else.
 
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::lan::{V4, V6, only_answering, reached, responders};
 use super::site::{METALLB, POOLS, SERVICES, Server, Site, condition_of, until_metric};
 use crate::node::{inside, sh, until};
 
-/// Waits until nothing is written for longer than the periods of heartbeats, probes and health checks.
+/// Waits until there has been no API write for longer than the intervals between heartbeats, probes and health checks.
 async fn until_idle(site: &Site) {
     eventually("the end of the writes", async || {
         let last = site.proxy.last_write();
@@ -133,7 +133,8 @@ async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_ke
 
     other_host("del");
     let first = site.holder("web", address).await;
-    // Use a new MAC address, because the same host would get the IP address back. The probe during a failover finds the new host.
+    // Use a new MAC address, because the announcers would give the IP address back to a host that they know as its owner. The probe that is
+    // sent during the failover finds the new host.
     let mac = "02:00:00:00:00:01";
     sh(&format!("ip -n router link set eth0 address {mac}"));
     other_host("add");
@@ -149,7 +150,7 @@ async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is
     let mut site = Site::start(Server::Lab, 2).await;
     site.holder("web", V4).await;
     site.control_plane.pop();
-    // A node may list the address of a load balancer as its external one.
+    // A Node may list the address of a load balancer as its own external address.
     let addresses =
         json!([{"type": "InternalIP", "address": "192.0.2.11"}, {"type": "ExternalIP", "address": V4}]);
     site.send("PATCH", "/api/v1/nodes/n1/status", json!({"status": {"addresses": addresses}})).await;

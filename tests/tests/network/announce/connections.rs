@@ -1,4 +1,4 @@
-//! Established TCP connections survive a planned move, or are reset.
+//! When an address moves to another node as planned, established TCP connections either survive or are reset.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -19,7 +19,7 @@ pub(super) const LARGE_REPLY: usize = 200_000;
 const LOCAL: [&str; 2] = [V4, V6];
 const CLUSTER: [&str; 2] = ["192.0.2.101", "fd00:1::101"];
 
-/// Responds to each line with the host's name, and to `!` with a large reply.
+/// Starts a server that responds to each line with the first two letters of the host's name, and to `!` with a large reply.
 pub(super) fn serve_lines(host: &'static str) {
     let listener = inside(host, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
     let respond = move |mut stream: TcpStream| {
@@ -47,7 +47,7 @@ pub(super) fn round_trip(mut stream: &TcpStream, length: usize) -> std::io::Resu
     Ok(String::from_utf8_lossy(&name).into_owned())
 }
 
-/// Retries until a new connection reaches a host.
+/// Connects from `from` to `address` repeatedly until a connection reaches `host`, and returns that connection.
 pub(super) async fn connect(from: &'static str, address: &str, host: &str) -> TcpStream {
     let target = SocketAddr::new(address.parse().unwrap(), PORT);
     let attempt = move || {
@@ -130,7 +130,7 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
     until("the removal of the rules after a crash", || tables() == 0).await;
 }
 
-/// Widens the moment in which kube-proxy has committed its table `filter`, but not yet `nat`.
+/// A script that lengthens the interval in which kube-proxy has committed its `filter` table but not yet its `nat` table.
 const SLOW_RESTORE: &str = r#"#!/bin/sh -e
 PATH=${PATH#*:}
 rules=$(cat)

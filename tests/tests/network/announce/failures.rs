@@ -11,7 +11,8 @@ use super::lan::{V4, V6, build, only_answering, reached, responders};
 use super::site::{POOLS, Server, Site, fetch, until_metric};
 use crate::node::{sh, until, until_logged};
 
-/// Waits until both addresses of `web` reach a node that `is_wanted`, on the link and through the router.
+/// Waits until connections to both addresses of `web` reach a node that `is_wanted` accepts, both from the local link and through the
+/// router.
 async fn reached_everywhere(is_wanted: impl Fn(&str) -> bool) {
     for (from, address) in [("client", V4), ("client", V6), ("far", V4), ("far", V6)] {
         reached(from, address, &is_wanted).await;
@@ -34,7 +35,7 @@ async fn cases_04_05_traffic_resumes_when_the_holder_is_cut_off_and_its_return_m
     sh(&format!("ip link set {first} nomaster"));
     reached_everywhere(|node| node != first).await;
     until_metric(&first, "peers 0").await;
-    // The isolated node holds both addresses, whichever it had before.
+    // The isolated node announces both addresses, regardless of which addresses it held before.
     until_metric(&first, "addresses{state=\"announced\"} 2").await;
     let second = reached("far", V4, |_| true).await;
 
@@ -148,7 +149,7 @@ async fn case_09_a_restart_of_the_switch_moves_nothing() {
         "for address in {V4} {V6}; do ip -n router neigh replace $address lladdr 02:00:00:00:00:01 dev eth0 nud reachable; done
         ip link add lan up type bridge; ip link set {standby} up"
     ));
-    // The standby gets its carrier first, and no port forwards yet.
+    // The standby node gets its carrier first, while no switch port forwards traffic yet.
     sleep(Duration::from_secs(3)).await;
     sh(&format!("for port in {holder} router client; do ip link set $port master lan up; done"));
     sh(&format!("ip link set {standby} master lan"));
@@ -196,7 +197,7 @@ async fn case_15_multicast_and_unicast_solicitations_are_answered_under_mld_snoo
     until("the solicited-node group on the switch", is_joined).await;
     only_answering(V6, &holder).await;
 
-    // An entry in the state `probe` is confirmed by unicast only.
+    // The kernel confirms a neighbour entry in the state `probe` only with unicast solicitations.
     let mac = sh(&format!("ip netns exec {holder} cat /sys/class/net/eth0/address"));
     eventually("a reply to a unicast solicitation", async || {
         sh(&format!("ip -n client neigh replace {V6} lladdr {} dev eth0 nud probe", mac.trim()));

@@ -29,7 +29,7 @@ async fn start(binary: &str) -> Site {
     site
 }
 
-/// Makes a node's pod the only ready one, which moves the addresses there.
+/// Makes the pod on `node` the only ready pod, which moves the Service's addresses to that node.
 async fn make_only_ready(site: &Site, node: &str) {
     let endpoints = ["n1", "n2", "n3"].map(|one| (one, if one == node { "ready" } else { "terminating" }));
     site.set_endpoints("web", &endpoints).await;
@@ -46,7 +46,7 @@ impl Connections {
         Self { node, streams: [connect("far", V4, node).await, connect("far", V6, node).await] }
     }
 
-    /// Makes a node's pod the only ready one, and connects to it.
+    /// Makes the pod on `node` the only ready pod, and connects to that pod.
     async fn after_move(site: &Site, node: &'static str) -> Self {
         make_only_ready(site, node).await;
         Self::to(node).await
@@ -90,7 +90,7 @@ fn remove_direct_routes(node: &str, to_ipv4: &str) {
     ));
 }
 
-/// Starts to count the client's own packets that nodes send back to the router.
+/// Starts to count the packets from the client `far` that a node sends back to the router.
 fn watch_router() {
     sh(
         "nft 'table bridge router { counter packets_back { }; chain forward { type filter hook forward priority 0; \
@@ -126,7 +126,7 @@ async fn connections_survive_a_vacancy_a_smaller_mtu_a_flush_further_moves_and_a
         stream.read_exact(&mut vec![0; LARGE_REPLY]).unwrap();
     }
 
-    // The proxy on n1 would drop these packets.
+    // After the flush, n2 must not forward the packets of its own connections to n1, because the proxy on n1 would drop them.
     sh("ip netns exec n2 conntrack -F");
     second.assert_work();
 
@@ -159,7 +159,7 @@ async fn connections_survive_a_stall_and_a_crash_of_the_holder() {
     until_metric("n1", "addresses{state=\"standby\"} 2").await;
     first.assert_work();
 
-    // The rules disappear with the process, so even a delayed ACK can reset the connections that it forwarded.
+    // The forwarding rules disappear when n2's announcer is killed, so even a delayed ACK can reset the connections that n2 forwarded.
     drop(first);
     site.announcers.remove("n2").unwrap().kill().await.unwrap();
     Connections::to("n1").await;
@@ -196,7 +196,7 @@ async fn a_switch_that_filters_source_addresses_causes_a_reset_and_a_warning_in_
     sh("nft 'table bridge guard { chain pre { type filter hook prerouting priority 0; \
         iifname n2 ip saddr 198.51.100.2 drop; }; }'");
     Connections::after_move(&site, "n2").await;
-    // The reset follows a retransmission, and their intervals double.
+    // The reset comes in response to a retransmission, and the interval between retransmissions doubles each time.
     ipv4.set_read_timeout(Some(Duration::from_mins(2))).unwrap();
     let filtered = thread::spawn(move || round_trip(&ipv4, 1).map_err(|error| error.kind()));
     until("the end of the IPv4 connection", || {
@@ -275,7 +275,8 @@ async fn a_previous_holder_relays_for_a_router_that_missed_the_move_but_only_dir
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn closed_connections_on_an_older_holder_do_not_capture_new_ones_from_the_same_ports() {
-    // A NAT reuses its ports with unrelated sequence numbers, of which conntrack tolerates one in four.
+    // A NAT reuses its ports for new connections with unrelated sequence numbers. Conntrack accepts one in four of those sequence numbers
+    // as part of the old connection.
     let connect_through_nat = async |node| {
         sh("ip netns exec far nft 'table ip nat { chain post { type nat hook postrouting priority 100; \
                 ip protocol tcp snat to 198.51.100.2:20000-20047; }; }'
@@ -304,7 +305,7 @@ async fn closed_connections_on_an_older_holder_do_not_capture_new_ones_from_the_
     }
 }
 
-/// `SCM_OLD_BINARY` names the release to upgrade from. By default, that is this build.
+/// `SCM_OLD_BINARY` names the binary of the release to upgrade from. By default, the test upgrades from the current build.
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn addresses_move_with_their_connections_at_each_step_of_an_upgrade_and_a_rollback() {

@@ -1,4 +1,5 @@
-//! Other hosts keep their addresses. They check them with dhcpcd for IPv4, and with the kernel for IPv6.
+//! The announcers do not take addresses away from other hosts. Those hosts detect address conflicts with dhcpcd for IPv4, and with the
+//! kernel's duplicate address detection for IPv6.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ fn remove_addresses(host: &str) {
     sh(&format!("ip -n {host} addr flush dev eth0 scope global"));
 }
 
-/// Restarts a host's network, and returns its dhcpcd once both addresses have passed their checks.
+/// Restarts a host's network, and returns its dhcpcd process once both addresses have passed conflict detection.
 async fn restart(host: &str, ipv4: &str, ipv6: &str) -> Process {
     remove_addresses(host);
     // dhcpcd runs no hooks, writes only to private mounts, and is killed with its PID namespace.
@@ -85,12 +86,13 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
     router.kill().await.unwrap();
     server.kill().await.unwrap();
 
-    // The server stays offline until its addresses are announced. When it returns, the announcer is a new process that has never seen it.
+    // The server stays offline until its addresses are announced. When the server returns, the announcer is a new process that has never
+    // seen the server.
     remove_addresses("server");
     let holder = site.holder("web", V4).await;
     site.holder("web", V6).await;
     site.replace_announcer(&holder).await;
-    // The ARP announcements of a move last 5 s, and one could cross the server's first probe.
+    // The ARP announcements after a move continue for 5 s, and an announcement could coincide with the server's first ARP probe.
     tokio::time::sleep(Duration::from_secs(8)).await;
     let _running = restart_router_and_server().await;
     until_conflicts().await;
@@ -104,7 +106,8 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
 #[ignore = "needs root and network tools"]
 async fn announcements_reach_the_clients_but_not_a_host_that_has_yet_to_send_its_check() {
     let site = start_with_conflicts(2, true).await;
-    // The server's solicitations are held back, as they are for up to a second after it has got a tentative address.
+    // Hold back the server's neighbour solicitations. This extends the delay of up to a second that a host waits after it gets a tentative
+    // address.
     sh(
         "nft 'table bridge delay { chain forward { type filter hook forward priority 0; iifname server ip6 saddr :: drop; }; }'",
     );

@@ -1,4 +1,4 @@
-//! A network of namespaces. The test's own is the switch.
+//! A network that is built from network namespaces. The test's own namespace acts as the switch.
 //!
 //! ```text
 //! far (198.51.100.2) - router (.1) - bridge "lan", 192.0.2.0/24 and fd00:1::/64 - client (.2), n1 (.11), n2 (.12), ...
@@ -19,7 +19,7 @@ pub(super) const V6: &str = "fd00:1::100";
 /// An address of the network that [`add_side_network`] creates.
 pub(super) const SIDE: &str = "203.0.113.100";
 
-/// Neighbour entries never expire, so only an announcement can move traffic.
+/// Shell functions that build the network. They make neighbour entries never expire, so only an announcement can move traffic.
 const FUNCTIONS: &str = "
     host() {
         ip netns add $1; ip -n $1 link set lo up
@@ -33,7 +33,7 @@ const FUNCTIONS: &str = "
     forward() { ip netns exec $1 sh -ec 'cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding'; }
 ";
 
-/// Runs a script that may call the functions above.
+/// Runs a script that may call the shell functions in `FUNCTIONS`.
 pub(super) fn build(script: &str) {
     sh(&format!("{FUNCTIONS}\n{script}"));
 }
@@ -66,7 +66,7 @@ pub(super) fn add_side_network(numbers: &str) {
     ));
 }
 
-/// Replies to each connection with the node's name.
+/// Starts a server on a node that replies to each connection with the node's name.
 pub(super) fn serve(node: &str, port: u16) {
     let listener = inside(node, move || TcpListener::bind(("::", port)).unwrap()).join().unwrap();
     let name = node.to_owned();
@@ -81,7 +81,7 @@ pub(super) fn socket(address: &str, port: u16) -> SocketAddr {
     SocketAddr::new(address.parse().unwrap(), port)
 }
 
-/// Waits until a connection from a host reaches a node that `is_wanted`, and returns that node.
+/// Waits until a connection from a host reaches a node that `is_wanted` accepts, and returns that node.
 pub(super) async fn reached(from: &'static str, address: &str, is_wanted: impl Fn(&str) -> bool) -> String {
     reached_on_port(from, socket(address, 80), is_wanted).await
 }
@@ -119,13 +119,13 @@ pub(super) async fn responders(address: &str) -> Vec<String> {
     sh("nft list set bridge watch ports").split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// The switch port that answers for an address, if exactly one does.
+/// Returns the switch port that answers for an address, or `None` unless exactly one port answers.
 pub(super) async fn sole_responder(address: &str) -> Option<String> {
     let [port] = responders(address).await.try_into().ok()?;
     Some(port)
 }
 
-/// Waits until exactly this port answers, and checks that no other joins it.
+/// Waits until only this switch port answers for an address, and checks that no other port starts to answer.
 pub(super) async fn only_answering(address: &str, port: &str) {
     eventually(&format!("only {port} answering for {address}"), async || {
         (responders(address).await == [port]).then_some(())
@@ -137,7 +137,7 @@ pub(super) async fn only_answering(address: &str, port: &str) {
     }
 }
 
-/// New connections from the client, one after the other.
+/// A thread that opens new connections from the client, one after the other.
 pub(super) struct Traffic(mpsc::Sender<()>, thread::JoinHandle<Vec<String>>);
 
 impl Traffic {
@@ -167,7 +167,8 @@ impl Traffic {
         Self(stop, inside("client", connect))
     }
 
-    /// The nodes that served the connections in turn, with any errors in between. A move may break one established connection.
+    /// Stops the traffic, and returns the nodes that served the connections, in order and with any errors between them. Each move of the
+    /// address may break one established connection.
     pub(super) async fn finish(self) -> Vec<String> {
         drop(self.0);
         let results = tokio::task::spawn_blocking(|| self.1.join().unwrap()).await.unwrap();

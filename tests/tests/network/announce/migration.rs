@@ -1,4 +1,4 @@
-//! The check in the guide to migrating from MetalLB.
+//! Tests the check script in the guide to migrating from MetalLB.
 
 use serde_json::json;
 use service_tests::{
@@ -18,7 +18,7 @@ const UNROUTED: &str = "203.0.113.200";
 const SERVICES: [(&str, &str); 4] =
     [("main", V4), ("routed", SIDE), ("routed-v6", SIDE_V6), ("unrouted", UNROUTED)];
 
-/// Runs the guide's block until its output has all these parts, and returns whether it succeeded then.
+/// Runs the guide's check script until its output contains all of `parts`, and returns whether that last run succeeded.
 async fn check_passes(site: &Site, parts: &[&str]) -> bool {
     let page = guide::page("load-balancer-migration.md");
     let (_, step) = page.split_once("**Check before you stop the speakers").unwrap();
@@ -34,7 +34,8 @@ async fn check_passes(site: &Site, parts: &[&str]) -> bool {
     .await
 }
 
-/// With a local route, the kernel of n2 answers ARP as MetalLB's speaker does: on all interfaces, and also to ARP probes.
+/// Simulates MetalLB's speaker on n2 by adding or deleting local routes. With a local route, the kernel answers ARP as the speaker does: on
+/// all interfaces, and also in response to ARP probes.
 fn change_speaker(verb: &str, addresses: &[&str]) {
     for address in addresses {
         sh(&format!("ip -n n2 route {verb} local {address} dev lo"));
@@ -74,7 +75,7 @@ async fn the_check_fails_until_each_interface_is_in_the_subnet_or_named() {
         ["ok default/main:", "FAIL default/routed:", "FAIL default/routed-v6:", "FAIL default/unrouted:"];
     assert!(!check_passes(&site, &expected).await);
 
-    // A direct route chooses the interface, but need not lead to the clients.
+    // A direct route determines the announcer's interface, but that interface does not necessarily lead to the clients.
     site.until_condition("routed", "on eth1, the interface of a direct route").await;
 
     // Without the speaker, the unrouted Service does stop working, although its condition becomes true.

@@ -1,4 +1,5 @@
-//! `announce` with real packets, next to load-balancer-controller. The numbers are those of the cases from user reports.
+//! Tests `announce` with real packets, together with load-balancer-controller. The numbers in test names such as `case_08` identify cases
+//! from user reports.
 
 mod conditions;
 mod connections;

@@ -1,4 +1,4 @@
-//! Planned moves, which must lose no new connection.
+//! Planned moves of an address to another node. No new connection may fail during such a move.
 
 use serde_json::json;
 use service_tests::eventually::eventually;
@@ -58,7 +58,7 @@ async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection()
     };
     until_served_by("n1").await;
     let traffic = Traffic::start(V4, 81);
-    // Without NET_ADMIN, a terminating pod keeps the address for as long as it serves.
+    // Without NET_ADMIN, the address stays on the node of a terminating pod for as long as that pod serves.
     site.set_endpoints("web", &[("n1", "terminating")]).await;
     only_answering(V4, "n1").await;
     serve("n2", 8080);

@@ -1,4 +1,4 @@
-//! Only a host that uses an address before its first announcement keeps the announcers from serving it.
+//! Another host that uses an address stops the announcers from serving the address only if the host used it before its first announcement.
 
 use rstest::rstest;
 use serde_json::json;
@@ -13,8 +13,10 @@ fn mac_of(host: &str) -> String {
     sh(&format!("ip netns exec {host} cat /sys/class/net/eth0/address")).trim().to_owned()
 }
 
-/// Each kind of proxy answers for the pool's addresses: a router of a private VLAN, a server with two ports on the link, and a
-/// bridge that routes the subnet to its other side. The router is also an NDP proxy.
+/// Adds three kinds of ARP proxy that answer for the pool's addresses.
+///
+/// They are the router of a private VLAN, a server with two ports on the link, and a bridge that routes the subnet to its other side. The
+/// router is also an NDP proxy.
 fn add_proxies() {
     build(&format!(
         "host files; plug files eth0 lan files0 192.0.2.3/24 fd00:1::3/64; plug files eth1 lan files1 192.0.2.4/24 fd00:1::4/64
@@ -51,7 +53,8 @@ async fn arp_and_ndp_proxies_neither_own_an_address_nor_hide_its_owner() {
     assert!(condition.starts_with("True") && !condition.contains("the host"), "{condition}");
     has(&sh("nft list set bridge replies ports"), &["router", "files1", "wifi0"]);
     for address in [V4, V6] {
-        // A proxy replies after a random delay, so it occasionally comes first, as it does with any host.
+        // An ARP or NDP proxy replies after a random delay, so its reply occasionally arrives before the announcer's reply. The same
+        // happens with the address of any other host.
         eventually(&format!("a connection to {address}"), async || {
             sh("ip -n client neigh flush all; for node in n1 n2; do ip -n $node neigh flush all; done");
             inside("client", move || exchange(&socket(address, 80).to_string(), "", 1)).join().unwrap().ok()
@@ -89,7 +92,7 @@ async fn an_address_is_checked_only_before_its_first_announcement(#[case] server
     site.until_condition("web", &format!("the host {} answers for it too", mac_of("server"))).await;
     site.until_condition("web", "True Announced").await;
 
-    // A working Service has no record, and one from an outdated manifest does not count.
+    // A working Service has no `ANNOUNCED_RECORD` annotation. If an outdated manifest adds that annotation, the announcers ignore it.
     let path = format!("{SERVICES}/web");
     assert_eq!(site.get(&path).await["metadata"]["annotations"].get(ANNOUNCED_RECORD), None);
     site.announcers.clear();
@@ -99,7 +102,7 @@ async fn an_address_is_checked_only_before_its_first_announcement(#[case] server
     site.start_announcers("").await;
     site.until_condition("web", "the host 02:00:00:00:00:99 answers for it too").await;
 
-    // The Service's next address is checked, although its condition is true.
+    // When the Service gets a new address, that address is checked for conflicts, although the Service's condition is already true.
     sh("ip -n server addr add 192.0.2.101/24 dev eth0");
     let request = json!({"spec": {"loadBalancerIP": "192.0.2.101"}});
     site.send("PATCH", &path, request).await;
@@ -107,7 +110,8 @@ async fn an_address_is_checked_only_before_its_first_announcement(#[case] server
     only_answering("192.0.2.101", "server").await;
     assert_eq!(site.get(&path).await["metadata"]["annotations"][ANNOUNCED_RECORD], V6);
 
-    // So is an address that arrives with a true condition, as when another cluster's backup is restored with its status.
+    // A new address is also checked if it appears together with a true condition, as when another cluster's backup is restored with its
+    // status.
     sh(&format!("ip -n server addr flush dev eth0 to {V4}/24"));
     site.create_service("restored", json!({})).await;
     site.until_condition("restored", "True Announced").await;

@@ -11,7 +11,7 @@ use super::lan::{SIDE, V4, V6, add_side_network, build, only_answering, reached}
 use super::site::{POOLS, Server, Site, until_metric};
 use crate::node::{exchange, inside, sh, until_logged};
 
-/// Serves a proxy's health check on a node, and returns the switch for its result.
+/// Serves a fake proxy health check on a node, and returns the flag that decides whether the check passes.
 fn health_check(node: &str) -> Arc<AtomicBool> {
     let listener = inside(node, || TcpListener::bind("127.0.0.1:10256").unwrap()).join().unwrap();
     let is_healthy = Arc::new(AtomicBool::new(true));
@@ -76,7 +76,7 @@ async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_de
     site.send("DELETE", &format!("{POOLS}/lan"), json!({})).await;
     only_answering(SIDE, "n2-eth1").await;
 
-    // New processes cannot know the interface, and do not guess.
+    // Restarted announcers cannot know which interface the deleted pool named, and they do not guess.
     site.announcers.clear();
     site.start_announcers("").await;
     site.until_condition("web", "False NoInterface").await;

@@ -28,7 +28,7 @@ pub(super) const SERVICES: &str = "/api/v1/namespaces/default/services";
 pub(super) const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 pub(super) const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
 pub(super) const METALLB: &str = "/apis/metallb.io/v1beta1/namespaces/metallb-system";
-/// Slower than the default, so that a stall of a loaded machine is not mistaken for a failure.
+/// The announcer's timers are slower than its defaults, so that a stall of a loaded machine is not mistaken for a failure.
 pub(super) const TIMERS: &str = "--heartbeat-interval=200ms --failover-timeout=2s";
 
 #[derive(Clone, Copy)]
@@ -40,12 +40,12 @@ pub(super) enum Server {
 pub(super) struct Site {
     pub(super) nodes: Vec<String>,
     pub(super) announcers: BTreeMap<String, Process>,
-    /// Whether new announcers get the capability that keeps connections in a planned move.
+    /// Whether new announcers get `NET_ADMIN`, which they need to keep established connections working during a planned move.
     pub(super) has_net_admin: bool,
-    /// The program of new announcers.
+    /// The binary that new announcers run.
     pub(super) announcer_binary: String,
     client: Client,
-    /// The announcers reach the API server through it, also while their link is cut.
+    /// The announcers reach the API server through this HTTP proxy, even while their node's link is cut.
     pub(super) proxy: Proxy,
     /// The API server, the controller, and the relays from each node's loopback interface to the proxy.
     pub(super) control_plane: Vec<Box<dyn Any>>,
@@ -76,7 +76,7 @@ impl Site {
                 (lab.target.clone(), Box::new(lab))
             }
             Server::KubeApiserver => {
-                // It advertises the address of the interface with the default route.
+                // kube-apiserver advertises the address of the interface that has the default route.
                 sh(
                     "ip link add uplink0 up type bridge; ip addr add 10.9.0.2/24 dev uplink0; ip route add default via 10.9.0.1",
                 );
@@ -155,7 +155,7 @@ impl Site {
         Process::start(command, &dir.join(format!("{node}-{}", dir.read_dir().unwrap().count()))).unwrap()
     }
 
-    /// Starts an announcer whose only capabilities are `NET_RAW` and perhaps `NET_ADMIN`.
+    /// Starts an announcer whose only capabilities are `NET_RAW` and, if `has_net_admin` is set, `NET_ADMIN`.
     pub(super) async fn announcer(&self, node: &str, flags: &str) -> Process {
         let arguments =
             format!("announce --node-name={node} {TIMERS} --authorization-always-allow-paths=/* {flags}");
@@ -178,7 +178,7 @@ impl Site {
         self.until_all_are_heard().await;
     }
 
-    /// Starts a node's announcer, and then stops the one that it replaces, as the DaemonSet does.
+    /// Starts a new announcer on a node, and then stops the node's old announcer, as the DaemonSet does.
     pub(super) async fn replace_announcer(&mut self, node: &str) {
         let mut new = self.announcer(node, "").await;
         until_logged(&mut new, "joined the election").await;
@@ -198,7 +198,7 @@ impl Site {
     }
 
     pub(super) async fn send(&self, method: &str, path: &str, body: Value) {
-        // The server may be closing an idle connection, so each write has a new one.
+        // The server may be closing an idle connection, so each write uses a new connection.
         let client = Client::new(self.client.target().clone());
         let (code, response) = client.call(method, path, &body).await.unwrap();
         assert!(code < 300, "{method} {path}: {response}");
@@ -224,7 +224,7 @@ impl Site {
         self.dir.path().join("kubeconfig")
     }
 
-    /// `changes` is a merge patch for a LoadBalancer on port 80.
+    /// Creates a LoadBalancer Service on port 80, with the merge patch `changes` applied to it.
     pub(super) async fn create_service(&self, name: &str, changes: Value) {
         let spec =
             json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]});
@@ -233,8 +233,9 @@ impl Site {
         self.send("POST", SERVICES, service).await;
     }
 
-    /// Sets the endpoints of a Service in both IP families. Each is a host and a state: "ready", "terminating", or "stopping", which means
-    /// terminating and no longer serving. The endpoints use the host's port 8080.
+    /// Sets the endpoints of a Service in both IP families. The endpoints use the host's port 8080.
+    ///
+    /// Each endpoint is a host and a state: "ready", "terminating" or "stopping". "stopping" means terminating and no longer serving.
     pub(super) async fn set_endpoints(&self, service: &str, endpoints: &[(&str, &str)]) {
         for (family, prefix) in [("IPv4", "192.0.2.1"), ("IPv6", "fd00:1::1")] {
             let endpoint = |(host, state): &(&str, &str)| {
@@ -283,7 +284,7 @@ impl Site {
         .await;
     }
 
-    /// Waits until exactly one node answers for the address and the Service's condition names it. Returns that node.
+    /// Waits until exactly one node answers for the address and the Service's condition names that node. Returns the node's name.
     pub(super) async fn holder(&self, service: &str, address: &str) -> String {
         eventually(&format!("one holder of {address}, which the condition names"), async || {
             let node = lan::sole_responder(address).await?;
@@ -331,7 +332,7 @@ pub(super) async fn until_metric(node: &str, sample: &str) {
     .await;
 }
 
-/// Makes the proxy's port available on each node's loopback interface.
+/// Makes the port of the API server's HTTP proxy available on each node's loopback interface.
 fn relays(nodes: &[String], proxy: &Proxy) -> JoinSet<()> {
     let address: std::net::SocketAddr = proxy.url().trim_start_matches("http://").parse().unwrap();
     let relay = |node: &String| {

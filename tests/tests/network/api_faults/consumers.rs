@@ -1,4 +1,4 @@
-//! Every consumer of the API as a process, and proof that each one sees changes.
+//! Runs every consumer of the API as a process, and checks that each consumer sees changes.
 
 use std::{path::Path, process::Output};
 
@@ -43,7 +43,7 @@ pub(super) struct Consumers {
 }
 
 impl Consumers {
-    /// Starts them with a `KUBECONFIG` list whose first file only selects the context.
+    /// Starts the consumers with a `KUBECONFIG` list whose first file only selects the context.
     pub(super) async fn start(kubeconfig: &str, dir: &Path, setup: Setup) -> Self {
         std::fs::write(dir.join("current"), "current-context: c\n").unwrap();
         std::fs::write(dir.join("clusters"), kubeconfig).unwrap();
@@ -70,7 +70,7 @@ impl Consumers {
         [&self.run, &self.ledger, &self.webhook].into_iter().chain(&self.proxy)
     }
 
-    /// The number of watches of Services: one per process, and the web UI's.
+    /// The number of watches of Services: one for each process, and one more for the web UI.
     pub(super) fn watches(&self) -> usize {
         self.processes().count() + 1
     }
@@ -149,7 +149,7 @@ impl Consumers {
 }
 
 impl Drop for Consumers {
-    /// The test harness shows this when a test fails.
+    /// Prints the logs of all processes. The test harness shows this output when a test fails.
     fn drop(&mut self) {
         self.processes().for_each(|process| println!("{}", process.output()));
     }

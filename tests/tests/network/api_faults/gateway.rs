@@ -1,4 +1,4 @@
-//! An HTTPS gateway in front of an API server that misbehaves on request.
+//! An HTTPS gateway in front of an API server. A test can make the gateway inject faults.
 
 use std::{
     error::Error,
@@ -44,7 +44,7 @@ pub(super) enum Fault {
     Expired,
     /// Lists contain an object that cannot be decoded.
     Undecodable,
-    /// 403, worded as by RBAC.
+    /// 403, with the message that RBAC uses.
     Forbidden,
 }
 
@@ -203,7 +203,7 @@ async fn respond(
     Ok(response.map(Either::Left))
 }
 
-/// Adds `default/broken` to a protobuf list. Its spec is a number.
+/// Adds the Service `default/broken` to a protobuf list. The Service cannot be decoded, because its spec is a number.
 fn with_broken_item(body: &[u8]) -> Vec<u8> {
     #[derive(prost::Message)]
     struct Envelope {

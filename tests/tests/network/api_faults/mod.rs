@@ -1,6 +1,6 @@
-//! One set of API faults against every consumer: controllers, ledger, webhook, node proxy, web UI and commands.
+//! Tests the same API faults against every consumer of the API: controllers, ledger, webhook, node proxy, web UI and commands.
 //!
-//! A wait gives up after two minutes, well before the five-minute timeout that would end a dead watch anyway.
+//! Each wait in these tests gives up after two minutes. That is well before the five-minute timeout that would close a dead watch anyway.
 
 mod consumers;
 mod gateway;
@@ -54,7 +54,7 @@ impl Fixture {
         println!("{fault}: all consumers recovered after {:.1?}", start.elapsed());
     }
 
-    /// Applies a fault to all watches for a while. Returns the requests per watch, and the seconds that really passed.
+    /// Applies a fault to all watches for about a second. Returns the number of requests per watch, and how many seconds actually passed.
     async fn apply_fault(&self, fault: Fault) -> (usize, usize) {
         let start = Instant::now();
         self.gateway.set(fault);
@@ -144,7 +144,8 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
     fixture.gateway.set(Fault::None);
     fixture.recovers("410").await;
 
-    // A new server has lower resource versions, like one restored from a backup. The writes widen the gap.
+    // A new server has lower resource versions, like a server that was restored from a backup. These writes raise the old server's resource
+    // versions further.
     for index in 0..50 {
         let patch = serde_json::json!({"metadata": {"labels": {"write": index.to_string()}}});
         fixture.server.send("PATCH", "/api/v1/namespaces/default", &patch).await.unwrap();

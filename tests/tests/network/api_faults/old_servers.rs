@@ -1,4 +1,5 @@
-//! Every consumer against real API servers that at first lack our CRDs. Before 1.33 they also lack ServiceCIDRs and IPAddresses.
+//! Tests every consumer of the API against real API servers that initially lack our CRDs. Servers older than 1.33 also lack ServiceCIDRs
+//! and IPAddresses.
 
 use std::path::Path;
 

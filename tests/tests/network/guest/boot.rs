@@ -1,4 +1,5 @@
-//! A node after a reboot, where kube-proxy has loaded no module. This module sorts first, so it gets the fresh kernel.
+//! Tests a freshly booted node, on which kube-proxy has loaded no kernel module. This Rust module's name sorts first, so its test runs
+//! first and gets the fresh kernel.
 
 use service_tests::cli::user::has;
 

@@ -56,7 +56,7 @@ fn open(host: &str, protocol: Protocol, to: &str) -> io::Result<File> {
             stream.set_read_timeout(Some(PATIENCE))?;
             OwnedFd::from(stream)
         } else {
-            // A socket of this family reaches IPv4 too, as Java's do.
+            // An IPv6 socket can also reach IPv4 addresses. Java uses its sockets in this way.
             let socket = UdpSocket::bind("[::]:0")?;
             socket.connect(to)?;
             socket.set_read_timeout(Some(PATIENCE))?;
@@ -113,7 +113,7 @@ impl Flow {
         Self { name, paused, replies }
     }
 
-    /// Sends nothing until the next call of [`failures`].
+    /// Stops the flow from sending until the next call of [`failures`].
     pub(super) fn pause(&self) {
         self.paused.store(true, Ordering::Relaxed);
     }

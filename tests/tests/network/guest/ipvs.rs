@@ -81,7 +81,7 @@ async fn start_node() -> Node {
     node
 }
 
-/// In this mode kube-proxy logs no sync, so this waits for its metrics.
+/// Starts kube-proxy and waits for its first sync. In mode `ipvs`, kube-proxy does not log its syncs, so this function checks its metrics.
 async fn kube_proxy(node: &Node) -> Process {
     let mut process = node.spawn_kube_proxy();
     until_logged(&mut process, "Caches are synced").await;
@@ -159,13 +159,13 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
     assert_node_is_closed_on_service_addresses();
     assert!(!sh("ip addr; ipvsadm -Sn").contains("10.96.0.79"), "an idle Service leaves IPVS immediately");
 
-    // These virtual servers belong to another program. They are on the node's address, on a Service's address, and on the number of a node
-    // port.
+    // These virtual servers belong to another program. The first uses the node's address, the second uses a Service's address, and the
+    // third uses the same port number as a node port.
     sh("for server in 192.0.2.1:6443 198.51.100.77:6443 192.0.2.50:30077; do
         ipvsadm -A -t $server -s rr; ipvsadm -a -t $server -r 10.244.1.2:8080 -m; done");
     let foreign = sh("ipvsadm -Sn | grep -e :6443 -e 192.0.2.50 | sort");
 
-    // The next process never sees this Service.
+    // The Service `other` is deleted while no proxy runs, so the next proxy process never sees it.
     let limit = seconds_left(&first);
     first.kill().await.unwrap();
     node.lab.ok("delete service other").await;
@@ -185,7 +185,7 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
     has(&third.output(), &["before all connections have closed", DRAINED]);
     for (flow, error) in failures(&flows).await {
         let was_reset = matches!(error, ConnectionReset | ConnectionAborted);
-        // An aborted UDP socket is no longer connected, and that error has no kind of its own.
+        // An aborted UDP socket is no longer connected, so sending fails. That error has no `ErrorKind` of its own.
         let cannot_send = flow.starts_with("Udp from node") && error != WouldBlock;
         assert!(was_reset || cannot_send, "{flow}: {error}");
     }
@@ -241,7 +241,7 @@ async fn exactly_the_virtual_servers_of_kube_proxy_are_removed() {
     sh("ip addr add 192.0.2.100/32 dev to-outside");
     node.configure("mode: ipvs\nnodePortAddresses: [192.0.2.0/24, 198.51.100.0/24]", "");
     let upstream = kube_proxy(&node).await;
-    // Only a second sync finds the Service addresses among those of the node.
+    // kube-proxy treats the Service addresses as addresses of the node only from its second sync onwards, so trigger another sync.
     node.lab.ok("delete endpointslice idle-4").await;
     until("a node port on a load balancer address", || sh("ipvsadm -Sn").contains("198.51.100.77:30078"))
         .await;
@@ -369,7 +369,7 @@ async fn behaviour_that_only_ipvs_provides_is_reported_before_the_takeover() {
     assert_eq!(failures(&flows).await, []);
 }
 
-/// Release 0.3.0 deleted only the interface.
+/// Release 0.3.0 deleted only the interface kube-ipvs0, and left the virtual servers behind.
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
 async fn virtual_servers_without_their_interface_are_removed() {
@@ -381,7 +381,7 @@ async fn virtual_servers_without_their_interface_are_removed() {
     assert_nothing_is_left("");
 }
 
-/// The control: these flows do not survive by themselves.
+/// The control for the other tests: it shows that these flows do not survive a change of mode without our proxy's drain.
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
 async fn kube_proxy_breaks_connections_when_it_changes_its_own_mode() {

@@ -9,7 +9,8 @@ fn require_guest() {
     service_tests::require::variable("DISPOSABLE_KERNEL");
 }
 
-/// Polls slowly, because every check is emulated while idle time is free.
+/// Waits until `holds` returns true. It polls slowly, because the guest's CPU is emulated: each check is expensive, but idle time is
+/// skipped.
 async fn until(what: &str, holds: impl Fn() -> bool) {
     service_tests::eventually::eventually(what, async || {
         if holds() {

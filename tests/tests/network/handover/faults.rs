@@ -23,7 +23,8 @@ const PODS: &str = "--cluster-cidr=10.244.0.0/16";
 const NOT_SYNCED: &str = "kube-proxy runs but has not synced";
 const HEALTH_CHECK: &str = "192.0.2.1:30078";
 
-/// Puts a program before the real one on `PATH`. It runs `fault` for a sync's input while the file `fault` exists.
+/// Puts a wrapper in front of `program` on `PATH`. While the file `fault` exists, the wrapper runs the shell command `fault` whenever its
+/// input is a sync of the proxy's rules.
 fn wrap(node: &Node, program: &str, fault: &str) {
     let dir = node.dir.path().display();
     let real = sh(&format!("command -v {program}"));
@@ -49,7 +50,7 @@ async fn make_local_load_balancer(node: &Node) {
     node.lab.ok(&format!("patch service web -p {spec}")).await;
 }
 
-/// Frozen rules would not follow the endpoint.
+/// Asserts that a proxy still updates the rules. Rules that no proxy maintains would not follow the endpoint's readiness.
 async fn assert_follows_changes(node: &Node) {
     for ready in [false, true] {
         let endpoint =
@@ -86,7 +87,7 @@ async fn a_kube_proxy_that_cannot_sync_does_not_get_the_node(#[case] mode: &str,
         assert_follows_changes(&node).await;
         assert!(!ours.output().contains(WAITING), "{}", ours.output());
     } else {
-        // A kube-proxy that writes nothing is noticed only at the next start, once it has bound a port.
+        // Our proxy notices a kube-proxy that writes no rules only when our proxy next starts, and only after kube-proxy has bound a port.
         until_logged(&mut upstream, "sync failed").await;
         ours.terminate().await.unwrap();
         until_status(METRICS, "200").await;
@@ -107,7 +108,7 @@ async fn a_kube_proxy_that_cannot_sync_does_not_get_the_node(#[case] mode: &str,
 
 /// Waits until our proxy has completed this many more searches for kube-proxy, and has acted on them.
 ///
-/// Each search connects to the metrics port once, and begins only after the decision on the previous one.
+/// Each search connects to the metrics port once, and begins only after the proxy has acted on the result of the previous search.
 async fn until_searched(searches: u64) {
     sh("nft 'add table ip test; add counter ip test searches
         add chain ip test output { type filter hook output priority 0; }
@@ -168,7 +169,7 @@ async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
         node.spawn(BINARY, &flags)
     };
     until_logged(&mut ours, "code 403").await;
-    // A takeover would follow two searches.
+    // If our proxy were going to take over the node, it would do so after two searches.
     until_searched(2).await;
     let upstream = node.kube_proxy().await;
     assert!(!upstream.output().contains("address already in use"), "{}", ours.output());
@@ -246,7 +247,7 @@ async fn an_unprivileged_process_does_not_keep_the_proxy_waiting() {
             let _ = stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n{\"lastUpdated\": \"\"}");
         }
     });
-    // The name of a process is that of the link through which it was started.
+    // A process is named after the symbolic link through which it was started.
     let link = node.dir.path().join("kube-proxy").display().to_string();
     sh(&format!("ln -s $(command -v tail) {link}"));
     let mut named =

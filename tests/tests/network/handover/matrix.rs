@@ -1,4 +1,6 @@
-//! Every hand-over from, to or between our proxies. Each chain of hand-overs has its own node, and they run concurrently.
+//! Tests every hand-over of a node from kube-proxy to our proxy, from our proxy to kube-proxy, and between variants of our proxy.
+//!
+//! Each sequence of hand-overs has its own node, and the sequences run concurrently.
 
 use std::{io::Write as _, net::TcpListener, sync::mpsc, thread, time::Duration};
 
@@ -85,7 +87,7 @@ fn node_status(families: &[Family]) -> Value {
 }
 
 fn objects(families: &[Family]) -> String {
-    // A label that kube-proxy uses makes it sync a family without Services again.
+    // kube-proxy reacts to this label with another sync, even for an IP family that has no Services.
     let labels = json!({"topology.kubernetes.io/zone": "z"});
     let mut items = vec![
         json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": labels}, "status": node_status(families)}),
@@ -128,7 +130,7 @@ impl Proxy {
 struct Scene {
     node: Node,
     families: &'static [Family],
-    /// The pod that is the endpoint.
+    /// The index in `PODS` of the pod that is currently the Services' endpoint.
     pod: usize,
 }
 
@@ -146,7 +148,7 @@ impl Scene {
         Self { node, families, pod: 0 }
     }
 
-    /// Returns when the proxy has synced, or in the case of ours has logged `awaited`.
+    /// Starts a proxy. For kube-proxy, it waits for the first sync. For our proxy, it waits until the log contains `awaited`.
     async fn launch(&self, proxy: Proxy, awaited: &str) -> Process {
         let mode = if proxy.uses_iptables() { "iptables" } else { "nftables" };
         self.node.configure(
@@ -157,7 +159,8 @@ impl Scene {
         );
         match proxy {
             Proxy::KubeProxy(_) => {
-                // Our proxy sees kube-proxy's process on the single-stack nodes, and only its ports on the others.
+                // On the single-stack nodes, our proxy can see kube-proxy's process. On the dual-stack nodes, it can see only kube-proxy's
+                // ports.
                 match self.families.len() {
                     1 => self.node.kube_proxy_as(&require::variable("KUBE_PROXY_BINARY")).await,
                     _ => self.node.kube_proxy().await,
@@ -195,7 +198,7 @@ impl Scene {
         self.node.lab.ok_with(command, &patch).await;
     }
 
-    /// Opens a connection to `STEADY` every 20 ms until the sender is dropped. The result is the number that failed.
+    /// Opens a connection to `STEADY` every 20 ms until the sender is dropped. The thread returns the number of connections that failed.
     fn traffic(&self) -> (mpsc::Sender<()>, thread::JoinHandle<usize>) {
         let targets: Vec<_> = self
             .families
@@ -245,7 +248,8 @@ impl Scene {
         }
     }
 
-    /// Moves all endpoints to the other pod, and that of `LOCAL` by way of another node.
+    /// Moves the endpoints of all Services except `STEADY` to the other pod. The endpoint of `LOCAL` is first assigned to another node, and
+    /// then to this node again.
     async fn change_endpoints(&mut self) {
         self.pod = 1 - self.pod;
         for (node, status) in [("n2", 503), ("n1", 200)] {
@@ -259,7 +263,8 @@ impl Scene {
     }
 }
 
-/// Seven of the 21 ordered pairs that include one of our proxies.
+/// Runs a sequence of seven hand-overs. The three values of `index` together cover all 21 ordered pairs of proxies that include one of our
+/// proxies.
 async fn walk(families: &'static [Family], overlap: bool, index: usize) {
     let (ours, other) = (OURS[index], OURS[(index + 1) % OURS.len()]);
     let [iptables, nftables] = ["iptables", "nftables"].map(Proxy::KubeProxy);
@@ -274,7 +279,7 @@ async fn walk(families: &'static [Family], overlap: bool, index: usize) {
         process = scene.hand_over(process, from, to, overlap).await;
         if let Some((stop, failures)) = traffic {
             drop(stop);
-            // Any commit can miss a packet that is in flight. A gap loses more.
+            // Any commit of new rules can lose one packet that is in flight. A period without rules would make more connections fail.
             let failures = failures.join().unwrap();
             assert!(failures <= 1, "{failures} connections failed from {from:?} to {to:?}");
         }
@@ -326,7 +331,8 @@ async fn a_takeover_keeps_the_node_ports_of_a_family_that_the_node_does_not_list
     scene.check_traffic().await;
     scene.reaches("client", secondary.clone(), "").await;
 
-    // kube-proxy serves no health check node port in that family, so the hand-over does not check it.
+    // kube-proxy serves no health check node port in the IP family that the Node does not list. So use a hand-over without overlap, which
+    // does not check that port.
     let _process = scene.hand_over(process, upstream, ours, false).await;
     scene.check_traffic().await;
     scene.check_health(200).await;

@@ -1,4 +1,4 @@
-//! Each node has only one proxy that writes rules, even when ours runs alongside kube-proxy or another instance of itself.
+//! Each node has only one proxy that writes rules, even when our proxy runs alongside kube-proxy or another instance of itself.
 
 mod faults;
 mod matrix;

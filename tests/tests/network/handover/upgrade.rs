@@ -13,7 +13,7 @@ fn has_early_chains() -> bool {
     sh("nft list chains").contains("early/")
 }
 
-/// Mode `nftables` leaves a node as 0.4.0 did when it recognized no firewall.
+/// The first run uses mode `nftables`, which leaves the node in the same state as release 0.4.0 did when it recognized no firewall.
 #[rstest]
 #[case::ban("iptables", "-s 192.0.2.2 -j REJECT", false)]
 #[case::legacy_ban("iptables-legacy", "-s 192.0.2.2 -j REJECT", false)]
@@ -39,7 +39,8 @@ async fn an_upgrade_keeps_a_ban_in_force(#[case] tool: &str, #[case] rule: &str,
     assert_eq!(from_client(NODE_PORT).is_some(), is_open, "{rules}");
 }
 
-/// `SCM_OLD_BINARY` names the binary of 0.4.0. Without it, mode `nftables` stands in, which still has that release's chains.
+/// `SCM_OLD_BINARY` names the binary of release 0.4.0. If it is unset, the test uses the current build in mode `nftables`, because that
+/// mode still has the same chains as 0.4.0.
 #[rstest]
 #[case::same_layout("shared", "shared")]
 #[case::other_layout("shared", "kube-proxy")]
@@ -57,7 +58,8 @@ async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &st
         let mut proxy = node.spawn(binary, &format!("proxy --proxy-mode={mode} --rule-layout={layout}"));
         until_logged(&mut proxy, SERVING).await;
         until("the chains have changed", || has_early_chains() == is_new).await;
-        // After another program's transaction, the proxy would mistake a recreated chain for kube-proxy's, and warn.
+        // Simulate another program's transaction. After such a transaction, the proxy must not mistake a chain that it recreated for
+        // kube-proxy's chain, which would cause a warning.
         sh("nft 'add table ip other; delete table ip other'");
         proxy.signal("TERM").await.unwrap();
         let (status, log) = proxy.ended().await.unwrap();

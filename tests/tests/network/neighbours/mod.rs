@@ -1,6 +1,7 @@
-//! Among firewalls and network plugins, the proxy passes and blocks the same traffic as kube-proxy in the same mode, or warns.
+//! On a node with a firewall or a network plugin, the proxy passes and blocks the same traffic as kube-proxy in the same mode, or else it
+//! warns about the difference.
 //!
-//! `guest` has the mode `ipvs`.
+//! The module `guest` tests mode `ipvs`.
 
 mod site;
 mod warnings;
@@ -16,9 +17,10 @@ use site::{BLOCKED, Mode, Order, Outcomes, Probe, Site};
 struct Program {
     start: &'static str,
     reload: &'static str,
-    /// An outcome with kube-proxy when the program starts last. It shows that the program has an effect.
+    /// A probe and its expected outcome with kube-proxy, when the program starts after kube-proxy. It shows that the program has an effect.
     effect: (Probe, &'static str),
-    /// Outcomes that may differ from kube-proxy's, and the warning that must then precede the takeover.
+    /// The probes whose outcomes may differ from their outcomes with kube-proxy, and the warning that our proxy must then log before it
+    /// takes over.
     difference: Option<(&'static [Probe], &'static str)>,
     /// Whether mode `nftables` warns that `FORWARD` drops packets.
     drops_forwarded: bool,
@@ -71,7 +73,8 @@ fn every_program_has_the_same_effect(
     compare(program, mode, order);
 }
 
-/// Boots one node with each proxy and reloads the program. Our proxy then takes kube-proxy's node over.
+/// Boots one node with kube-proxy and another node with our proxy, and reloads the program on both nodes. Our proxy then takes over
+/// kube-proxy's node.
 fn compare(program: Program, mode: Mode, order: Order) {
     let upstream = in_thread(async move || {
         let site = Site::new(mode).await;
@@ -117,7 +120,7 @@ fn assert_no_needless_warning(log: &str, program: Program, mode: Mode) {
     }
 }
 
-/// A thread can be only one node.
+/// Runs `run` in a new thread. Each node needs its own thread, because a thread can be in only one network namespace.
 fn in_thread<T: Send + 'static>(run: impl AsyncFnOnce() -> T + Send + 'static) -> thread::JoinHandle<T> {
     thread::spawn(|| {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(run())

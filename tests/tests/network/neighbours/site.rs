@@ -1,4 +1,4 @@
-//! A node with a proxy and one other program, and the connections that show what they do together.
+//! A node with a proxy and one other program, and the test connections that show their combined effect on traffic.
 
 use std::{collections::BTreeMap, io::Write as _, net::TcpListener, thread};
 
@@ -27,7 +27,7 @@ pub(super) enum Order {
     ProxyFirst,
 }
 
-/// A connection, which comes from another host unless its name says otherwise.
+/// A test connection. It comes from another host, unless its name starts with `PodTo` or `NodeTo`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Probe {
     ClusterIp,
@@ -43,7 +43,7 @@ pub(super) enum Probe {
     NodeToLocalhost,
 }
 
-/// The node holds the load balancer's address, as it does with keepalived.
+/// Each probe with its source host and its destination. The load balancer's address is on the node's interface, as it is with keepalived.
 const PROBES: [(Probe, &str, &str); 11] = [
     (Probe::ClusterIp, "client", CLUSTER_IP),
     (Probe::NodePort, "client", NODE_PORT),
@@ -58,7 +58,7 @@ const PROBES: [(Probe, &str, &str); 11] = [
     (Probe::NodeToLocalhost, "node", "127.0.0.1:30077"),
 ];
 
-/// Which server responded and which source address it saw, or [`BLOCKED`].
+/// For each probe, which server responded and which source address it saw, or [`BLOCKED`].
 pub(super) type Outcomes = BTreeMap<Probe, String>;
 
 pub(super) enum Proxy {
@@ -83,7 +83,7 @@ impl Site {
         let objects = OBJECTS.replace("NodePort", "LoadBalancer");
         let local = objects.rsplit_once("---").unwrap().0.replace("web", "local").replace("77", "78");
         let local = local.replace("type:", "externalTrafficPolicy: Local, healthCheckNodePort: 30079, type:");
-        // The host's locks and sockets must be out of the firewalls' reach.
+        // Mount a private `/run`, so that the firewalls cannot reach the host's locks and sockets.
         let network = format!("mount -t tmpfs tmpfs /run; ip netns attach node $$ {NETWORK}");
         let node = Node::with(&network, &format!("{local}---{objects}")).await;
         let status = r#"{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.9"}]}}}"#;
@@ -107,7 +107,7 @@ impl Site {
         Proxy::Ours(self.node.ours(FLAGS).await)
     }
 
-    /// Returns the proxy, and the process that keeps the program's daemons running.
+    /// Starts the proxy and the program in the given order. Returns the proxy, and the process that keeps the program's daemons running.
     pub(super) async fn boot(
         &self,
         program: &str,
@@ -123,7 +123,7 @@ impl Site {
         (proxy, daemons)
     }
 
-    /// Returns our proxy, and what it had logged when kube-proxy was stopped.
+    /// Replaces kube-proxy with our proxy. Returns our proxy, and the log that it had written before kube-proxy was stopped.
     pub(super) async fn take_over(&self, upstream: Proxy) -> (Proxy, String) {
         let mut ours = self.node.spawn(BINARY, &format!("proxy {FLAGS}"));
         until_status("127.0.0.1:10300/startupz", "200").await;
@@ -170,7 +170,8 @@ impl Site {
         until_status("192.0.2.1:30079", "200").await;
     }
 
-    /// kube-proxy can miss a flush that happens while it repairs an earlier one, so it is paused.
+    /// Runs a command, and pauses kube-proxy in the meantime. Otherwise kube-proxy can miss a flush that happens while it is restoring its
+    /// rules after an earlier flush.
     async fn run_between_syncs(&self, command: &str, proxy: &Proxy) -> Process {
         let Proxy::Upstream(process) = proxy else { return self.run(command).await };
         self.until_settled(proxy).await;

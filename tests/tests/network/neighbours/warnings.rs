@@ -1,4 +1,5 @@
-//! The warnings that the comparison cannot show: those about another mode, missing programs and later changes.
+//! Tests the warnings that the comparison with kube-proxy in the parent module cannot trigger: warnings about another mode, about missing
+//! programs, and about changes after the start.
 
 use service_tests::cli::user::has;
 
@@ -25,7 +26,7 @@ async fn changes_after_the_start_are_reported() {
     sh(r"printf '*filter\n-A FORWARD -j REJECT\nCOMMIT\n' | iptables-restore");
     until_logged(&mut ours, "at the top of FORWARD again").await;
     until("the node port works", || from_client(NODE_PORT).is_some()).await;
-    // kube-proxy looks for its jump in this way when it returns.
+    // When kube-proxy returns to the node, it uses this command to check for its jump rule.
     sh("iptables -C FORWARD -m comment --comment 'kubernetes forwarding rules' -j KUBE-FORWARD");
 }
 
@@ -38,7 +39,7 @@ async fn unsupported_setups_are_reported_while_kube_proxy_serves() {
     let remedy = "iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT";
     sh("iptables -P FORWARD DROP
         iptables -t nat -N CNI-DN-1; iptables -t nat -A CNI-DN-1 -j KUBE-MARK-MASQ; iptables-legacy -N own");
-    // Like the image, which has no tools.
+    // Simulate the container image, which contains no iptables tools.
     let proxy = format!(
         "PATH=/nonexistent {BINARY} proxy --proxy-mode=nftables --probe-bind-address=127.0.0.1:10300"
     );

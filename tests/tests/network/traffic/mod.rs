@@ -1,5 +1,8 @@
-//! Replays the session of a course about Services and kube-proxy, on the host (the "laptop") and on the nodes of `lab --network`. It runs
-//! every kubectl, nft, conntrack and curl command of the course and checks the output. Addresses, ages and generated names may vary.
+//! Replays the terminal session of a training course about Services and kube-proxy. The commands run on the host (the "laptop") and on the
+//! nodes of `lab --network`.
+//!
+//! The test runs every kubectl, nft, conntrack and curl command of the course and checks the output. Addresses, ages and generated names
+//! may vary.
 
 #[path = "../../lab/walkthrough/manifests.rs"]
 mod manifests;
@@ -10,7 +13,7 @@ mod terminal;
 use service_tests::cli::kubectl::program;
 use terminal::Terminal;
 
-/// The environment variable with the path of kube-proxy, so that the session also runs against its rules.
+/// The environment variable with the path of kube-proxy, so that the session can also run against kube-proxy's rules.
 const KUBE_PROXY: &str = "KUBE_PROXY_BINARY";
 const TOOLS: [&str; 6] = ["ip", "nft", "conntrack", "curl", "xxd", "base32"];
 

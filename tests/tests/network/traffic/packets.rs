@@ -1,4 +1,4 @@
-//! The steps of the session that check which packets reach which pods, and which are rejected or dropped.
+//! The steps of the session that check which packets reach which pods, and which packets are rejected or dropped.
 
 use service_tests::cli::transcript::Mismatch;
 
@@ -55,7 +55,7 @@ client   1/1     Running   0          {age}   {ip}   k8s-node-1   <none>        
     let eight =
         "kubectl -n demo exec client -- sh -c 'for i in 1 2 3 4 5 6 7 8; do wget -qO- http://hello/; done'";
     terminal.eventually_shows(Laptop, eight, &HELLO.repeat(8)).await;
-    // The choice of pod is random, so each of the three responds eventually.
+    // The choice of pod is random, so each of the three pods responds eventually.
     let mut seen = std::collections::BTreeSet::new();
     while seen.len() < 3 {
         seen.extend(terminal.value(eight).await.lines().map(str::to_owned));
@@ -96,11 +96,11 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
         };
         (all("src="), all("dst="), all("sport="), all("dport="))
     };
-    let (_, back_to, from, answered) = entry(&client);
-    assert_eq!((&back_to[1], &answered[1], &from[1]), (&client, &from[0], &"8080".to_owned()));
-    let (_, back_to, from, answered) = entry("192.168.10.20");
+    let (_, back_to, from, destination_ports) = entry(&client);
+    assert_eq!((&back_to[1], &destination_ports[1], &from[1]), (&client, &from[0], &"8080".to_owned()));
+    let (_, back_to, from, destination_ports) = entry("192.168.10.20");
     assert_eq!(back_to[1], "192.168.10.20");
-    assert_ne!(answered[1], from[0], "masqueraded with another port");
+    assert_ne!(destination_ports[1], from[0], "masqueraded with another port");
     terminal.value(&format!("kubectl -n demo delete pod {debugger} --wait=false")).await;
 }
 

@@ -251,7 +251,7 @@ pub(crate) async fn nearby_pods(terminal: &Terminal) {
             &"{ip} k8s-node-{number} hints={\"forNodes\":[{\"name\":\"k8s-node-{number}\"}]}\n".repeat(3),
         )
         .await;
-    // A node with pods uses only its own, and a node without pods uses all of them.
+    // A node with pods uses only its own pods, and a node without pods uses all of the Service's pods.
     let (own, chain) = (pods_on(terminal, 1).await, "service-AKGLRN4Y-demo/hello-near/tcp/http");
     for (node, endpoints) in [(1, own), (3, 3)] {
         until_balanced(terminal, node, chain, endpoints).await;

@@ -64,13 +64,14 @@ pub(crate) struct Laptop {
 /// The laptop, and the lab's nodes.
 pub(crate) struct Terminal {
     pub(crate) laptop: Laptop,
-    /// Whether our proxy writes the rules. Their exact text is that of kube-proxy 1.36; other versions differ.
+    /// Whether our proxy writes the rules. Its rules have exactly the same text as the rules of kube-proxy 1.36. Other versions of
+    /// kube-proxy write different text.
     pub(crate) built_in_proxy: bool,
     id: u32,
 }
 
 impl Terminal {
-    /// Starts a lab with more arguments.
+    /// Starts a lab with three nodes and a network, and with the additional arguments in `more`.
     pub(crate) async fn start(program: PathBuf, more: &[&str]) -> Self {
         let arguments = [&["--nodes", "3", "--network"], more].concat();
         let person = Person::start_in(BINARY, program.clone(), &["10.96.0.0/12"], &arguments).await;
@@ -114,7 +115,7 @@ impl Terminal {
         self.shows_with(at, line, "", transcript).await;
     }
 
-    /// Like `shows`, but with a text as standard input.
+    /// Like `shows`, but with `input` as standard input.
     pub(crate) async fn shows_with(&self, at: At, line: &str, input: &str, transcript: &str) {
         let printed = self.execute(at, line, input).await;
         let text = printed.all();
@@ -149,17 +150,17 @@ impl Terminal {
         self.until(at, line, missing).await
     }
 
-    /// Repeats a command until `pleases` accepts its output, and returns that output.
+    /// Repeats a command until `check` accepts its output, and returns that output.
     pub(crate) async fn until(
         &self,
         at: At,
         line: &str,
-        pleases: impl Fn(&str) -> Result<(), Mismatch>,
+        check: impl Fn(&str) -> Result<(), Mismatch>,
     ) -> String {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let text = self.execute(at, line, "").await.all();
-            let Err(mismatch) = pleases(&text) else { return text };
+            let Err(mismatch) = check(&text) else { return text };
             assert!(Instant::now() < deadline, "still {mismatch} in\n$ {line}\n{text}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -1,7 +1,7 @@
-//! Three nodes with proxies, announcers and pods, to which the events happen.
+//! The cluster to which a script's events are applied: three nodes with proxies, announcers and pods.
 //!
-//! The pods of the `Local` Service are in a namespace behind each node. That of the `Cluster` Service is on a fourth host, which
-//! never fails: a connection to a pod that has vanished hangs with any load balancer.
+//! The pods of the `Local` Service are in a network namespace behind each node. The pod of the `Cluster` Service is on a fourth host. That
+//! host never fails, because a connection to a pod that has vanished hangs with any load balancer.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -37,14 +37,15 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Every node but the first begins cordoned.
+    /// Starts the cluster. Every node except the first starts cordoned.
     pub(super) async fn start(script: &Script, has_forwarding: bool) -> Self {
         require::programs(&["conntrack", "iptables", "nice"]);
         let mut site = Site::without_announcers(Server::Lab, NODES.len()).await;
         site.has_net_admin = has_forwarding;
         add_pod_networks();
         sh("printf 'link set %s group 1\\n' router client n1 n2 n3 n4 | ip -batch -");
-        // An announcement only updates an existing entry. Without one, the client would miss a holder from before its first connection.
+        // An announcement only updates an existing neighbour entry, so create the entries first. Otherwise the client would not notice
+        // which nodes held an address before its first connection.
         for address in SERVICES.iter().flat_map(|(_, addresses)| addresses) {
             sh(&format!("ip -n client neigh add {address} dev eth0 lladdr 02:00:00:00:00:00 nud stale"));
         }
@@ -100,7 +101,8 @@ impl Cluster {
         let program = match proxy {
             ServiceProxy::Ours => format!("{BINARY} proxy"),
             ServiceProxy::KubeProxy(mode) => {
-                // As the guide advises. Otherwise mode iptables serves a health check node port for only one IP family.
+                // The guide advises `--nodeport-addresses=primary`. Without that flag, mode iptables serves a health check node port for
+                // only one IP family.
                 format!(
                     "{} --proxy-mode={mode} --nodeport-addresses=primary",
                     require::variable("KUBE_PROXY_BINARY")
@@ -111,7 +113,7 @@ impl Cluster {
         self.proxies.insert(node, self.site.spawn_program(&name(node), &program, &flags));
     }
 
-    /// Starts a node's announcer, and returns the previous one. The raised priority simulates the CPU request in the manifest.
+    /// Starts a node's announcer, and returns the node's previous announcer. The raised priority simulates the CPU request in the manifest.
     fn start_announcer(&mut self, node: Node) -> Option<Process> {
         let capabilities = if self.site.has_net_admin { "+net_raw,+net_admin" } else { "+net_raw" };
         let prefix = format!("nice -n -10 setpriv --bounding-set=-all,{capabilities} --inh-caps=-all");
@@ -174,7 +176,7 @@ impl Cluster {
                 sh(&format!("ip link set dev n{node} down group default"));
                 self.kill_announcer(node).await;
                 self.proxies.remove(&node);
-                // Kubernetes notices a power loss only after the announcers.
+                // Kubernetes notices a power loss later than the announcers notice it.
                 sleep(Duration::from_secs(3)).await;
                 self.sync_pods().await;
             }
@@ -228,19 +230,20 @@ impl Cluster {
         }
     }
 
-    /// The pod of a connection to the `Local` Service.
+    /// Returns the pod that serves a connection, if the connection goes to the `Local` Service.
     pub(super) fn pod(&self, greeting: Greeting) -> Option<Pod> {
         let mut pods = self.state.pods.iter().enumerate();
         pods.find(|(index, pod)| pod_addresses(*index, pod.node).contains(&greeting.pod)).map(|(_, pod)| *pod)
     }
 
-    /// The node with a connection's conntrack entry: that of a local pod, or else the one that masquerades the client.
+    /// Returns the node that has a connection's conntrack entry. For the `Local` Service, that is the pod's node. Otherwise it is the node
+    /// that masquerades the client.
     pub(super) fn origin(&self, greeting: Greeting) -> Node {
         let masquerading = NODES.into_iter().find(|node| node_addresses(*node).contains(&greeting.source));
         self.pod(greeting).map(|pod| pod.node).or(masquerading).unwrap()
     }
 
-    /// The successive holders of an address, as the client has seen them.
+    /// Returns the nodes that have held (announced) an address, in the order in which the client saw them.
     pub(super) fn holders(&self, address: &str) -> Vec<Node> {
         let output = self.monitor.output();
         let changes = output.lines().filter(|line| line.split(' ').next() == Some(address));
@@ -257,13 +260,15 @@ impl Cluster {
     }
 }
 
-/// Changes the switch ports of all hosts that have power. They are in one group, and so change in one system call.
+/// Changes the switch ports of all hosts that have power. The ports are in one interface group, so one system call changes all of them.
 pub(super) fn set_ports(settings: &str) {
     sh(&format!("ip link set group 1 {settings}"));
 }
 
-/// kube-proxy can be healthy before it has rules for both IP families. A packet that arrives then gets a conntrack entry without
-/// NAT, and its connection hangs with any load balancer.
+/// Waits until a node's proxy has rules for every Service address.
+///
+/// kube-proxy can report that it is healthy before it has rules for both IP families. A packet that arrives in that interval gets a
+/// conntrack entry without NAT, and its connection hangs with any load balancer.
 async fn until_proxy_has_rules(node: Node, proxy: ServiceProxy) {
     let list = match proxy {
         ServiceProxy::KubeProxy("iptables") => "iptables-save -t nat; ip6tables-save -t nat",

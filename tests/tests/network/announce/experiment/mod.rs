@@ -1,11 +1,12 @@
-//! A control experiment on the real kernel: the same sequence of events with and without forwarding.
+//! A controlled experiment on the real kernel. It runs the same sequence of events twice: once with announcers that forward established
+//! connections to the node that held an address before, and once without that forwarding.
 //!
 //! A seed chooses three events, such as a rollout, a crash or a power loss. It also chooses our proxy or kube-proxy in mode
 //! `nftables` or `iptables`, with `--nodeport-addresses=primary`. The three nodes are network namespaces, the API server is the
 //! lab, and an upgrade keeps the same release.
 //!
-//! Connections are opened before each event, for both traffic policies and both IP families. The test fails if one hangs for 30
-//! s, or if it is reset without an accepted cause, such as the exit of its pod or a lost conntrack entry.
+//! Connections are opened before each event, for both traffic policies and both IP families. The test fails if a connection hangs for 30 s,
+//! or if a connection is reset without an accepted cause, such as the exit of its pod or a lost conntrack entry.
 //!
 //! A long run needs an otherwise idle machine, because under heavy load the ports of the test's switch go down seconds apart.
 
@@ -24,7 +25,7 @@ use service_tests::faults::seeds::seeds_in;
 
 use self::{report::Report, script::Script, trial::Trial};
 
-/// A script mostly waits, so this many fit on two cores.
+/// A script spends most of its time waiting, so this many scripts can run concurrently on two cores.
 const CONCURRENT_SCRIPTS: usize = 8;
 
 #[test]
@@ -56,7 +57,7 @@ fn no_connection_hangs_or_is_reset_without_a_cause() {
     assert!(report.failed.is_empty(), "faults in {:#?}", report.failed);
 }
 
-/// Runs a script with and without forwarding, each on a network of its own.
+/// Runs a script twice, with and without forwarding. Each run has its own network.
 fn run_trials(script: &Script) -> [thread::Result<Trial>; 2] {
     thread::scope(|scope| {
         let trials = [true, false].map(|has_forwarding| {

@@ -1,6 +1,7 @@
 //! Decides whether an event may reset a connection.
 //!
-//! It uses the moves that a client saw, not those that the script intended, so an extra failover on a loaded machine is no fault.
+//! The decision is based on the address moves that the client saw, not on the moves that the script intended. So an extra failover on a
+//! loaded machine does not fail the test.
 
 use rstest::rstest;
 
@@ -13,25 +14,26 @@ pub(super) enum Cause {
     /// The node on which the connection began has lost its conntrack entry.
     ConntrackEntryLost,
     MovedWithoutForwarding,
-    /// The rules of a node that forwards or returns the connection's packets have disappeared with its announcer.
+    /// The announcer crashed on a node that forwards or returns the connection's packets, and its rules disappeared with it.
     ForwarderCrashed,
-    /// Its node has neither an announcer nor an endpoint that serves, and would drop the packets of unknown connections.
+    /// The node on which the connection began has neither an announcer nor a serving endpoint. Forwarding to that node is unsafe, because
+    /// the node would drop the packets of connections that it does not know.
     UnsafeTarget,
 }
 
-/// What a connection depended on during an event.
+/// The nodes and the pod that a connection depended on during an event.
 pub(super) struct Path<'a> {
-    /// The node on which it began.
+    /// The node on which the connection began.
     pub(super) origin: Node,
     pub(super) pod: Phase,
-    /// All holders that its address has had.
+    /// All nodes that have held the connection's address.
     pub(super) holders: &'a [Node],
-    /// The holders during the event.
+    /// The nodes that held the address during the event.
     pub(super) recent: &'a [Node],
 }
 
 impl Path<'_> {
-    /// Returns `None` if the connection must survive.
+    /// Returns the reason why `event` may reset the connection, or `None` if the connection must survive.
     pub(super) fn cause_of_reset(&self, event: &Event, has_forwarding: bool) -> Option<Cause> {
         let needs_forwarding = self.recent.iter().any(|holder| *holder != self.origin);
         match *event {

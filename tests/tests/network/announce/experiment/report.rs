@@ -1,4 +1,4 @@
-//! The faults and the totals of all scripts.
+//! Reports the faults that the scripts found, and counts the outcomes of all connections.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::trial::{Observation, Trial};
 pub(super) struct Report {
     /// The names of the scripts with a fault.
     pub(super) failed: Vec<String>,
-    /// How often each result occurred with forwarding, and without.
+    /// How often each result occurred: first with forwarding, then without forwarding.
     totals: BTreeMap<String, [usize; 2]>,
 }
 
@@ -62,7 +62,8 @@ impl Report {
 
 fn fault(script: &Script, observation: &Observation, has_forwarding: bool) -> Option<&'static str> {
     let is_switch_restart = matches!(script.events[observation.step], Event::SwitchRestart { .. });
-    // Only then is every address known to be on a node of the highest rank, and safe from the load on the machine.
+    // Forwarding ensures that every address is already on a node of the highest rank. The slow timers ensure that load on the machine does
+    // not move an address.
     let must_stay = is_switch_restart && has_forwarding && script.timers == Timers::Slow;
     match observation.outcome {
         Outcome::Hangs => Some("a connection hangs"),

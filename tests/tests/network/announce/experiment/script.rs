@@ -20,21 +20,22 @@ pub(super) enum Policy {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ServiceProxy {
     Ours,
-    /// With this `--proxy-mode`.
+    /// kube-proxy, with this value of `--proxy-mode`.
     KubeProxy(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Timers {
-    /// A stall causes a failover, and so may the load on the test machine.
+    /// The announcer's default timers. With them, a stall causes a failover, and load on the test machine can also cause a failover.
     Default,
-    /// The slower timers of the other tests, with which only an event moves an address.
+    /// The slower timers that the other tests use. With them, only a script's event moves an address.
     Slow,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {
-    /// New pods of the `Local` Service start, and the old ones drain. With a gap, those stop serving two seconds earlier.
+    /// New pods of the `Local` Service start, and the old pods drain. If `has_gap` is set, the old pods stop serving two seconds before the
+    /// new pods start.
     Rollout {
         to: Vec<Node>,
         has_gap: bool,
@@ -47,11 +48,11 @@ pub(super) enum Event {
     Stall(Node),
     /// The announcer is killed, and starts again a second later.
     Crash(Node),
-    /// Each announcer is replaced as by the DaemonSet, which starts the new process first.
+    /// Each announcer is replaced in the way that the DaemonSet replaces it: the new process starts before the old process stops.
     Upgrade,
-    /// The node stays off. If it had the last ready pod, another node gets one.
+    /// The node loses power and stays off. If it had the last ready pod, a new pod starts on another node.
     PowerLoss(Node),
-    /// All ports lose their carrier for five seconds. With spanning tree, they then block for another four.
+    /// All switch ports lose their carrier for five seconds. With spanning tree, the ports then block traffic for another four seconds.
     SwitchRestart {
         has_spanning_tree: bool,
     },
@@ -60,13 +61,13 @@ pub(super) enum Event {
     Rest,
 }
 
-/// One sequence. It begins with every address on node 1.
+/// A sequence of events, and the cluster that it runs on. At the start, node 1 holds every address.
 #[derive(Debug)]
 pub(super) struct Script {
     pub(super) name: String,
     pub(super) proxy: ServiceProxy,
     pub(super) timers: Timers,
-    /// The nodes of the first pods of the `Local` Service.
+    /// The nodes on which the initial pods of the `Local` Service run.
     pub(super) pods: Vec<Node>,
     pub(super) events: Vec<Event>,
 }
@@ -165,7 +166,7 @@ pub(super) struct State {
     /// The nodes that have power.
     pub(super) nodes: Vec<Node>,
     cordoned: BTreeSet<Node>,
-    /// Pods are never removed, so an index identifies one.
+    /// Pods are never removed from this list, so an index identifies a pod.
     pub(super) pods: Vec<Pod>,
 }
 
@@ -196,7 +197,7 @@ impl State {
         }
     }
 
-    /// The nodes with the highest rank.
+    /// Returns the nodes that are the best candidates to hold the address of a Service with this traffic policy.
     pub(super) fn best_holders(&self, policy: Policy) -> Vec<Node> {
         let rank = |node: &Node| {
             let has_pod = self.pods.iter().any(|pod| pod.node == *node && pod.phase == Phase::Ready);
@@ -216,7 +217,8 @@ impl State {
         }
     }
 
-    /// Prefers the likely holder, because an event on a node without connections shows little.
+    /// Chooses a random event. It prefers the node that probably holds the addresses, because an event on a node without connections tests
+    /// little.
     fn choose_event(&self, rng: &mut StdRng) -> Event {
         let any_node = *self.nodes.choose(rng).unwrap();
         let node = if rng.random() { self.best_holders(Policy::Local)[0] } else { any_node };

@@ -1,4 +1,4 @@
-//! Both ends of the connections. They use threads, which cost less CPU than tasks in a debug build.
+//! The clients and servers of the test's connections. They use threads, which cost less CPU than async tasks in a debug build.
 
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -13,11 +13,11 @@ use tokio::sync::oneshot;
 use crate::node::inside;
 
 pub(super) const POD_PORT: u16 = 8080;
-/// A request is one byte, which gives the length of the response in this unit.
+/// A request is one byte. The response is as many bytes long as the value of that byte multiplied by this unit.
 const UNIT: usize = 100;
 const KEEPALIVE: u8 = 0;
 const SMALL: u8 = 1;
-/// Several packets of the full size.
+/// The request for a response that fills several full-size packets.
 const LARGE: u8 = 100;
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,7 +82,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// A busy connection sends small requests all the time, and so also meets the states in the middle of a move.
+    /// Opens a connection from `host`. A busy connection sends small requests continuously, so it also tests the intermediate states while
+    /// an address moves.
     pub(super) async fn open(host: &str, target: SocketAddr, is_busy: bool) -> Option<Self> {
         let (opened, connection) = oneshot::channel();
         inside(host, move || -> io::Result<()> {
@@ -129,7 +130,7 @@ impl Drop for Connection {
     }
 }
 
-/// Keeps sending while it waits, because no host can reset a client that is silent.
+/// Sends a request and reads the response. It sends keepalives while it waits, because a client that sends nothing cannot be reset.
 fn request(mut stream: &TcpStream, size: u8) -> io::Result<()> {
     stream.write_all(&[size])?;
     let mut missing = usize::from(size) * UNIT;

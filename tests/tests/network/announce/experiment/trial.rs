@@ -13,14 +13,14 @@ use super::traffic::{Connection, Outcome};
 use crate::announce::lan::socket;
 use crate::node::sh;
 
-/// A connection hangs if it gets neither a response nor a reset for this long after new connections work.
+/// A connection counts as hanging if it gets neither a response nor a reset within this time after new connections start to work.
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Identifies a connection in both trials of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Label {
-    /// The index of the first event after it was opened.
+    /// The index of the first event that happened after the connection was opened.
     opened_before: usize,
     policy: Policy,
     address: &'static str,
@@ -36,9 +36,9 @@ pub(super) struct Observation {
     pub(super) label: Label,
     pub(super) outcome: Outcome,
     pub(super) cause: Option<Cause>,
-    /// The holders of the address since the connection was opened.
+    /// The nodes that have held the address since the connection was opened.
     pub(super) holders: Vec<Node>,
-    /// Whether the address had another holder after the event than before.
+    /// Whether different nodes held the address before and after the event.
     pub(super) has_moved: bool,
 }
 
@@ -51,12 +51,13 @@ struct Subject {
     label: Label,
     connection: Connection,
     origin: Node,
-    /// Indices into the holders of its address: when it was opened, and when it was last checked.
+    /// Two indices into the list of nodes that have held the address. `first_holder` is the holder when the connection was opened, and
+    /// `checked_holder` is the holder when the connection was last checked.
     first_holder: usize,
     checked_holder: usize,
 }
 
-/// Moves the calling thread into new namespaces.
+/// Runs the script. This moves the calling thread into new namespaces.
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
     let mut cluster = Cluster::start(script, has_forwarding).await;
@@ -71,9 +72,10 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
         log.push(format!("{} {event:?}", jiff::Timestamp::now()));
         cluster.apply(event).await;
         let mut next = connect_all(&cluster, step + 1, has_forwarding).await;
-        // Pods remember the path MTU, so only a smaller one makes them depend on an ICMP error again.
+        // Pods cache the path MTU, so lower the MTU at each step. Only then do the pods depend on receiving an ICMP error again.
         sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 10 * step));
-        // TCP backs off, so an interruption can delay the next retransmission by its own length.
+        // TCP backs off exponentially, so after an interruption the next retransmission can be delayed for as long as the interruption
+        // lasted.
         let time_limit = PATIENCE + start.elapsed();
         let outcomes = join_all(subjects.iter().map(|subject| subject.connection.check(time_limit))).await;
         for (subject, outcome) in subjects.into_iter().zip(outcomes) {
@@ -96,7 +98,8 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
         subjects = next;
     }
     log.push(cluster.logs());
-    // The namespaces last as long as the test process, and their neighbour entries count against a limit of the machine.
+    // Take the ports down to free their neighbour entries. The namespaces last as long as the test process, and their neighbour entries
+    // count against a machine-wide limit.
     set_ports("down");
     Trial { observations, log: log.join("\n") }
 }
@@ -107,7 +110,7 @@ async fn connect_all(cluster: &Cluster, opened_before: usize, has_forwarding: bo
     for (policy, addresses) in SERVICES {
         let mut allowed = cluster.state.best_holders(policy);
         if policy == Policy::Local && !has_forwarding {
-            // The address then stays with a draining pod for as long as it serves.
+            // Without forwarding, the address stays on the node of a draining pod for as long as that pod serves.
             let draining =
                 cluster.state.pods.iter().filter(|pod| pod.phase == Phase::Draining { is_serving: true });
             allowed.extend(draining.map(|pod| pod.node));
